@@ -10,12 +10,12 @@ if __name__ != "weaklink.checker":  # found at a checkout's root: it would be a 
     raise ModuleNotFoundError("checker is imported as weaklink.checker", name="checker")
 
 REGISTRY: dict[str, str] = {
-    "stats": "weaklink.checker.run.stats:Stats",
-    "availability": "weaklink.checker.run.availability:Availability",
-    "bounded-staleness": "weaklink.checker.bounded_staleness:BoundedStaleness",
-    "convergence": "weaklink.checker.run.convergence:Convergence",
-    "faults-applied": "weaklink.checker.run.faults:Faults",
-    "revisions": "weaklink.checker.etcd.revisions:Revisions",
-    "transactions": "weaklink.checker.transactions:Transactions",
-    "zookeeper": "weaklink.checker.zookeeper:ZooKeeperGuarantee",
+    "stats": "weaklink.checker.run.stats:StatsChecker",
+    "availability": "weaklink.checker.run.availability:AvailabilityChecker",
+    "bounded-staleness": "weaklink.checker.bounded_staleness:BoundedStalenessChecker",
+    "convergence": "weaklink.checker.run.convergence:ConvergenceChecker",
+    "faults-applied": "weaklink.checker.run.faults_applied:FaultsAppliedChecker",
+    "revisions": "weaklink.checker.etcd.unique_revisions:UniqueRevisionChecker",
+    "transactions": "weaklink.checker.transactions:TransactionChecker",
+    "zookeeper": "weaklink.checker.zookeeper:ZooKeeperChecker",
 }

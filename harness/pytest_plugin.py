@@ -15,52 +15,58 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from weaklink.harness.drivers.process_sim.api import Scene
+    from weaklink.harness.drivers.process_sim.api import Simulation
     from weaklink.harness.store.run_result import RunResult
 
 
-class Weaklink:
-    """The fixture: weaklink.run and weaklink.world, for a test. Runs are kept in its own folder."""
+class WeaklinkFixture:
+    """The fixture: weaklink.run and weaklink.simulation, for a test. Runs are kept in its own folder."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self.worlds: list[Scene] = []
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.simulations: list[Simulation] = []
 
-    def __call__(self, plan: str | Path | Mapping[str, Any], *changes: str) -> RunResult:
+    def __call__(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> RunResult:
         """Run a plan with overrides ("seed=3", "system.bug=x"), and return what came of it. Fails
         the test with the verdict, the reason and the folder where a check does not come out as the
         plan expects, or is unknown."""
-        from weaklink.harness.api import carried_out
-        from weaklink.harness.cli.summary import paragraph
-        from weaklink.harness.history.formatting import visible
+        from weaklink.harness.api import load_and_run_plan
+        from weaklink.harness.cli.summary import format_run_summary
+        from weaklink.harness.history.formatting import strip_control_chars
 
-        outcome, loaded = carried_out(plan, changes, self._folder / "results")
-        if outcome.exit:
-            pytest.fail(visible(paragraph(outcome, loaded)), pytrace=False)
-        return outcome
+        result, loaded_plan = load_and_run_plan(plan, overrides, self._directory / "results")
+        if result.exit:
+            pytest.fail(strip_control_chars(format_run_summary(result, loaded_plan)), pytrace=False)
+        return result
 
-    def world(self, seed: int = 1, *, date: str | datetime | None = None, depth: int = 0) -> Scene:
+    def simulation(
+        self, seed: int = 1, *, start_time: str | datetime | None = None, schedule_depth: int = 0
+    ) -> Simulation:
         """A simulated world, which ends with the test. Where that fails, it says the seed, how to
         run it again, and what each program wrote last."""
-        from weaklink.harness.api import world
+        from weaklink.harness.api import simulation
 
-        self.worlds.append(world(seed, date=date, depth=depth))
-        return self.worlds[-1]
+        self.simulations.append(
+            simulation(seed, start_time=start_time, schedule_depth=schedule_depth)
+        )
+        return self.simulations[-1]
 
 
 @pytest.fixture
-def weaklink(tmp_path: Path) -> Iterator[Weaklink]:
-    """Runs plans: `weaklink("plans/mine.yaml")`. Simulates programs: `weaklink.world()`."""
-    given = Weaklink(tmp_path)
-    yield given
-    for world in given.worlds:
-        world.close()
+def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
+    """Runs plans: `weaklink("plans/mine.yaml")`. Simulates programs: `weaklink.simulation()`."""
+    fixture = WeaklinkFixture(tmp_path)
+    yield fixture
+    for simulation in fixture.simulations:
+        simulation.close()
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     """Have a failure say what its simulated worlds were like."""
-    given = getattr(item, "funcargs", {}).get("weaklink")
-    if call.excinfo is not None and isinstance(given, Weaklink):
-        for world in (world for world in given.worlds if not world.is_closed):
-            call.excinfo.value.add_note(world.story())
+    fixture = getattr(item, "funcargs", {}).get("weaklink")
+    if call.excinfo is not None and isinstance(fixture, WeaklinkFixture):
+        for simulation in (
+            simulation for simulation in fixture.simulations if not simulation.is_closed
+        ):
+            call.excinfo.value.add_note(simulation.failure_summary())

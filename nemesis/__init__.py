@@ -1,7 +1,7 @@
 """The built-in faults, by their names in a plan.
 
 An entry of a plan's `nemesis` list is `{fault: NAME, ...options}`. `REGISTRY[NAME]` takes the
-fault's options struct and returns a `Fault`, which `package.build_package` then schedules.
+fault's options struct and returns a `FaultDefinition`, which `package.build_package` then schedules.
 """
 
 from __future__ import annotations
@@ -10,22 +10,22 @@ from collections.abc import Callable
 from typing import Any
 
 from weaklink.nemesis import (
+    backup_restore,
     clock,
-    command,
     disk,
+    exec_command,
     membership,
     network,
     process,
-    replace,
-    restore,
+    replace_node,
     rolling_restart,
 )
-from weaklink.nemesis.options import Fault
+from weaklink.nemesis.options import FaultDefinition
 
 if __name__ != "weaklink.nemesis":  # found at a checkout's root: it would be a second copy
     raise ModuleNotFoundError("nemesis is imported as weaklink.nemesis", name="nemesis")
 
-REGISTRY: dict[str, Callable[[Any], Fault]] = {
+REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
     "partition": network.partition_fault,
     "packet": network.packet_fault,
     "slow": network.packet_fault,  # A delay is the default of `packet`.
@@ -33,9 +33,9 @@ REGISTRY: dict[str, Callable[[Any], Fault]] = {
     "pause": process.pause_fault,
     "restart": rolling_restart.restart_fault,
     "upgrade": rolling_restart.upgrade_fault,
-    "replace": replace.replace_fault,
-    "restore": restore.restore_fault,
-    "exec": command.exec_fault,
+    "replace": replace_node.replace_fault,
+    "restore": backup_restore.restore_fault,
+    "exec": exec_command.exec_fault,
     "membership": membership.membership_fault,
     "move-shards": membership.move_shards_fault,
     "bump-clock": clock.bump_clock_fault,

@@ -12,87 +12,92 @@ from random import Random
 
 from msgspec import UNSET, Struct, UnsetType
 
-from weaklink.harness.base.durations import MS, Nanos, show
+from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Period, SignedDuration
 from weaklink.harness.contracts.nemesis import (
-    CLOCK,
+    CLOCK_SKEWED,
     Action,
     BumpClock,
+    ClusterView,
     ResetClock,
     StrobeClock,
-    View,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
-from weaklink.nemesis.base import Holding
-from weaklink.nemesis.options import Fault, TargetedOptions
+from weaklink.nemesis.base import NodeFaultNemesis
+from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 
-LEAST, MOST = 2, 18  # a jump that no option names is of 2^2 to 2^18 ms, as Jepsen's are
+# a jump that no option names is of 2^2 to 2^18 ms, as Jepsen's are
+MIN_JUMP_EXPONENT, MAX_JUMP_EXPONENT = (2, 18)
 
 
-class Jump(Struct, frozen=True):
-    """How far a bump goes: `by`, plus or minus up to `jitter`; without a `by` up to 262 s forward
+class ClockJump(Struct, frozen=True):
+    """How far a bump goes: `delta`, plus or minus up to `jitter`; without a `delta` up to 262 s forward
     or back, a small jump as likely as a large one."""
 
-    by: Nanos | None = None
+    delta: Nanos | None = None
     jitter: Nanos = 0
 
-    def draw(self, rng: Random) -> Nanos:
+    def sample(self, rng: Random) -> Nanos:
         """One jump, in ns; never nothing."""
-        if self.by is None:
-            return rng.choice((-1, 1)) * round(2 ** rng.uniform(LEAST, MOST) * MS)
-        return self.by + round(self.jitter * rng.uniform(-1, 1)) or MS
+        if self.delta is None:
+            return rng.choice((-1, 1)) * round(
+                2 ** rng.uniform(MIN_JUMP_EXPONENT, MAX_JUMP_EXPONENT) * MS
+            )
+        return self.delta + round(self.jitter * rng.uniform(-1, 1)) or MS
 
 
-class Strobe(Struct, frozen=True):
+class ClockStrobe(Struct, frozen=True):
     """How far a strobe jumps, and how long each turn lasts."""
 
     delta: Nanos
     period: Nanos
 
 
-class Clocks(Holding):
+class ClockNemesis(NodeFaultNemesis):
     """bump-clock or strobe-clock, and reset-clock."""
 
-    def __init__(self, change: Jump | Strobe) -> None:
-        is_jump = isinstance(change, Jump)
-        needs = frozenset({BumpClock if is_jump else StrobeClock, ResetClock})
-        super().__init__("clock", "bump-clock" if is_jump else "strobe-clock", needs)
+    def __init__(self, change: ClockJump | ClockStrobe) -> None:
+        is_jump = isinstance(change, ClockJump)
+        required_actions = frozenset({BumpClock if is_jump else StrobeClock, ResetClock})
+        super().__init__("clock", "bump-clock" if is_jump else "strobe-clock", required_actions)
         self._change = change
 
-    def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Move the clocks of the targets, each by a draw of its own; or reset all clocks that this
         package moved."""
-        if op.f != self._begin:
-            return [ResetClock(node) for node in self._held]
-        off = {node for node, ill in view.ills if ill == CLOCK}
-        nodes, self.why = target.aim(op, view, rng, lambda n: view.runs(n) and n not in off)
-        return [self._moved(node, rng) for node in nodes]
+        if op.f != self._start_f:
+            return [ResetClock(node) for node in self._affected]
+        skewed = {node for node, fault in view.node_faults if fault == CLOCK_SKEWED}
+        nodes, self.skip_reason = target.select_nodes(
+            op, view, rng, lambda n: view.is_running(n) and n not in skewed
+        )
+        return [self._make_action(node, rng) for node in nodes]
 
-    def _moved(self, node: NodeId, rng: Random) -> Action:
-        if isinstance(self._change, Strobe):
+    def _make_action(self, node: NodeId, rng: Random) -> Action:
+        if isinstance(self._change, ClockStrobe):
             return StrobeClock(node, self._change.delta, self._change.period)
-        return BumpClock(node, self._change.draw(rng))
+        return BumpClock(node, self._change.sample(rng))
 
-    def _shape(self, done: Sequence[Action]) -> str:
-        return ", ".join(map(_words, done))
+    def _describe(self, applied: Sequence[Action]) -> str:
+        return ", ".join(map(_describe_action, applied))
 
 
-def _words(action: Action) -> str:
+def _describe_action(action: Action) -> str:
     if isinstance(action, StrobeClock):
-        return f"{action.node} {_signed(action.delta)} every other {show(action.period)}"
+        return f"{action.node} {_format_offset(action.delta)} every other {format_duration(action.period)}"
     assert isinstance(action, BumpClock)
-    return f"{action.node} {_signed(action.by)}"
+    return f"{action.node} {_format_offset(action.delta)}"
 
 
-def _signed(by: Nanos) -> str:
+def _format_offset(offset: Nanos) -> str:
     """A jump as people write it.
 
-    >>> _signed(-1_500_000_000), _signed(20_000_000)
+    >>> _format_offset(-1_500_000_000), _format_offset(20_000_000)
     ('-1.5 s', '+20 ms')
     """
-    return f"{'-' if by < 0 else '+'}{show(abs(by))}"
+    return f"{'-' if offset < 0 else '+'}{format_duration(abs(offset))}"
 
 
 class BumpClockOptions(TargetedOptions):
@@ -115,9 +120,11 @@ class BumpClockOptions(TargetedOptions):
             )
 
 
-def bump_clock_fault(options: BumpClockOptions) -> Fault:
-    return Fault(
-        Clocks(Jump(options.delta or None, options.jitter or 0)), "bump-clock", "reset-clock"
+def bump_clock_fault(options: BumpClockOptions) -> FaultDefinition:
+    return FaultDefinition(
+        ClockNemesis(ClockJump(options.delta or None, options.jitter or 0)),
+        "bump-clock",
+        "reset-clock",
     )
 
 
@@ -133,5 +140,7 @@ class StrobeClockOptions(TargetedOptions):
     period: Period = 10 * MS
 
 
-def strobe_clock_fault(options: StrobeClockOptions) -> Fault:
-    return Fault(Clocks(Strobe(options.delta, options.period)), "strobe-clock", "reset-clock")
+def strobe_clock_fault(options: StrobeClockOptions) -> FaultDefinition:
+    return FaultDefinition(
+        ClockNemesis(ClockStrobe(options.delta, options.period)), "strobe-clock", "reset-clock"
+    )

@@ -18,118 +18,144 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.nemesis import (
-    FULL,
-    OWN_FAULT,
-    SLOW,
+    CUSTOM_FAULT,
+    DISK_FULL,
+    DISK_SLOW,
     Action,
+    ActionResult,
     BumpClock,
-    Crash,
-    Cut,
+    ClusterView,
+    DropLinks,
     FillDisk,
-    Kill,
-    Mend,
-    MendDisk,
-    Outcome,
-    Pause,
+    HealDisk,
+    HealLinks,
+    KillNode,
+    PauseNode,
+    PowerFailure,
     ResetClock,
-    Resume,
-    Shape,
+    ResumeNode,
+    ShapeLinks,
     SlowDisk,
-    Start,
+    StartNode,
     StrobeClock,
-    View,
 )
 from weaklink.harness.faults.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion
-from weaklink.nemesis.options import Fault
-from weaklink.nemesis.package import Package, schedule_fault
+from weaklink.nemesis.options import FaultDefinition
+from weaklink.nemesis.package import NemesisPackage, schedule_fault
 
-Strike = Callable[[View, Random], Iterable[Action]]
+FaultFunction = Callable[[ClusterView, Random], Iterable[Action]]
 
-BEGIN, END = "start-fault", "stop-fault"
-UNDO: dict[type, Callable[[str], Action]] = {
-    Kill: Start,
-    Crash: Start,
-    Pause: Resume,
+START_FAULT, STOP_FAULT = "start-fault", "stop-fault"
+# by node; what is not here, such as Wipe and Administer, has no opposite
+INVERSE_ACTIONS: dict[type, Callable[[str], Action]] = {
+    KillNode: StartNode,
+    PowerFailure: StartNode,
+    PauseNode: ResumeNode,
     BumpClock: ResetClock,
     StrobeClock: ResetClock,
-    SlowDisk: partial(MendDisk, what=SLOW),
-    FillDisk: partial(MendDisk, what=FULL),
-}  # by node; what is not here, such as Wipe and Administer, has no opposite
+    SlowDisk: partial(HealDisk, fault=DISK_SLOW),
+    FillDisk: partial(HealDisk, fault=DISK_FULL),
+}
 
 
-class Own:
-    """The nemesis of such a function: it remembers what was done, until that is undone. `needs` are
+class CustomNemesis:
+    """The nemesis of such a function: it remembers what was done, until that is undone. `required_actions` are
     the actions that a driver has to be made ready for: BumpClock and StrobeClock."""
 
-    asks: frozenset[str] = frozenset()
+    required_operations: frozenset[str] = frozenset()
 
-    def __init__(self, act: Strike, name: str, needs: frozenset[type]) -> None:
-        self.needs = frozenset(needs)
-        self._act, self._name = act, name
-        self._held: list[Action] = []  # what undoes what was done, the last first
+    def __init__(
+        self, fault_fn: FaultFunction, name: str, required_actions: frozenset[type]
+    ) -> None:
+        self.required_actions = frozenset(required_actions)
+        self._fault_fn, self._name = fault_fn, name
+        self._undo_actions: list[Action] = []  # what undoes what was done, the last first
 
-    def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """What the function says; or what undoes all that was done."""
-        return list(self._held) if op.f == END else list(self._act(view, rng))
+        return list(self._undo_actions) if op.f == STOP_FAULT else list(self._fault_fn(view, rng))
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Installed with the nodes that were hit; healed with those that are right again."""
-        done = [action for action, outcome in zip(actions, outcomes, strict=True) if outcome.done]
-        nodes = tuple(dict.fromkeys(node for action in done for node in _nodes(action)))
-        if op.f == END:
-            self._held = [action for action in self._held if action not in done]
-            return completion.ended(op, OWN_FAULT, outcomes, targets=nodes)
-        self._held = [*_undone(reversed(done)), *self._held]
-        shape, why = " ".join((self._name, *nodes)), "it found nothing to do"
-        return completion.started(op, OWN_FAULT, outcomes, targets=nodes, shape=shape, why=why)
+        applied = [
+            action for action, result in zip(actions, results, strict=True) if result.applied
+        ]
+        nodes = tuple(dict.fromkeys(node for action in applied for node in _affected_nodes(action)))
+        if op.f == STOP_FAULT:
+            self._undo_actions = [action for action in self._undo_actions if action not in applied]
+            return completion.complete_stop(op, CUSTOM_FAULT, results, targets=nodes)
+        self._undo_actions = [*_invert_actions(reversed(applied)), *self._undo_actions]
+        description, skip_reason = " ".join((self._name, *nodes)), "it found nothing to do"
+        return completion.complete_start(
+            op,
+            CUSTOM_FAULT,
+            results,
+            targets=nodes,
+            description=description,
+            skip_reason=skip_reason,
+        )
 
 
-def _undone(actions: Iterable[Action]) -> Iterable[Action]:
+def _invert_actions(actions: Iterable[Action]) -> Iterable[Action]:
     for action in actions:
-        if isinstance(action, Cut | Shape):
-            yield Mend(action.tag)
-        elif undo := UNDO.get(type(action)):
+        if isinstance(action, DropLinks | ShapeLinks):
+            yield HealLinks(action.tag)
+        elif undo := INVERSE_ACTIONS.get(type(action)):
             yield undo(action.node)  # type: ignore[union-attr]
             if isinstance(action, FillDisk):  # a node that found no room has ended
-                yield Start(action.node)
+                yield StartNode(action.node)
 
 
-def _nodes(action: Action) -> Sequence[str]:
-    if isinstance(action, Cut | Shape):
+def _affected_nodes(action: Action) -> Sequence[str]:
+    if isinstance(action, DropLinks | ShapeLinks):
         return [end for link in action.links for end in link]
     return [action.node] if hasattr(action, "node") else []
 
 
 def build_custom_package(
-    act: Callable[..., Iterable[Action]],
+    fault_fn: Callable[..., Iterable[Action]],
     entry: Mapping[str, Any],
     rng: Random,
     interval: Nanos,
     name: str,
-) -> Package:
+) -> NemesisPackage:
     """Build and schedule a user-defined fault. See `package.build_package` for the arguments.
 
-    The parameters of `act` after `view` and `rng` are the fault's own options. If it has a
+    The parameters of `fault_fn` after `view` and `rng` are the fault's own options. If it has a
     parameter `options` that is annotated with an Options struct, it receives that instead.
 
     Raises:
         OptionErrors: If options are invalid.
         OptionError: If the schedule is incomplete.
     """
-    declared = options_type(act)
-    keys = declared.__struct_encode_fields__ if declared else tuple(signature(act).parameters)[2:]
+    options_class = options_type(fault_fn)
+    keys = (
+        options_class.__struct_encode_fields__
+        if options_class
+        else tuple(signature(fault_fn).parameters)[2:]
+    )
     schedule = convert_options(_schedule_with_keys(keys), entry)
-    own = {key: value for key, value in entry.items() if key in keys}
-    arguments = {"options": convert_options(declared, own)} if declared else own
-    nemesis = Own(partial(act, **arguments), name, getattr(act, "needs", frozenset()))
-    return schedule_fault(Fault(nemesis, BEGIN, END), schedule, "", rng, interval, name)
+    fault_options = {key: value for key, value in entry.items() if key in keys}
+    arguments = (
+        {"options": convert_options(options_class, fault_options)}
+        if options_class
+        else fault_options
+    )
+    nemesis = CustomNemesis(
+        partial(fault_fn, **arguments), name, getattr(fault_fn, "needs", frozenset())
+    )
+    return schedule_fault(
+        FaultDefinition(nemesis, START_FAULT, STOP_FAULT), schedule, "", rng, interval, name
+    )
 
 
 @cache
 def _schedule_with_keys(keys: tuple[str, ...]) -> type[ScheduleOptions]:
     """Return a subclass of ScheduleOptions that also accepts `keys`, with any value."""
-    own = [key for key in keys if key not in SCHEDULE_KEYS]
-    body = {"__annotations__": dict.fromkeys(own, Any), **dict.fromkeys(own)}
-    return new_class("CustomFaultOptions", (ScheduleOptions,), exec_body=lambda it: it.update(body))
+    extra_keys = [key for key in keys if key not in SCHEDULE_KEYS]
+    body = {"__annotations__": dict.fromkeys(extra_keys, Any), **dict.fromkeys(extra_keys)}
+    return new_class(
+        "CustomFaultOptions", (ScheduleOptions,), exec_body=lambda namespace: namespace.update(body)
+    )

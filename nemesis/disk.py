@@ -10,95 +10,112 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from random import Random
 
-from weaklink.harness.base.durations import MS, Nanos, show
+from weaklink.harness.base.durations import MS, Nanos, format_duration
 from weaklink.harness.base.options import Period
 from weaklink.harness.contracts.nemesis import (
-    FULL,
-    SLOW,
+    DISK_FULL,
+    DISK_SLOW,
     Action,
-    Actions,
-    Corrupt,
-    Crash,
+    ActionPlan,
+    ActionResult,
+    ClusterView,
+    CorruptRecord,
     FillDisk,
-    Kill,
-    MendDisk,
-    Outcome,
+    HealDisk,
+    KillNode,
+    PowerFailure,
     SlowDisk,
-    Start,
-    View,
+    StartNode,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion, target
-from weaklink.nemesis.base import Holding, nodes_in
-from weaklink.nemesis.membership import TRIES, Acting, KillAndWipe
-from weaklink.nemesis.options import Fault, TargetedOptions
-from weaklink.nemesis.process import Process
+from weaklink.nemesis.base import NodeFaultNemesis, get_action_nodes
+from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator, KillAndWipeNemesis
+from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+from weaklink.nemesis.process import ProcessNemesis
 
-MEND = "mend-disk"
+HEAL_DISK = "mend-disk"
 
 
-class Disks(Holding):
+class DiskNemesis(NodeFaultNemesis):
     """slow-disk or fill-disk, and mend-disk: which mends each disk that it broke, and starts a node
     that has ended since its disk was full."""
 
     def __init__(
-        self, begin: str, what: str, strike: Callable[[NodeId], Action], words: str
+        self,
+        start_f: str,
+        disk_fault: str,
+        make_action: Callable[[NodeId], Action],
+        description: str,
     ) -> None:
-        needs = frozenset({type(strike("n1")), MendDisk, *([Start] if what == FULL else [])})
-        super().__init__("disk", begin, needs, words)
-        self._what, self._strike = what, strike
-        self._ended: tuple[NodeId, ...] = ()
+        required_actions = frozenset(
+            {type(make_action("n1")), HealDisk, *([StartNode] if disk_fault == DISK_FULL else [])}
+        )
+        super().__init__("disk", start_f, required_actions, description)
+        self._disk_fault, self._make_action = disk_fault, make_action
+        self._crashed: tuple[NodeId, ...] = ()
 
-    def plan(self, op: Op, view: View, rng: Random) -> Actions:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Break the disks of the targets; or mend all that it broke."""
-        if op.f != self._begin:
-            return self._mend(view)
-        broken = {node for node, ill in view.ills if ill == self._what}
-        nodes, self.why = target.aim(op, view, rng, lambda n: n in view.up - broken)
-        return [self._strike(node) for node in nodes]
+        if op.f != self._start_f:
+            return self._heal(view)
+        faulty = {node for node, fault in view.node_faults if fault == self._disk_fault}
+        nodes, self.skip_reason = target.select_nodes(
+            op, view, rng, lambda n: n in view.up - faulty
+        )
+        return [self._make_action(node) for node in nodes]
 
-    def _mend(self, view: View) -> Acting:
-        for node in self._held:
-            mended = yield MendDisk(node, self._what)
-            if mended.proof.get("ended"):
-                self._ended = (*self._ended, node)
-        for node in self._ended:
-            yield Start(node)
+    def _heal(self, view: ClusterView) -> ActionGenerator:
+        for node in self._affected:
+            result = yield HealDisk(node, self._disk_fault)
+            if result.evidence.get("ended"):
+                self._crashed = (*self._crashed, node)
+        for node in self._crashed:
+            yield StartNode(node)
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Installed; healed with what the disks counted, once the nodes are up again."""
-        if op.f == self._begin:
-            return super().done(op, actions, outcomes)
-        pairs = list(zip(actions, outcomes, strict=True))
-        mended = nodes_in([a for a, o in pairs if o.done and isinstance(a, MendDisk)])
-        started = nodes_in([a for a, o in pairs if o.done and isinstance(a, Start)])
-        self._held = tuple(node for node in self._held if node not in mended)
-        self._ended = tuple(node for node in self._ended if node not in started)
-        return completion.ended(op, "disk", outcomes, targets=mended or started)
+        if op.f == self._start_f:
+            return super().complete_op(op, actions, results)
+        pairs = list(zip(actions, results, strict=True))
+        healed = get_action_nodes([a for a, r in pairs if r.applied and isinstance(a, HealDisk)])
+        started = get_action_nodes([a for a, r in pairs if r.applied and isinstance(a, StartNode)])
+        self._affected = tuple(node for node in self._affected if node not in healed)
+        self._crashed = tuple(node for node in self._crashed if node not in started)
+        return completion.complete_stop(op, "disk", results, targets=healed or started)
 
 
-def slow(delay: Nanos) -> Disks:
+def make_slow_disk_nemesis(delay: Nanos) -> DiskNemesis:
     """The fault that delays each sync."""
-    return Disks("slow-disk", SLOW, lambda node: SlowDisk(node, delay), f"syncs +{show(delay)}")
+    return DiskNemesis(
+        "slow-disk",
+        DISK_SLOW,
+        lambda node: SlowDisk(node, delay),
+        f"syncs +{format_duration(delay)}",
+    )
 
 
-def fill() -> Disks:
+def make_fill_disk_nemesis() -> DiskNemesis:
     """The fault that fills a disk: a node that has to write then ends."""
-    return Disks("fill-disk", FULL, FillDisk, "full")
+    return DiskNemesis("fill-disk", DISK_FULL, FillDisk, "full")
 
 
-def lose() -> Process:
+def make_lose_unsynced_nemesis() -> ProcessNemesis:
     """A kill that loses what was not synced; the nodes start when the disk is mended."""
-    return Process("disk", "lose-unsynced", Crash, Start, "lost what was not synced")
+    return ProcessNemesis(
+        "disk", "lose-unsynced", PowerFailure, StartNode, "lost what was not synced"
+    )
 
 
-def tear() -> Process:
+def make_torn_write_nemesis() -> ProcessNemesis:
     """A kill that leaves a part of what was not synced, which ends within a record."""
-    return Process("disk", "torn-write", lambda node: Crash(node, torn=True), Start, "torn")
+    return ProcessNemesis(
+        "disk", "torn-write", lambda node: PowerFailure(node, torn=True), StartNode, "torn"
+    )
 
 
-class Corruption:
+class CorruptionNemesis:
     """corrupt: kill a node, damage a record, and see it refuse to start; and mend-disk, which
     brings it back with an empty disk, or (with `last`) as it is.
 
@@ -115,60 +132,79 @@ class Corruption:
     2018).
     """
 
-    def __init__(self, *, announced: bool = True, last: bool = False) -> None:
-        self._last = last
-        kills = Process("disk", "corrupt", Kill, Start)
-        self._lost = KillAndWipe(announced=announced, kills=kills, tries=TRIES)
-        self._kills = kills
-        self.asks: frozenset[str] = frozenset() if last else self._lost.asks
-        needs = frozenset({Kill, Start}) if last else self._lost.needs
-        self.needs: frozenset[type] = needs | {Corrupt}
+    def __init__(self, *, reconfigure: bool = True, last_record: bool = False) -> None:
+        self._last_record = last_record
+        kill_nemesis = ProcessNemesis("disk", "corrupt", KillNode, StartNode)
+        self._wipe_nemesis = KillAndWipeNemesis(
+            reconfigure=reconfigure, kill_nemesis=kill_nemesis, max_attempts=MAX_ATTEMPTS
+        )
+        self._kill_nemesis = kill_nemesis
+        self.required_operations: frozenset[str] = (
+            frozenset() if last_record else self._wipe_nemesis.required_operations
+        )
+        required_actions = (
+            frozenset({KillNode, StartNode}) if last_record else self._wipe_nemesis.required_actions
+        )
+        self.required_actions: frozenset[type] = required_actions | {CorruptRecord}
 
-    def plan(self, op: Op, view: View, rng: Random) -> Actions:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Kill the targets; then damage a record on each node that is down. A node whose damaged
         record is not the last one tries to start, in vain."""
-        if op.f == MEND:
-            return self._kills.plan(op, view, rng) if self._last else self._lost.plan(op, view, rng)
-        kills = self._kills.plan(op, view, rng)
-        nodes = [action.node for action in kills if isinstance(action, Kill)]
-        return self._strike(nodes if self._last else self._few(nodes, view), rng)
+        if op.f == HEAL_DISK:
+            return (
+                self._kill_nemesis.plan_actions(op, view, rng)
+                if self._last_record
+                else self._wipe_nemesis.plan_actions(op, view, rng)
+            )
+        kills = self._kill_nemesis.plan_actions(op, view, rng)
+        nodes = [action.node for action in kills if isinstance(action, KillNode)]
+        return self._corrupt(
+            nodes if self._last_record else self._limit_to_minority(nodes, view), rng
+        )
 
-    def _few(self, nodes: Sequence[NodeId], view: View) -> Sequence[NodeId]:
+    def _limit_to_minority(self, nodes: Sequence[NodeId], view: ClusterView) -> Sequence[NodeId]:
         """The replicas among these nodes, but so few that a majority of the others runs: a damaged
         node can only come back if that majority takes it in."""
-        fit = [node for node in nodes if node in view.nodes]
-        room = (len(view.nodes) - 1) // 2 - sum(node not in view.up for node in view.nodes)
-        if nodes and not fit:
-            self._kills.why = f"{' '.join(nodes)} is no replica: it could not come in again"
-        elif fit and room <= 0:
-            self._kills.why = "too few others run, which have to take it in again"
-        return fit[: max(0, room)]
+        replicas = [node for node in nodes if node in view.nodes]
+        tolerated_failures = (len(view.nodes) - 1) // 2 - sum(
+            node not in view.up for node in view.nodes
+        )
+        if nodes and not replicas:
+            self._kill_nemesis.skip_reason = (
+                f"{' '.join(nodes)} is no replica: it could not come in again"
+            )
+        elif replicas and tolerated_failures <= 0:
+            self._kill_nemesis.skip_reason = "too few others run, which have to take it in again"
+        return replicas[: max(0, tolerated_failures)]
 
-    def _strike(self, nodes: Sequence[NodeId], rng: Random) -> Acting:
+    def _corrupt(self, nodes: Sequence[NodeId], rng: Random) -> ActionGenerator:
         for node in nodes:
-            if not (yield Kill(node)).done:
+            if not (yield KillNode(node)).applied:
                 continue
-            damaged = yield Corrupt(node, rng.random(), self._last)
-            if not self._last or not damaged.done:
-                yield Start(node)
+            result = yield CorruptRecord(node, rng.random(), self._last_record)
+            if not self._last_record or not result.applied:
+                yield StartNode(node)
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Installed where a record was damaged, with counts of damaged nodes and of nodes that
         would not start; healed as after a lost disk."""
-        if op.f == MEND:
-            part = self._kills if self._last else self._lost
-            return part.done(op, actions, outcomes)
-        pairs = list(zip(actions, outcomes, strict=True))
-        damaged = tuple(a.node for a, o in pairs if isinstance(a, Corrupt) and o.done)
-        up = {a.node for a, o in pairs if isinstance(a, Start) and o.done}
-        hit = [(a, o) for a, o in pairs if isinstance(a, Kill) and o.done and a.node not in up]
-        self._kills.done(op, [a for a, _ in hit], [o for _, o in hit])  # it holds these now
-        proof = completion.summed(outcomes)
-        corrupted = [o for a, o in pairs if isinstance(a, Corrupt)] or [o for _, o in pairs]
-        words = "last record damaged" if self._last else "record damaged"
-        shape = " ".join((*damaged, words))
-        return completion.started(
-            op, "disk", corrupted, targets=damaged, shape=shape, why=self._kills.why, proof=proof
+        if op.f == HEAL_DISK:
+            inner = self._kill_nemesis if self._last_record else self._wipe_nemesis
+            return inner.complete_op(op, actions, results)
+        pairs = list(zip(actions, results, strict=True))
+        damaged = tuple(a.node for a, r in pairs if isinstance(a, CorruptRecord) and r.applied)
+        up = {a.node for a, r in pairs if isinstance(a, StartNode) and r.applied}
+        kills = [
+            (a, r) for a, r in pairs if isinstance(a, KillNode) and r.applied and a.node not in up
+        ]
+        # it holds these now
+        self._kill_nemesis.complete_op(op, [a for a, _ in kills], [r for _, r in kills])
+        evidence = completion.sum_evidence(results)
+        reported = [r for a, r in pairs if isinstance(a, CorruptRecord)] or [r for _, r in pairs]
+        suffix = "last record damaged" if self._last_record else "record damaged"
+        description = " ".join((*damaged, suffix))
+        return completion.complete_start(
+            op, "disk", reported, targets=damaged, description=description, skip_reason=self._kill_nemesis.skip_reason, evidence=evidence
         )  # fmt: skip
 
 
@@ -182,32 +218,32 @@ class SlowDiskOptions(TargetedOptions):
     delay: Period = 20 * MS
 
 
-def slow_disk_fault(options: SlowDiskOptions) -> Fault:
-    return Fault(slow(options.delay), "slow-disk", MEND)
+def slow_disk_fault(options: SlowDiskOptions) -> FaultDefinition:
+    return FaultDefinition(make_slow_disk_nemesis(options.delay), "slow-disk", HEAL_DISK)
 
 
 class FillDiskOptions(TargetedOptions):
     """Fill disks. A node that crashes on a write is restarted when the fault ends."""
 
 
-def fill_disk_fault(options: FillDiskOptions) -> Fault:
-    return Fault(fill(), "fill-disk", MEND)
+def fill_disk_fault(options: FillDiskOptions) -> FaultDefinition:
+    return FaultDefinition(make_fill_disk_nemesis(), "fill-disk", HEAL_DISK)
 
 
 class LoseUnsyncedOptions(TargetedOptions):
     """Kill nodes and discard their unsynced writes, as a power failure does."""
 
 
-def lose_unsynced_fault(options: LoseUnsyncedOptions) -> Fault:
-    return Fault(lose(), "lose-unsynced", MEND)
+def lose_unsynced_fault(options: LoseUnsyncedOptions) -> FaultDefinition:
+    return FaultDefinition(make_lose_unsynced_nemesis(), "lose-unsynced", HEAL_DISK)
 
 
 class TornWriteOptions(TargetedOptions):
     """Kill nodes and keep a torn prefix of their unsynced writes."""
 
 
-def torn_write_fault(options: TornWriteOptions) -> Fault:
-    return Fault(tear(), "torn-write", MEND)
+def torn_write_fault(options: TornWriteOptions) -> FaultDefinition:
+    return FaultDefinition(make_torn_write_nemesis(), "torn-write", HEAL_DISK)
 
 
 class CorruptOptions(TargetedOptions):
@@ -223,5 +259,9 @@ class CorruptOptions(TargetedOptions):
     last: bool = False
 
 
-def corrupt_fault(options: CorruptOptions) -> Fault:
-    return Fault(Corruption(announced=not options.silent_wipe, last=options.last), "corrupt", MEND)
+def corrupt_fault(options: CorruptOptions) -> FaultDefinition:
+    return FaultDefinition(
+        CorruptionNemesis(reconfigure=not options.silent_wipe, last_record=options.last),
+        "corrupt",
+        HEAL_DISK,
+    )

@@ -11,135 +11,147 @@ from msgspec import Meta
 
 from weaklink.harness.contracts.nemesis import (
     Action,
-    Actions,
-    Administer,
-    Kill,
-    Outcome,
-    Start,
-    View,
-    Wipe,
+    ActionPlan,
+    ActionResult,
+    ClusterView,
+    KillNode,
+    RunAdminOp,
+    StartNode,
+    WipeNode,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke
 from weaklink.nemesis import completion, target
-from weaklink.nemesis.options import Fault, FaultOptions, TargetedOptions
-from weaklink.nemesis.process import Process, kill
+from weaklink.nemesis.options import FaultDefinition, FaultOptions, TargetedOptions
+from weaklink.nemesis.process import ProcessNemesis, make_kill_nemesis
 
-REMOVE, ADD = "remove-node", "add-node"
-ASKS = frozenset({REMOVE, ADD})
-TRIES = 3  # to take a node in again, each as long as the system's client tries
+REMOVE_NODE, ADD_NODE = "remove-node", "add-node"
+MEMBERSHIP_OPS = frozenset({REMOVE_NODE, ADD_NODE})
+MAX_ATTEMPTS = 3  # to take a node in again, each as long as the system's client tries
 
-Acting = Generator[Action, Outcome, None]
+ActionGenerator = Generator[Action, ActionResult, None]
 
 
-def remove(node: NodeId) -> Administer:
+def make_remove_action(node: NodeId) -> RunAdminOp:
     """The action that removes a node from the cluster."""
-    return Administer(invoke(REMOVE, node, process=NEMESIS))
+    return RunAdminOp(invoke(REMOVE_NODE, node, process=NEMESIS))
 
 
-def add(node: NodeId) -> Administer:
+def make_add_action(node: NodeId) -> RunAdminOp:
     """The action that adds a node to the cluster."""
-    return Administer(invoke(ADD, node, process=NEMESIS))
+    return RunAdminOp(invoke(ADD_NODE, node, process=NEMESIS))
 
 
-def may_be_done(outcome: Outcome) -> bool:
+def is_possibly_applied(result: ActionResult) -> bool:
     """Whether what was asked for took effect, or may yet."""
-    return outcome.done or outcome.proof.get("type") == INFO
+    return result.applied or result.evidence.get("type") == INFO
 
 
-def asking(action: Administer, tries: int = TRIES) -> Generator[Action, Outcome, Outcome]:
+def retry_action(
+    action: RunAdminOp, max_attempts: int = MAX_ATTEMPTS
+) -> Generator[Action, ActionResult, ActionResult]:
     """Ask for something until it is done, or so many times; what became of the last."""
-    outcome = yield action
-    for _ in range(tries - 1):
-        if outcome.done:
+    result = yield action
+    for _ in range(max_attempts - 1):
+        if result.applied:
             break
-        outcome = yield action
-    return outcome
+        result = yield action
+    return result
 
 
-class Member:
+class MembershipNemesis:
     """shrink removes members, but never leaves fewer than `min_members`, nor so few of them running
     that they are no majority; grow adds what this package has removed and is running.
 
     It remembers which nodes it has out: those whose removal was done, or may have been.
     """
 
-    needs: frozenset[type] = frozenset({Administer})
-    asks = ASKS
+    required_actions: frozenset[type] = frozenset({RunAdminOp})
+    required_operations = MEMBERSHIP_OPS
 
     def __init__(self, *, min_members: int = 2) -> None:
         self._min_members = min_members
-        self._out: tuple[NodeId, ...] = ()
-        self._why = ""
+        self._removed: tuple[NodeId, ...] = ()
+        self._skip_reason = ""
 
-    def plan(self, op: Op, view: View, rng: Random) -> Acting:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
         """Remove the targets, one after another; or add all that this package has out."""
         if op.f == "shrink":
             return self._shrink(op, view, rng)
         return self._grow(view)
 
-    def _shrink(self, op: Op, view: View, rng: Random) -> Acting:
-        members = [n for n in view.members or view.nodes if n not in self._out]
-        nodes, _ = target.aim(op, view, rng, lambda n: n in members and view.runs(n))
-        self._why = "" if nodes else f"no member is {op.value['targets']} now"
+    def _shrink(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
+        members = [n for n in view.members or view.nodes if n not in self._removed]
+        nodes, _ = target.select_nodes(op, view, rng, lambda n: n in members and view.is_running(n))
+        self._skip_reason = "" if nodes else f"no member is {op.value['targets']} now"
         for node in nodes:
-            left = [member for member in members if member != node]
-            self._why = self._against(node, members, left, view)
-            if not self._why and may_be_done((yield remove(node))):
-                members = left
-                self._out = tuple(sorted({*self._out, node}))
+            remaining = [member for member in members if member != node]
+            self._skip_reason = self._check_removal(node, members, remaining, view)
+            if not self._skip_reason and is_possibly_applied((yield make_remove_action(node))):
+                members = remaining
+                self._removed = tuple(sorted({*self._removed, node}))
 
-    def _against(
-        self, node: NodeId, members: Sequence[NodeId], left: Sequence[NodeId], view: View
+    def _check_removal(
+        self,
+        node: NodeId,
+        members: Sequence[NodeId],
+        remaining: Sequence[NodeId],
+        view: ClusterView,
     ) -> str:
         """Why a node should not be removed now; "" if it may be."""
         if node not in members:
             return f"{node} is no member"
-        if len(left) < self._min_members:
-            return f"without {node} {len(left)} would be left, fewer than {self._min_members}"
-        running = sum(view.runs(member) for member in left)
-        if running < len(left) // 2 + 1:
-            return f"without {node} only {running} of {len(left)} members would run"
+        if len(remaining) < self._min_members:
+            return f"without {node} {len(remaining)} would be left, fewer than {self._min_members}"
+        running = sum(view.is_running(member) for member in remaining)
+        if running < len(remaining) // 2 + 1:
+            return f"without {node} only {running} of {len(remaining)} members would run"
         return ""
 
-    def _grow(self, view: View) -> Acting:
-        self._why = completion.NOTHING_TO_HEAL
-        for node in self._out:
-            if not view.runs(node):
-                self._why = f"{node} does not run"
-            elif (yield from asking(add(node))).done:
-                self._out = tuple(n for n in self._out if n != node)
+    def _grow(self, view: ClusterView) -> ActionGenerator:
+        self._skip_reason = completion.NOTHING_TO_HEAL
+        for node in self._removed:
+            if not view.is_running(node):
+                self._skip_reason = f"{node} does not run"
+            elif (yield from retry_action(make_add_action(node))).applied:
+                self._removed = tuple(n for n in self._removed if n != node)
             else:  # whatever stands in the way of this one stands in the way of all
                 return
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Installed with the nodes that were removed, and who is left; healed with those that were
         added. What could not be added is still out, and tried again by the next grow: no other
         fault begins or ends meanwhile, perhaps the one that stands in its way."""
-        pairs = zip(actions, outcomes, strict=True)
+        pairs = zip(actions, results, strict=True)
         nodes = tuple(
             action.op.value
-            for action, outcome in pairs
-            if isinstance(action, Administer) and outcome.done
+            for action, result in pairs
+            if isinstance(action, RunAdminOp) and result.applied
         )
-        counts = completion.counted(actions, outcomes)
+        counts = completion.count_evidence(actions, results)
         if op.f == "grow":
-            return completion.ended(
-                op, "member", outcomes, targets=nodes, why=self._why, proof=counts
+            return completion.complete_stop(
+                op, "member", results, targets=nodes, skip_reason=self._skip_reason, evidence=counts
             )
-        left = next((o.proof["value"] for o in reversed(outcomes) if o.done), None)
-        shape = f"{' '.join(nodes)} out"
-        if isinstance(left, list | tuple):
-            shape += f", {' '.join(map(str, left))} left"
-        return completion.started(
-            op, "member", outcomes, targets=nodes, shape=shape, why=self._why, proof=counts
+        remaining = next((r.evidence["value"] for r in reversed(results) if r.applied), None)
+        description = f"{' '.join(nodes)} out"
+        if isinstance(remaining, list | tuple):
+            description += f", {' '.join(map(str, remaining))} left"
+        return completion.complete_start(
+            op,
+            "member",
+            results,
+            targets=nodes,
+            description=description,
+            skip_reason=self._skip_reason,
+            evidence=counts,
         )
 
 
-DUE = "to be wiped"  # counted at a kill, for the checker to hold against what was wiped
+PENDING_WIPES = "to be wiped"  # counted at a kill, for the checker to hold against what was wiped
 
 
-class KillAndWipe:
+class KillAndWipeNemesis:
     """kill; and start, by way of a removal, a wipe and an addition.
 
     It remembers which nodes it has out of the cluster: those whose removal was done or may have
@@ -154,121 +166,144 @@ class KillAndWipe:
     A system may see to this by itself: with `announced` false nobody is told that a disk is lost.
     """
 
-    needs: frozenset[type] = frozenset({Kill, Start, Wipe, Administer})
-    asks = ASKS
+    required_actions: frozenset[type] = frozenset({KillNode, StartNode, WipeNode, RunAdminOp})
+    required_operations = MEMBERSHIP_OPS
 
     def __init__(
-        self, *, announced: bool = True, kills: Process | None = None, tries: int = 1
+        self,
+        *,
+        reconfigure: bool = True,
+        kill_nemesis: ProcessNemesis | None = None,
+        max_attempts: int = 1,
     ) -> None:
-        self._announced = announced
-        self._tries = tries
-        if not announced:
-            self.needs, self.asks = self.needs - {Administer}, frozenset()
-        self._kill = kills or kill()
-        self._out: tuple[NodeId, ...] = ()
+        self._reconfigure = reconfigure
+        self._max_attempts = max_attempts
+        if not reconfigure:
+            self.required_actions, self.required_operations = (
+                self.required_actions - {RunAdminOp},
+                frozenset(),
+            )
+        self._kill_nemesis = kill_nemesis or make_kill_nemesis()
+        self._removed: tuple[NodeId, ...] = ()
 
-    def plan(self, op: Op, view: View, rng: Random) -> Actions:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Kill the targets; or bring back all that this package holds, one after another."""
-        planned = self._kill.plan(op, view, rng)
+        planned = self._kill_nemesis.plan_actions(op, view, rng)
         if op.f == "kill":
             return planned
-        held = [action.node for action in planned if isinstance(action, Start)]
-        if not self._announced:
-            return [action for node in held for action in (Wipe(node), Start(node))]
-        return self._bring_back(held, view)
+        killed = [action.node for action in planned if isinstance(action, StartNode)]
+        if not self._reconfigure:
+            return [action for node in killed for action in (WipeNode(node), StartNode(node))]
+        return self._wipe_and_rejoin(killed, view)
 
-    def _bring_back(self, held: Sequence[NodeId], view: View) -> Acting:
-        waiting = [node for node in self._out if node in view.up]
-        for node in held:
+    def _wipe_and_rejoin(self, killed: Sequence[NodeId], view: ClusterView) -> ActionGenerator:
+        waiting = [node for node in self._removed if node in view.up]
+        for node in killed:
             # also where it seems to be none: it may be, by now
-            removed = yield from asking(remove(node), self._tries)
+            removal = yield from retry_action(make_remove_action(node), self._max_attempts)
             was_member = node in (view.members or view.nodes)
-            if was_member and node not in self._out and may_be_done(removed):
-                self._out = (*self._out, node)  # else another package has it out, and adds it
-            if removed.done:
-                yield Wipe(node)
-            if (yield Start(node)).done and node in self._out:
-                yield from self._take_in(node)
+            if was_member and node not in self._removed and is_possibly_applied(removal):
+                # else another package has it out, and adds it
+                self._removed = (*self._removed, node)
+            if removal.applied:
+                yield WipeNode(node)
+            if (yield StartNode(node)).applied and node in self._removed:
+                yield from self._rejoin(node)
         for node in waiting:
-            yield from self._take_in(node)
+            yield from self._rejoin(node)
 
-    def _take_in(self, node: NodeId) -> Acting:
-        if (yield from asking(add(node))).done:
-            self._out = tuple(n for n in self._out if n != node)
+    def _rejoin(self, node: NodeId) -> ActionGenerator:
+        if (yield from retry_action(make_add_action(node))).applied:
+            self._removed = tuple(n for n in self._removed if n != node)
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Report what was killed; for a healed fault, how many nodes were removed, wiped and
         added."""
         pairs = [
-            (action, outcome)
-            for action, outcome in zip(actions, outcomes, strict=True)
-            if isinstance(action, Kill | Start)
+            (action, result)
+            for action, result in zip(actions, results, strict=True)
+            if isinstance(action, KillNode | StartNode)
         ]
-        plain = self._kill.done(op, [a for a, _ in pairs], [o for _, o in pairs])
-        counts = completion.counted(actions, outcomes)
+        inner_completion = self._kill_nemesis.complete_op(
+            op, [a for a, _ in pairs], [r for _, r in pairs]
+        )
+        counts = completion.count_evidence(actions, results)
         if op.f == "kill":
-            return completion.with_proof(plain, {**counts, DUE: counts.get("killed", 0)})
-        targets = plain.value.get("targets", ())
-        fault = plain.value["fault"]
-        return completion.ended(op, fault, outcomes, targets=targets, proof=counts)
+            return completion.replace_evidence(
+                inner_completion, {**counts, PENDING_WIPES: counts.get("killed", 0)}
+            )
+        targets = inner_completion.value.get("targets", ())
+        fault = inner_completion.value["fault"]
+        return completion.complete_stop(op, fault, results, targets=targets, evidence=counts)
 
 
-BEGIN, FINISH = "begin-move", "move-range"
-SLOTS = 64  # what keys are hashed into; a move is of some that follow one another
+BEGIN_MOVE, FINISH_MOVE = "begin-move", "move-range"
+SLOT_COUNT = 64  # what keys are hashed into; a move is of some that follow one another
 
 
-class Move:
+class ShardMoveNemesis:
     """start-move has a range begin to move, so that other faults may come while it is under way;
     stop-move waits until all of it is there, and has the rest of it follow if it began in several
     places. A range has at least `slots` slots, and goes to one of `shards`."""
 
-    needs: frozenset[type] = frozenset({Administer})
-    asks = frozenset({BEGIN, FINISH})
+    required_actions: frozenset[type] = frozenset({RunAdminOp})
+    required_operations = frozenset({BEGIN_MOVE, FINISH_MOVE})
 
-    def __init__(self, *, shards: int = 2, slots: int = 8) -> None:
+    def __init__(self, *, shards: int = 2, min_slots: int = 8) -> None:
         self._shards = shards
-        self._slots = slots
+        self._min_slots = min_slots
         self._moving: tuple[int, int, int] | None = None  # first slot, last slot, where to
-        self._why = ""
+        self._skip_reason = ""
 
-    def plan(self, op: Op, view: View, rng: Random) -> Acting:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
         """Begin a move, or finish the move that this package has begun."""
-        return self._begin(rng) if op.f == "start-move" else self._finish()
+        return self._begin_move(rng) if op.f == "start-move" else self._finish_move()
 
-    def _begin(self, rng: Random) -> Acting:
-        self._why = "the last one is not finished"
-        size = rng.randint(self._slots, max(self._slots, SLOTS // 2))
-        first = rng.randint(0, SLOTS - size)
+    def _begin_move(self, rng: Random) -> ActionGenerator:
+        self._skip_reason = "the last one is not finished"
+        size = rng.randint(self._min_slots, max(self._min_slots, SLOT_COUNT // 2))
+        first = rng.randint(0, SLOT_COUNT - size)
         for shard in rng.sample(range(self._shards), self._shards):
             if self._moving is not None:
                 return
-            drawn = (first, first + size - 1, shard)
-            outcome = yield _administer(BEGIN, drawn)
-            self._why = f"slots {first} to {drawn[1]} are in shard {shard} already"
-            if outcome.proof.get("value") != []:  # it has begun, or may have, or begins later
-                self._moving = drawn
+            move = (first, first + size - 1, shard)
+            result = yield _make_move_action(BEGIN_MOVE, move)
+            self._skip_reason = f"slots {first} to {move[1]} are in shard {shard} already"
+            if result.evidence.get("value") != []:  # it has begun, or may have, or begins later
+                self._moving = move
 
-    def _finish(self) -> Acting:
-        self._why = completion.NOTHING_TO_HEAL
-        if self._moving is not None and (yield _administer(FINISH, self._moving)).done:
+    def _finish_move(self) -> ActionGenerator:
+        self._skip_reason = completion.NOTHING_TO_HEAL
+        if (
+            self._moving is not None
+            and (yield _make_move_action(FINISH_MOVE, self._moving)).applied
+        ):
             self._moving = None
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Installed with the slots that are moving, from where and to where; healed when they are
         there. A move that could not be finished is tried again by the next stop-move."""
-        begun = [o.proof["value"] for o in outcomes if o.done and o.proof.get("value")]
+        begun = [r.evidence["value"] for r in results if r.applied and r.evidence.get("value")]
         if op.f == "stop-move":
-            proof = {"moved": 1} if any(o.done for o in outcomes) else {}
-            return completion.ended(op, "move", outcomes, targets=(), why=self._why, proof=proof)
-        shape = "slots {} to {} from chain {} to {}".format(*begun[-1]) if begun else ""
-        telling = [o for o in outcomes if not o.done or o.proof.get("value")]
-        return completion.started(
-            op, "move", telling, targets=(), shape=shape, why=self._why, proof={}
+            evidence = {"moved": 1} if any(r.applied for r in results) else {}
+            return completion.complete_stop(
+                op, "move", results, targets=(), skip_reason=self._skip_reason, evidence=evidence
+            )
+        description = "slots {} to {} from chain {} to {}".format(*begun[-1]) if begun else ""
+        reported = [r for r in results if not r.applied or r.evidence.get("value")]
+        return completion.complete_start(
+            op,
+            "move",
+            reported,
+            targets=(),
+            description=description,
+            skip_reason=self._skip_reason,
+            evidence={},
         )
 
 
-def _administer(f: str, drawn: Sequence[int]) -> Administer:
-    return Administer(invoke(f, list(drawn), process=NEMESIS))
+def _make_move_action(f: str, move: Sequence[int]) -> RunAdminOp:
+    return RunAdminOp(invoke(f, list(move), process=NEMESIS))
 
 
 class KillOptions(TargetedOptions):
@@ -284,9 +319,13 @@ class KillOptions(TargetedOptions):
     silent_wipe: bool = False
 
 
-def kill_fault(options: KillOptions) -> Fault:
-    nemesis = KillAndWipe(announced=not options.silent_wipe) if options.wipe else kill()
-    return Fault(nemesis, "kill", "start")
+def kill_fault(options: KillOptions) -> FaultDefinition:
+    nemesis = (
+        KillAndWipeNemesis(reconfigure=not options.silent_wipe)
+        if options.wipe
+        else make_kill_nemesis()
+    )
+    return FaultDefinition(nemesis, "kill", "start")
 
 
 class MembershipOptions(TargetedOptions):
@@ -299,8 +338,8 @@ class MembershipOptions(TargetedOptions):
     min_members: Annotated[int, Meta(ge=1)] = 2
 
 
-def membership_fault(options: MembershipOptions) -> Fault:
-    return Fault(Member(min_members=options.min_members), "shrink", "grow")
+def membership_fault(options: MembershipOptions) -> FaultDefinition:
+    return FaultDefinition(MembershipNemesis(min_members=options.min_members), "shrink", "grow")
 
 
 class MoveShardsOptions(FaultOptions):
@@ -312,8 +351,10 @@ class MoveShardsOptions(FaultOptions):
     """
 
     shards: Annotated[int, Meta(ge=1)] = 2
-    slots: Annotated[int, Meta(ge=1, le=SLOTS)] = 8
+    slots: Annotated[int, Meta(ge=1, le=SLOT_COUNT)] = 8
 
 
-def move_shards_fault(options: MoveShardsOptions) -> Fault:
-    return Fault(Move(shards=options.shards, slots=options.slots), "start-move", "stop-move")
+def move_shards_fault(options: MoveShardsOptions) -> FaultDefinition:
+    return FaultDefinition(
+        ShardMoveNemesis(shards=options.shards, min_slots=options.slots), "start-move", "stop-move"
+    )

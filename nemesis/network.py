@@ -8,214 +8,220 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, UnsetType
 
-from weaklink.harness.base.durations import MS, show
+from weaklink.harness.base.durations import MS, format_duration
 from weaklink.harness.base.options import Duration, OptionCode, OptionError, Probability
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     CUT,
     DELAY,
-    ROLES,
+    ROLE_TARGETS,
     TRIGGER_NODE,
     Action,
-    Cut,
-    Link,
-    Mend,
-    Outcome,
-    Shape,
-    View,
+    ActionResult,
+    ClusterView,
+    DirectedLink,
+    DropLinks,
+    HealLinks,
+    ShapeLinks,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion, target
-from weaklink.nemesis.options import Fault, FaultOptions, NodeTargets
+from weaklink.nemesis.options import FaultDefinition, FaultOptions, NodeTargets
 
-SHAPES = ("majorities-ring", "bridge", "one-way")
+PARTITION_SHAPES = ("majorities-ring", "bridge", "one-way")
 
 
-class _Tagged:
+class _LinkNemesis:
     """A fault that is one Cut or Shape under its package's tag.
 
     What it remembers between start and end is whether its tag is in force, and whom it hit.
     """
 
     kind: str
-    asks: frozenset[str] = frozenset()
+    required_operations: frozenset[str] = frozenset()
 
     def __init__(self) -> None:
-        self._in_force = False
+        self._is_active = False
         self._targets: tuple[NodeId, ...] = ()
-        self._shape = self._why = ""
+        self._description = self._skip_reason = ""
         self._blocked: Mapping[NodeId, Sequence[NodeId]] = {}
 
-    def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """One Cut or Shape; nothing where nobody has the role; at the end one Mend."""
-        tag = completion.package_of(op)
+        tag = completion.get_package_name(op)
         if op.f.startswith("stop"):
-            return [Mend(tag)] if self._in_force else []
-        if self._in_force:
-            self._why = f"the last {self.kind} is still in force"
+            return [HealLinks(tag)] if self._is_active else []
+        if self._is_active:
+            self._skip_reason = f"the last {self.kind} is still in force"
             return []
-        self._why = _why_not(op.value.get("targets"), view)
-        return self._begin(op, tag, view, rng)
+        self._skip_reason = _explain_no_links(op.value.get("targets"), view)
+        return self._plan_start(op, tag, view, rng)
 
-    def _begin(self, op: Op, tag: str, view: View, rng: Random) -> Sequence[Action]:
+    def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
         raise NotImplementedError
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Installed, in words; healed, with the count of what was dropped or disturbed."""
-        done = any(outcome.done for outcome in outcomes)
+        applied = any(result.applied for result in results)
         if op.f.startswith("stop"):
-            self._in_force = self._in_force and not done
-            targets = self._targets if outcomes else ()
-            return completion.ended(op, self.kind, outcomes, targets=targets)
-        self._in_force = self._in_force or done
-        return completion.started(
+            self._is_active = self._is_active and not applied
+            targets = self._targets if results else ()
+            return completion.complete_stop(op, self.kind, results, targets=targets)
+        self._is_active = self._is_active or applied
+        return completion.complete_start(
             op,
             self.kind,
-            outcomes,
+            results,
             targets=self._targets,
-            shape=self._shape,
-            why=self._why,
+            description=self._description,
+            skip_reason=self._skip_reason,
             blocked=self._blocked,
         )
 
 
-def _why_not(spec: Any, view: View) -> str:
+def _explain_no_links(spec: Any, view: ClusterView) -> str:
     """Why a well-formed target names no link."""
-    if spec in ROLES or spec == "primaries" or target.has_words(spec):
-        return target.nobody(spec)
+    if spec in ROLE_TARGETS or spec == "primaries" or target.is_symbolic_group(spec):
+        return target.explain_no_match(spec)
     n = len(view.nodes)
     return f"{n} node{'s are' if n != 1 else ' is'} too few for {spec}"
 
 
-class Partition(_Tagged):
+class PartitionNemesis(_LinkNemesis):
     """start-partition cuts links by a grudge; stop-partition mends them. With `clients` the
     isolated side (the smaller one) loses its links with the clients too. With `links` only those
     are cut."""
 
     kind = "partition"
-    needs: frozenset[type] = frozenset({Cut, Mend})
+    required_actions: frozenset[type] = frozenset({DropLinks, HealLinks})
     disturbs = frozenset({CUT})
 
-    def __init__(self, *, clients: bool = False, links: Sequence[Link] = ()) -> None:
+    def __init__(self, *, clients: bool = False, links: Sequence[DirectedLink] = ()) -> None:
         super().__init__()
         self._clients, self._links = clients, tuple(links)
 
-    def _begin(self, op: Op, tag: str, view: View, rng: Random) -> Sequence[Action]:
+    def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
         if self._links:
             pairs = dict.fromkeys(" - ".join(sorted(link)) for link in self._links)
-            self._targets, self._shape = (), ", ".join(pairs)
-            return [Cut(tag, self._links)]
-        refusals, isolated = _grudge(op.value["targets"], view, rng)
-        links = links_of(refusals)
+            self._targets, self._description = (), ", ".join(pairs)
+            return [DropLinks(tag, self._links)]
+        grudge, isolated = _build_grudge(op.value["targets"], view, rng)
+        links = grudge_to_links(grudge)
         if not links:
             return []
-        everyone = (*view.nodes, *view.managers)
-        self._targets, self._shape = isolated, words(refusals, everyone)
-        self._blocked = {} if _two_sides(refusals, everyone) else refusals
+        all_nodes = (*view.nodes, *view.managers)
+        self._targets, self._description = isolated, describe_grudge(grudge, all_nodes)
+        self._blocked = {} if _find_two_sides(grudge, all_nodes) else grudge
         if self._clients and isolated:
             links += client_links(isolated)
-            self._shape += ", clients too"
-        return [Cut(tag, links)]
+            self._description += ", clients too"
+        return [DropLinks(tag, links)]
 
 
-def is_cut(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bool:
+def cuts_any_link(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bool:
     """Whether a partition with this target cuts any link while all nodes are up; a role counts as
     one node."""
-    everyone = frozenset((*nodes, *managers))
-    view = View(tuple(nodes), tuple(managers), everyone, frozenset(), {})
-    if target.has_words(spec):
-        return "all" not in spec and len(spec) < len(everyone)
-    is_role = spec in (*ROLES, "primaries", TRIGGER_NODE)
-    refusals, _ = _grudge("one" if is_role else spec, view, Random(0))
-    return bool(links_of(refusals))
+    all_nodes = frozenset((*nodes, *managers))
+    view = ClusterView(tuple(nodes), tuple(managers), all_nodes, frozenset(), {})
+    if target.is_symbolic_group(spec):
+        return "all" not in spec and len(spec) < len(all_nodes)
+    is_role = spec in (*ROLE_TARGETS, "primaries", TRIGGER_NODE)
+    grudge, _ = _build_grudge("one" if is_role else spec, view, Random(0))
+    return bool(grudge_to_links(grudge))
 
 
-def _grudge(
-    spec: Any, view: View, rng: Random
+def _build_grudge(
+    spec: Any, view: ClusterView, rng: Random
 ) -> tuple[Mapping[NodeId, Sequence[NodeId]], tuple[NodeId, ...]]:
     """The grudge of a drawn target, and the nodes of its smaller side."""
     if isinstance(spec, dict):
-        return {node: tuple(refused) for node, refused in spec.items()}, tuple(sorted(spec))
-    everyone = (*view.nodes, *view.managers)
+        return {node: tuple(blocked) for node, blocked in spec.items()}, tuple(sorted(spec))
+    all_nodes = (*view.nodes, *view.managers)
     if spec == "majorities-ring":
-        return majorities_ring(view.nodes, rng), ()
+        return majorities_ring_grudge(view.nodes, rng), ()
     if spec == "bridge":
-        return bridge(view.nodes, rng), ()
+        return bridge_grudge(view.nodes, rng), ()
     if spec == "one-way":
         node = rng.choice(view.nodes)
-        return one_way(node, [n for n in everyone if n != node], rng), (node,)
+        return one_way_grudge(node, [n for n in all_nodes if n != node], rng), (node,)
     if spec == "primaries":
-        return _each_alone(target.nodes_of(spec, view, rng), everyone)
+        return _isolate_each(target.resolve_nodes(spec, view, rng), all_nodes)
     if spec == "majority":
         spec = "minority"  # the same cut, named from its larger side
-    inside = target.nodes_of(spec, view, rng)
-    outside = [node for node in everyone if node not in inside]
-    return (split(inside, outside) if inside and outside else {}), inside
+    inside = target.resolve_nodes(spec, view, rng)
+    outside = [node for node in all_nodes if node not in inside]
+    return (split_grudge(inside, outside) if inside and outside else {}), inside
 
 
-def _each_alone(
-    nodes: Sequence[NodeId], everyone: Sequence[NodeId]
+def _isolate_each(
+    nodes: Sequence[NodeId], all_nodes: Sequence[NodeId]
 ) -> tuple[Mapping[NodeId, Sequence[NodeId]], tuple[NodeId, ...]]:
     """A grudge that cuts each of these nodes off from all others, also from one another."""
-    refused: dict[NodeId, set[NodeId]] = {node: set() for node in everyone}
+    blocked: dict[NodeId, set[NodeId]] = {node: set() for node in all_nodes}
     for node in nodes:
-        for other in everyone:
+        for other in all_nodes:
             if other != node:
-                refused[node].add(other)
-                refused[other].add(node)
-    return {n: tuple(sorted(refused[n])) for n in everyone if refused[n]}, tuple(nodes)
+                blocked[node].add(other)
+                blocked[other].add(node)
+    return {n: tuple(sorted(blocked[n])) for n in all_nodes if blocked[n]}, tuple(nodes)
 
 
-class Packet(_Tagged):
+class PacketNemesis(_LinkNemesis):
     """start-packet disturbs links by a Shape; stop-packet mends them. The links are those named,
     or else all to and from the targets."""
 
     kind = "packet"
-    needs: frozenset[type] = frozenset({Shape, Mend})
+    required_actions: frozenset[type] = frozenset({ShapeLinks, HealLinks})
 
     def __init__(
-        self, behaviour: Mapping[str, Any], *, links: Sequence[Link] = (), clients: bool = True
+        self,
+        effects: Mapping[str, Any],
+        *,
+        links: Sequence[DirectedLink] = (),
+        clients: bool = True,
     ) -> None:
         super().__init__()
-        self._behaviour, self._links, self._clients = behaviour, tuple(links), clients
-        deeds = {DELAY if name == "jitter" else name for name, much in behaviour.items() if much}
-        self.disturbs = frozenset(deeds)
+        self._effects, self._links, self._clients = effects, tuple(links), clients
+        effect_names = {
+            DELAY if name == "jitter" else name for name, amount in effects.items() if amount
+        }
+        self.disturbs = frozenset(effect_names)
 
-    def _begin(self, op: Op, tag: str, view: View, rng: Random) -> Sequence[Action]:
+    def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
         nodes: tuple[NodeId, ...] = ()
-        links: Sequence[Link] = self._links
+        links: Sequence[DirectedLink] = self._links
         if not links:
-            nodes, _ = target.aim(op, view, rng)
-            links = self._around(nodes, view)
+            nodes, _ = target.select_nodes(op, view, rng)
+            links = self._incident_links(nodes, view)
         if not links:
             return []
-        where = " ".join(nodes) or ", ".join(f"{a} to {b}" for a, b in links)
-        self._targets, self._shape = nodes, f"{where}: {_words(self._behaviour)}"
-        return [Shape(tag, tuple(links), **self._behaviour)]
+        scope = " ".join(nodes) or ", ".join(f"{a} to {b}" for a, b in links)
+        self._targets, self._description = nodes, f"{scope}: {_describe_effects(self._effects)}"
+        return [ShapeLinks(tag, tuple(links), **self._effects)]
 
-    def _around(self, nodes: Sequence[NodeId], view: View) -> list[Link]:
+    def _incident_links(self, nodes: Sequence[NodeId], view: ClusterView) -> list[DirectedLink]:
         """All links to and from these nodes, in a fixed order."""
-        ends = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
-        links: dict[Link, None] = {}
+        endpoints = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
+        links: dict[DirectedLink, None] = {}
         for node in nodes:
-            for end in ends:
-                if end != node:
-                    links[(node, end)] = None
-                    links[(end, node)] = None
+            for endpoint in endpoints:
+                if endpoint != node:
+                    links[(node, endpoint)] = None
+                    links[(endpoint, node)] = None
         return list(links)
 
 
-def _words(behaviour: Mapping[str, Any]) -> str:
+def _describe_effects(effects: Mapping[str, Any]) -> str:
     """A behaviour as people write it: "delay 50 ms ± 10 ms, loss 10 %"."""
     parts = []
-    delay, jitter = behaviour.get("delay", 0), behaviour.get("jitter", 0)
+    delay, jitter = effects.get("delay", 0), effects.get("jitter", 0)
     if delay or jitter:
-        parts.append(f"delay {show(delay)}" + (f" ± {show(jitter)}" if jitter else ""))
-    parts += [
-        f"{n} {behaviour[n]:.0%}" for n in ("loss", "duplicate", "reorder") if behaviour.get(n)
-    ]
-    parts += [f"up to {show(behaviour['late'])} late"] if behaviour.get("late") else []
+        parts.append(
+            f"delay {format_duration(delay)}" + (f" ± {format_duration(jitter)}" if jitter else "")
+        )
+    parts += [f"{n} {effects[n]:.0%}" for n in ("loss", "duplicate", "reorder") if effects.get(n)]
+    parts += [f"up to {format_duration(effects['late'])} late"] if effects.get("late") else []
     return ", ".join(parts)
 
 
@@ -232,7 +238,7 @@ class LinkFaultOptions(FaultOptions):
     links: Annotated[list[tuple[str, str]], Meta(min_length=1)] | UnsetType = UNSET
     clients: bool | UnsetType = UNSET
 
-    def directed_links(self) -> list[Link]:
+    def directed_links(self) -> list[DirectedLink]:
         """Return both directions of each pair in `links`, without duplicates."""
         return [*dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a)))]
 
@@ -243,13 +249,13 @@ class LinkFaultOptions(FaultOptions):
             message = "cannot be combined with `targets` or `clients`"
             yield OptionError(("links",), message, OptionCode.CONFLICT)
         for a, b in self.links:
-            if not all(target.is_node(end) or end == CLIENTS for end in (a, b)):
+            if not all(target.is_node_name(end) or end == CLIENTS for end in (a, b)):
                 message = f"expected two nodes such as [n1, n2], got [{a}, {b}]"
                 yield OptionError(("links",), message, OptionCode.UNKNOWN_NAME)
             elif a == b:
                 yield OptionError(("links",), f"{a} has no link to itself")
 
-    def _links_or(self, targets: object) -> Any:
+    def _links_or_targets(self, targets: object) -> Any:
         if self.links is not UNSET:
             return ", ".join(f"{a} - {b}" for a, b in self.links)
         return super().effective_targets() if targets is UNSET else targets
@@ -259,7 +265,7 @@ class PartitionOptions(LinkFaultOptions):
     """Partition the network.
 
     Attributes:
-        targets: The nodes to isolate, as for other faults; a shape (`majorities-ring`, `bridge`,
+        targets: The nodes to isolate, as for other faults; a shape (`majorities-ring`, `bridge_grudge`,
             `one-way`); or a grudge, which maps each node to the nodes whose messages it drops.
             Each injection picks one entry of a list.
     """
@@ -272,15 +278,15 @@ class PartitionOptions(LinkFaultOptions):
         yield from super().find_errors()
         yield from self._check_links(self.targets)
         if self.targets is not UNSET:
-            yield from target.find_errors(self.targets, SHAPES)
+            yield from target.find_errors(self.targets, PARTITION_SHAPES)
 
     def effective_targets(self) -> Any:
-        return self._links_or(self.targets)
+        return self._links_or_targets(self.targets)
 
 
-def partition_fault(options: PartitionOptions) -> Fault:
-    nemesis = Partition(links=options.directed_links(), clients=bool(options.clients))
-    return Fault(nemesis, "start-partition", "stop-partition")
+def partition_fault(options: PartitionOptions) -> FaultDefinition:
+    nemesis = PartitionNemesis(links=options.directed_links(), clients=bool(options.clients))
+    return FaultDefinition(nemesis, "start-partition", "stop-partition")
 
 
 class PacketOptions(LinkFaultOptions):
@@ -320,10 +326,10 @@ class PacketOptions(LinkFaultOptions):
             yield OptionError((name,), "expected at least 1ms", OptionCode.OUT_OF_RANGE)
 
     def effective_targets(self) -> Any:
-        return self._links_or(self.targets)
+        return self._links_or_targets(self.targets)
 
     def link_shape(self) -> dict[str, float]:
-        """Return the keyword arguments of the `Shape` action."""
+        """Return the keyword arguments of the `ShapeLinks` action."""
         fields = {
             "delay": self.delay,
             "jitter": self.jitter,
@@ -336,10 +342,10 @@ class PacketOptions(LinkFaultOptions):
         return given or {"delay": 50 * MS, "jitter": 10 * MS}
 
 
-def packet_fault(options: PacketOptions) -> Fault:
+def packet_fault(options: PacketOptions) -> FaultDefinition:
     links, clients = options.directed_links(), options.clients is not False
-    nemesis = Packet(options.link_shape(), links=links, clients=clients)
-    return Fault(nemesis, "start-packet", "stop-packet")
+    nemesis = PacketNemesis(options.link_shape(), links=links, clients=clients)
+    return FaultDefinition(nemesis, "start-packet", "stop-packet")
 
 
 # Grudges
@@ -350,7 +356,7 @@ def packet_fault(options: PacketOptions) -> Fault:
 Grudge = dict[NodeId, tuple[NodeId, ...]]  # node: nodes it refuses to hear
 
 
-def split(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
+def split_grudge(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
     """The grudge in which neither side hears the other."""
     return {
         **{node: tuple(right) for node in left},
@@ -358,62 +364,62 @@ def split(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
     }
 
 
-def one_way(node: NodeId, others: Sequence[NodeId], rng: Random) -> Grudge:
+def one_way_grudge(node: NodeId, others: Sequence[NodeId], rng: Random) -> Grudge:
     """The node hears nobody, or nobody hears the node."""
     if rng.random() < 0.5:
         return {node: tuple(others)}
     return dict.fromkeys(others, (node,))
 
 
-def bridge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
+def bridge_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
     """Two halves that do not hear one another, and one node that hears both."""
     order = rng.sample(nodes, len(nodes))
     half = len(order) // 2
-    return split(sorted(order[:half]), sorted(order[half + 1 :]))
+    return split_grudge(sorted(order[:half]), sorted(order[half + 1 :]))
 
 
-def majorities_ring(nodes: Sequence[NodeId], rng: Random) -> Grudge:
+def majorities_ring_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
     """Each node hears a majority, itself included, and no two hear the same one."""
     order = rng.sample(nodes, len(nodes))
     n = len(order)
     size = n // 2 + 1
     grudge: Grudge = {}
     for i, node in enumerate(order):
-        seen = {order[(i - size // 2 + j) % n] for j in range(size)}
-        grudge[node] = tuple(other for other in sorted(order) if other not in seen)
+        visible = {order[(i - size // 2 + j) % n] for j in range(size)}
+        grudge[node] = tuple(other for other in sorted(order) if other not in visible)
     return grudge
 
 
-def links_of(grudge: Mapping[NodeId, Sequence[NodeId]]) -> tuple[Link, ...]:
+def grudge_to_links(grudge: Mapping[NodeId, Sequence[NodeId]]) -> tuple[DirectedLink, ...]:
     """The directed links that a grudge cuts: from whom is refused to who refuses."""
     return tuple((source, node) for node in sorted(grudge) for source in grudge[node])
 
 
-def client_links(nodes: Sequence[NodeId]) -> tuple[Link, ...]:
+def client_links(nodes: Sequence[NodeId]) -> tuple[DirectedLink, ...]:
     """The links between the clients and these nodes, in both directions."""
     return tuple(link for node in nodes for link in ((CLIENTS, node), (node, CLIENTS)))
 
 
-def _two_sides(
-    grudge: Mapping[NodeId, Sequence[NodeId]], everyone: Sequence[NodeId]
+def _find_two_sides(
+    grudge: Mapping[NodeId, Sequence[NodeId]], all_nodes: Sequence[NodeId]
 ) -> list[list[NodeId]]:
     """Return the smaller and the larger side of a complete partition, or [] for any other."""
     for node in sorted(grudge):
         far = sorted(grudge[node])
-        near = [n for n in everyone if n not in far]
-        if grudge == split(near, far) or grudge == split(far, near):
+        near = [n for n in all_nodes if n not in far]
+        if grudge == split_grudge(near, far) or grudge == split_grudge(far, near):
             return sorted((near, far), key=len)
     return []
 
 
-def words(grudge: Mapping[NodeId, Sequence[NodeId]], everyone: Sequence[NodeId]) -> str:
+def describe_grudge(grudge: Mapping[NodeId, Sequence[NodeId]], all_nodes: Sequence[NodeId]) -> str:
     """A grudge as people write it: "[n1] | [n2 n3]", or who does not hear whom.
 
-    >>> words(split(["n1"], ["n2", "n3"]), ["n1", "n2", "n3"])
+    >>> describe_grudge(split_grudge(["n1"], ["n2", "n3"]), ["n1", "n2", "n3"])
     '[n1] | [n2 n3]'
-    >>> words({"n1": ("n2",)}, ["n1", "n2", "n3"])
+    >>> describe_grudge({"n1": ("n2",)}, ["n1", "n2", "n3"])
     'n1 hears no n2'
     """
-    if sides := _two_sides(grudge, everyone):
+    if sides := _find_two_sides(grudge, all_nodes):
         return " | ".join(f"[{' '.join(side)}]" for side in sides)
     return ", ".join(f"{node} hears no {' '.join(grudge[node])}" for node in sorted(grudge))

@@ -15,12 +15,12 @@ from weaklink.nemesis import target
 NodeTargets = str | list[str | list[str]]
 
 
-class Fault(Struct, frozen=True):
+class FaultDefinition(Struct, frozen=True):
     """A nemesis, with the names (`f`) of the operations that start and stop its fault."""
 
     nemesis: Nemesis
-    start: str
-    stop: str
+    start_f: str
+    stop_f: str
 
 
 class FaultOptions(ScheduleOptions):

@@ -16,25 +16,25 @@ from weaklink.harness.base.options import OptionCode, OptionError, convert_optio
 from weaklink.harness.contracts.nemesis import (
     TRIGGER_NODE,
     Action,
-    Actions,
-    Administer,
-    Cut,
-    Link,
-    Mend,
+    ActionPlan,
+    ActionResult,
+    ClusterView,
+    DirectedLink,
+    DropLinks,
+    HealLinks,
     Nemesis,
-    Outcome,
-    Start,
-    View,
+    RunAdminOp,
+    StartNode,
 )
-from weaklink.harness.faults.triggers import OF_PROGRAMS, ScheduleOptions, verb_of
+from weaklink.harness.faults.triggers import PROGRAM_VERBS, ScheduleOptions, trigger_verb
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op
 from weaklink.nemesis import target
-from weaklink.nemesis.options import Fault, FaultOptions
+from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 
-class Package(Struct, frozen=True):
+class NemesisPackage(Struct, frozen=True):
     """What a plan's entry under `nemesis` becomes.
 
     `generator` says when the fault begins and ends, `final_generator` ends it for good.
@@ -46,21 +46,21 @@ class Package(Struct, frozen=True):
     final_generator: Any
 
 
-Round = Callable[[Op, Nanos, Op], Iterable[Any]]  # a start op, how long it lasts, its stop op
+FaultCycle = Callable[[Op, Nanos, Op], Iterable[Any]]  # a start op, how long it lasts, its stop op
 
 
-def at_once(begin: Op, span: Nanos, end: Op) -> Iterable[Any]:
-    """Start, and stop `span` after the start was done."""
-    return begin, gen.sleep(span), end
+def default_fault_cycle(start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
+    """Start, and stop `duration` after the start was done."""
+    return start_op, gen.sleep(duration), stop_op
 
 
 def build_package(
-    factory: Callable[[Any], Fault],
+    factory: Callable[[Any], FaultDefinition],
     entry: Mapping[str, Any],
     rng: Random,
     interval: Nanos,
     name: str,
-) -> Package:
+) -> NemesisPackage:
     """Build and schedule a built-in fault.
 
     Args:
@@ -74,17 +74,22 @@ def build_package(
         OptionErrors: If options are invalid.
         OptionError: If the schedule does not suit the fault.
     """
-    declared = options_type(factory)
-    assert declared is not None and issubclass(declared, FaultOptions)
-    options = convert_options(declared, entry)
+    options_class = options_type(factory)
+    assert options_class is not None and issubclass(options_class, FaultOptions)
+    options = convert_options(options_class, entry)
     return schedule_fault(
         factory(options), options, options.effective_targets(), rng, interval, name
     )
 
 
 def schedule_fault(
-    fault: Fault, schedule: ScheduleOptions, targets: Any, rng: Random, interval: Nanos, name: str
-) -> Package:
+    fault: FaultDefinition,
+    schedule: ScheduleOptions,
+    targets: Any,
+    rng: Random,
+    interval: Nanos,
+    name: str,
+) -> NemesisPackage:
     """Return a package whose start and stop operations follow `schedule`.
 
     Each start operation carries one of `targets`. A nemesis may define `round_`, its own sequence
@@ -93,33 +98,45 @@ def schedule_fault(
     Raises:
         OptionError: If the schedule lacks an option that this fault needs.
     """
-    round_: Round = getattr(fault.nemesis, "round_", at_once)
-    lasts: Nanos | None = getattr(fault.nemesis, "lasts", None)
-    begins = (_op(fault.start, {"package": name, "targets": t}) for t in target.draws(targets, rng))
-    end = _op(fault.stop, {"package": name})
+    cycle: FaultCycle = getattr(fault.nemesis, "fault_cycle", default_fault_cycle)
+    default_duration: Nanos | None = getattr(fault.nemesis, "default_duration", None)
+    start_ops = (
+        _make_nemesis_op(fault.start_f, {"package": name, "targets": t})
+        for t in target.cycle_targets(targets, rng)
+    )
+    stop_op = _make_nemesis_op(fault.stop_f, {"package": name})
     if schedule.trigger is UNSET and target.has_trigger_node(targets):
         raise OptionError(
             ("targets",), f"{TRIGGER_NODE} requires a `trigger`", OptionCode.MISSING_KEY
         )
     if schedule.trigger is not UNSET:
-        span = _duration(schedule, lasts, "trigger")
-        ops = _at_moments(begins, end, schedule, span, rng, round_)
+        duration = _require_duration(schedule, default_duration, "trigger")
+        ops = _schedule_on_trigger(start_ops, stop_op, schedule, duration, rng, cycle)
     elif schedule.at is not UNSET:
-        span = _duration(schedule, lasts, "at")
-        if schedule.every is not UNSET and schedule.every <= span:
+        duration = _require_duration(schedule, default_duration, "at")
+        if schedule.every is not UNSET and schedule.every <= duration:
             raise OptionError(("every",), "must be longer than `duration`", OptionCode.OUT_OF_RANGE)
-        ops = _by_the_clock(begins, end, schedule.at, span, schedule.every or None, round_)
+        ops = _schedule_at_fixed_times(
+            start_ops, stop_op, schedule.at, duration, schedule.every or None, cycle
+        )
     else:
-        gap = schedule.interval or interval
-        ops = _at_random(begins, end, gap, rng, FOREVER if lasts is None else lasts, round_)
-    return Package(name, fault.nemesis, gen.lift(ops), end)
+        mean_gap = schedule.interval or interval
+        ops = _schedule_randomly(
+            start_ops,
+            stop_op,
+            mean_gap,
+            rng,
+            FOREVER if default_duration is None else default_duration,
+            cycle,
+        )
+    return NemesisPackage(name, fault.nemesis, gen.to_generator(ops), stop_op)
 
 
-def _op(f: str, value: Mapping[str, Any]) -> Op:
+def _make_nemesis_op(f: str, value: Mapping[str, Any]) -> Op:
     return Op(-1, -1, NEMESIS, INFO, f, value)
 
 
-def _duration(schedule: ScheduleOptions, default: Nanos | None, needed_by: str) -> Nanos:
+def _require_duration(schedule: ScheduleOptions, default: Nanos | None, needed_by: str) -> Nanos:
     duration = schedule.duration or default
     if duration is None:
         message = "requires `duration`, how long the fault lasts"
@@ -127,125 +144,150 @@ def _duration(schedule: ScheduleOptions, default: Nanos | None, needed_by: str) 
     return duration
 
 
-def _at_moments(
-    begins: Iterator[Op],
-    end: Op,
+def _schedule_on_trigger(
+    start_ops: Iterator[Op],
+    stop_op: Op,
     schedule: ScheduleOptions,
-    span: Nanos,
+    duration: Nanos,
     rng: Random,
-    round_: Round,
+    cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Start after one of the moments has come, stop `span` after the start was done. Moments that
+    """Start after one of the moments has come, stop `duration` after the start was done. Moments that
     come meanwhile are not waited for. The start op says which one it was, and when."""
 
-    awaited, not_before = schedule.trigger_names(), schedule.not_before
+    triggers, not_before = schedule.trigger_names(), schedule.not_before
 
-    def moment_of(line: Op) -> str:
-        return str(line.value[0] if line.f == "role" else line.value)
+    def get_trigger(event: Op) -> str:
+        return str(event.value[0] if event.f == "role" else event.value)
 
-    def fits(line: Op) -> bool:
-        return moment_of(line) in awaited and line.time >= (not_before or 0)
+    def is_trigger(event: Op) -> bool:
+        return get_trigger(event) in triggers and event.time >= (not_before or 0)
 
-    def strike(begin: Op, line: Op) -> Iterable[Any]:
-        moment, node = moment_of(line), str(line.node)
-        words = line.observed or (f"becomes {moment}" if line.f == "role" else f"says {moment}")
-        targets = target.at_node(begin.value["targets"], node)
-        said = {"targets": targets, "moment": f"{node} {words}", "moment_at": line.time}
+    def inject(start_op: Op, event: Op) -> Iterable[Any]:
+        trigger, node = get_trigger(event), str(event.node)
+        description = event.observed or (
+            f"becomes {trigger}" if event.f == "role" else f"says {trigger}"
+        )
+        targets = target.bind_trigger_node(start_op.value["targets"], node)
+        trigger_fields = {
+            "targets": targets,
+            "moment": f"{node} {description}",
+            "moment_at": event.time,
+        }
         # A nanosecond later, so that the same fault at a fixed time also comes after the moment.
         # A simulated program stands still for its fault, and must not wait for a timer.
-        pause = schedule.trigger_delay or int(verb_of(moment) not in OF_PROGRAMS)
-        begin = replace(begin, value=begin.value | said)
-        return gen.sleep(pause), *round_(begin, span, end)
+        delay = schedule.trigger_delay or int(trigger_verb(trigger) not in PROGRAM_VERBS)
+        start_op = replace(start_op, value=start_op.value | trigger_fields)
+        return gen.sleep(delay), *cycle(start_op, duration, stop_op)
 
-    for begin in begins:
+    for start_op in start_ops:
         if schedule.interval:
             yield gen.sleep(round(schedule.interval * rng.uniform(0.5, 1.5)))
-        yield gen.when(fits, partial(strike, begin))
+        yield gen.when(is_trigger, partial(inject, start_op))
         if not_before is not UNSET:
             return
 
 
-def _by_the_clock(
-    begins: Iterator[Op], end: Op, at: Nanos, span: Nanos, every: Nanos | None, round_: Round
+def _schedule_at_fixed_times(
+    start_ops: Iterator[Op],
+    stop_op: Op,
+    at: Nanos,
+    duration: Nanos,
+    every: Nanos | None,
+    cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Start at fixed times after the run's start, stop `span` after the start was done."""
-    for begin in begins:
-        yield from (gen.until(at), *round_(begin, span, end))
+    """Start at fixed times after the run's start, stop `duration` after the start was done."""
+    for start_op in start_ops:
+        yield from (gen.until(at), *cycle(start_op, duration, stop_op))
         if every is None:
             return
         at += every
 
 
-def _at_random(
-    begins: Iterator[Op], end: Op, gap: Nanos, rng: Random, most: Nanos, round_: Round
+def _schedule_randomly(
+    start_ops: Iterator[Op],
+    stop_op: Op,
+    mean_gap: Nanos,
+    rng: Random,
+    max_duration: Nanos,
+    cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Start and stop in turn, without end, with a gap before each, before a stop of `most` ns."""
-    for begin in begins:
-        rests, lasts = (round(gap * rng.uniform(0.5, 1.5)) for _ in range(2))
-        yield from (gen.sleep(rests), *round_(begin, min(lasts, most), end))
+    """Start and stop in turn, without end, with a gap before each, before a stop of `max_duration` ns."""
+    for start_op in start_ops:
+        gap, duration = (round(mean_gap * rng.uniform(0.5, 1.5)) for _ in range(2))
+        yield from (gen.sleep(gap), *cycle(start_op, min(duration, max_duration), stop_op))
 
 
-def cut_off(nodes: Sequence[NodeId], cut: Collection[Link]) -> frozenset[NodeId]:
+def find_isolated_nodes(
+    nodes: Sequence[NodeId], dropped_links: Collection[DirectedLink]
+) -> frozenset[NodeId]:
     """The nodes that talk with fewer than a majority, themselves included, without these links.
 
-    >>> cut_off(["n1", "n2", "n3"], [("n1", "n2"), ("n1", "n3")])
+    >>> find_isolated_nodes(["n1", "n2", "n3"], [("n1", "n2"), ("n1", "n3")])
     frozenset({'n1'})
     """
 
-    def talks(a: NodeId, b: NodeId) -> bool:
-        return (a, b) not in cut and (b, a) not in cut
+    def is_connected(a: NodeId, b: NodeId) -> bool:
+        return (a, b) not in dropped_links and (b, a) not in dropped_links
 
-    return frozenset(a for a in nodes if sum(talks(a, b) for b in nodes) <= len(nodes) // 2)
+    return frozenset(a for a in nodes if sum(is_connected(a, b) for b in nodes) <= len(nodes) // 2)
 
 
-class Composed:
+class CompositeNemesis:
     """Several nemeses as one: each op goes to the package that it names. It remembers which links
     are cut, so that each package sees whom the others have cut off."""
 
-    def __init__(self, parts: Mapping[str, Nemesis]) -> None:
-        self._parts = parts
-        self.needs = frozenset(need for part in parts.values() for need in part.needs)
-        self.asks = frozenset(f for part in parts.values() for f in part.asks)
-        deeds: list[frozenset[str]] = [
-            getattr(part, "disturbs", frozenset()) for part in parts.values()
+    def __init__(self, nemeses: Mapping[str, Nemesis]) -> None:
+        self._nemeses = nemeses
+        self.required_actions = frozenset(
+            action for nemesis in nemeses.values() for action in nemesis.required_actions
+        )
+        self.required_operations = frozenset(
+            f for nemesis in nemeses.values() for f in nemesis.required_operations
+        )
+        link_effects: list[frozenset[str]] = [
+            getattr(nemesis, "disturbs", frozenset()) for nemesis in nemeses.values()
         ]
-        self.disturbs: frozenset[str] = frozenset().union(*deeds)
-        self._cuts: dict[str, Sequence[Link]] = {}  # in force, by tag
+        self.disturbs: frozenset[str] = frozenset().union(*link_effects)
+        self._dropped_links: dict[str, Sequence[DirectedLink]] = {}  # in force, by tag
 
-    def plan(self, op: Op, view: View, rng: Random) -> Actions:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """The actions that the op's own package plans."""
-        service, word = target.in_service(op.value.get("targets"))
+        service, local_target = target.split_service(op.value.get("targets"))
         if service:
-            view, op = view.of(service), replace(op, value={**op.value, "targets": word})
-        links = {link for links in self._cuts.values() for link in links}
-        view = replace(view, cut_off=cut_off(view.nodes, links))
-        return self._parts[op.value["package"]].plan(op, view, rng)
+            view, op = (
+                view.for_service(service),
+                replace(op, value={**op.value, "targets": local_target}),
+            )
+        links = {link for links in self._dropped_links.values() for link in links}
+        view = replace(view, isolated=find_isolated_nodes(view.nodes, links))
+        return self._nemeses[op.value["package"]].plan_actions(op, view, rng)
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """The completion that the op's own package makes."""
-        for action, outcome in zip(actions, outcomes, strict=True):
-            if isinstance(action, Cut) and outcome.done:
-                self._cuts[action.tag] = action.links
-            elif isinstance(action, Mend) and outcome.done:
-                self._cuts.pop(action.tag, None)
-        return self._parts[op.value["package"]].done(op, actions, outcomes)
+        for action, result in zip(actions, results, strict=True):
+            if isinstance(action, DropLinks) and result.applied:
+                self._dropped_links[action.tag] = action.links
+            elif isinstance(action, HealLinks) and result.applied:
+                self._dropped_links.pop(action.tag, None)
+        return self._nemeses[op.value["package"]].complete_op(op, actions, results)
 
 
-def _heals_late(part: Package) -> tuple[bool, bool]:
-    needs = part.nemesis.needs
-    return Administer in needs, Start not in needs
+def _heal_order(package: NemesisPackage) -> tuple[bool, bool]:
+    actions = package.nemesis.required_actions
+    return RunAdminOp in actions, StartNode not in actions
 
 
-def compose(packages: Sequence[Package]) -> Package:
+def compose_packages(packages: Sequence[NemesisPackage]) -> NemesisPackage:
     """Several packages as one, whose faults may overlap. Their names must differ. What takes the
     system's help to heal is healed last, when nothing else hinders it, and nodes that are down
     before members."""
-    ends = sorted(packages, key=_heals_late)
-    parts = {part.name: part.nemesis for part in packages}
-    assert len(parts) == len(packages), "two packages of one name"
-    return Package(
-        "+".join(parts),
-        Composed(parts),
-        gen.any(*[part.generator for part in packages]),
-        [part.final_generator for part in ends],
+    heal_order = sorted(packages, key=_heal_order)
+    nemeses = {package.name: package.nemesis for package in packages}
+    assert len(nemeses) == len(packages), "two packages of one name"
+    return NemesisPackage(
+        "+".join(nemeses),
+        CompositeNemesis(nemeses),
+        gen.any(*[package.generator for package in packages]),
+        [package.final_generator for package in heal_order],
     )

@@ -1,6 +1,6 @@
 """Faults of nodes as processes: kill and start, pause and resume.
 
-A package ends only what it began: `start` starts the nodes that this package's `kill` ended, and
+A package ends only what it began: `start` starts the nodes that this package's `make_kill_nemesis` ended, and
 leaves a node alone that another package holds down. A node that was paused and then killed by
 another package is not resumed: whoever killed it starts it.
 """
@@ -10,55 +10,69 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from random import Random
 
-from weaklink.harness.contracts.nemesis import Action, Kill, Pause, Resume, Start, View
+from weaklink.harness.contracts.nemesis import (
+    Action,
+    ClusterView,
+    KillNode,
+    PauseNode,
+    ResumeNode,
+    StartNode,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import target
-from weaklink.nemesis.base import Holding
-from weaklink.nemesis.options import Fault, TargetedOptions
+from weaklink.nemesis.base import NodeFaultNemesis
+from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 
 
-class Process(Holding):
+class ProcessNemesis(NodeFaultNemesis):
     """Kill and start, or pause and resume, by the actions it is made with."""
 
     def __init__(
         self,
-        fault: str,
-        begin: str,
-        strike: Callable[[NodeId], Action],
-        undo: Callable[[NodeId], Action],
-        words: str = "",
+        kind: str,
+        start_f: str,
+        make_action: Callable[[NodeId], Action],
+        make_undo_action: Callable[[NodeId], Action],
+        description: str = "",
     ) -> None:
-        super().__init__(fault, begin, frozenset({type(strike("n1")), type(undo("n1"))}), words)
-        self._strike, self._undo = strike, undo
+        super().__init__(
+            kind,
+            start_f,
+            frozenset({type(make_action("n1")), type(make_undo_action("n1"))}),
+            description,
+        )
+        self._make_action, self._make_undo_action = make_action, make_undo_action
 
-    def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Strike the targets that this package does not hold yet; or undo all that it holds."""
-        self._held = tuple(node for node in self._held if self._is_hit(node, view))
-        if op.f != self._begin:
-            return [self._undo(node) for node in self._held]
-        nodes, nobody = target.aim(op, view, rng, view.runs)
-        self.why = f"{' '.join(nodes)} is hit already" if nodes else nobody
-        return [self._strike(node) for node in nodes if node not in self._held]
+        self._affected = tuple(
+            node for node in self._affected if self._is_still_affected(node, view)
+        )
+        if op.f != self._start_f:
+            return [self._make_undo_action(node) for node in self._affected]
+        nodes, no_target_reason = target.select_nodes(op, view, rng, view.is_running)
+        self.skip_reason = f"{' '.join(nodes)} is hit already" if nodes else no_target_reason
+        return [self._make_action(node) for node in nodes if node not in self._affected]
 
-    def _is_hit(self, node: NodeId, view: View) -> bool:
+    def _is_still_affected(self, node: NodeId, view: ClusterView) -> bool:
         """Whether a node is still as this package left it."""
-        return node in view.paused if self._fault == "pause" else node not in view.up
+        return node in view.paused if self._kind == "pause" else node not in view.up
 
 
-def kill() -> Process:
+def make_kill_nemesis() -> ProcessNemesis:
     """SIGKILL, and a start from what was persisted."""
-    return Process("kill", "kill", Kill, Start)
+    return ProcessNemesis("kill", "kill", KillNode, StartNode)
 
 
-def pause() -> Process:
+def make_pause_nemesis() -> ProcessNemesis:
     """The fault that pauses nodes by SIGSTOP, and resumes them by SIGCONT."""
-    return Process("pause", "pause", Pause, Resume)
+    return ProcessNemesis("pause", "pause", PauseNode, ResumeNode)
 
 
 class PauseOptions(TargetedOptions):
     """Pause nodes with SIGSTOP, and resume them with SIGCONT when the fault ends."""
 
 
-def pause_fault(options: PauseOptions) -> Fault:
-    return Fault(pause(), "pause", "resume")
+def pause_fault(options: PauseOptions) -> FaultDefinition:
+    return FaultDefinition(make_pause_nemesis(), "pause", "resume")

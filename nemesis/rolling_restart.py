@@ -15,83 +15,106 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Duration
 from weaklink.harness.contracts.nemesis import (
     Action,
-    Actions,
-    Administer,
-    Change,
+    ActionPlan,
+    ActionResult,
+    ClusterView,
     Nemesis,
-    Outcome,
-    Start,
-    Terminate,
-    View,
+    Reconfigure,
+    RunAdminOp,
+    StartNode,
+    TerminateNode,
 )
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 from weaklink.nemesis import completion, target
-from weaklink.nemesis.membership import Acting
-from weaklink.nemesis.options import Fault, TargetedOptions
-from weaklink.nemesis.process import Process
+from weaklink.nemesis.membership import ActionGenerator
+from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+from weaklink.nemesis.process import ProcessNemesis
 
-DOWNTIME = 100 * MS  # of each node, unless the plan gives a `duration`
-NEXT = "next"  # the target of an op that undoes a fault of one node more
+DEFAULT_DOWNTIME = 100 * MS  # of each node, unless the plan gives a `duration`
+NEXT_NODE = "next"  # the target of an op that undoes a fault of one node more
 
 
-class InTurn:
+class RollingNemesis:
     """A fault that hits its targets one after another, in a random order, `each` ns apart: each op
     that begins it hits the next one. None is hit any more once a node has not come back.
 
     A node is well again before the next is hit; or where there is a way `back`, that begins when
-    all are hit, and leads one after another, too. `lasts` is how long one is hit, or all are.
+    all are hit, and leads one after another, too. `default_duration` is how long one is hit, or all are.
     """
 
     def __init__(
-        self, inner: Nemesis, begin: str, each: Nanos, lasts: Nanos, back: Upgrade | None = None
+        self,
+        inner: Nemesis,
+        start_f: str,
+        node_interval: Nanos,
+        default_duration: Nanos,
+        rollback: UpgradeNemesis | None = None,
     ) -> None:
-        self.needs, self.asks = inner.needs, inner.asks
-        self.lasts = lasts
-        self._inner, self._begin, self._each, self._back = inner, begin, each, back
-        self._left: tuple[NodeId, ...] = ()  # whose turn is to come
+        self.required_actions, self.required_operations = (
+            inner.required_actions,
+            inner.required_operations,
+        )
+        self.default_duration = default_duration
+        self._inner, self._start_f, self._node_interval, self._rollback = (
+            inner,
+            start_f,
+            node_interval,
+            rollback,
+        )
+        self._remaining: tuple[NodeId, ...] = ()  # whose turn is to come
 
-    def round_(self, begin: Op, span: Nanos, end: Op) -> Iterable[Any]:
+    def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
         """All that happens from the first start to the last stop (nemesis.package)."""
-        rest, lasts, back = gen.sleep(self._each), gen.sleep(span), self._back
-        if back is None:
-            one = (begin, lasts, end)
-            return (*one, lambda _: (rest, *one) if self._left else None)
-        one_back = replace(end, value={**end.value, "targets": NEXT})
+        wait, hold, rollback = gen.sleep(self._node_interval), gen.sleep(duration), self._rollback
+        if rollback is None:
+            cycle = (start_op, hold, stop_op)
+            return (*cycle, lambda _: (wait, *cycle) if self._remaining else None)
+        roll_back_next = replace(stop_op, value={**stop_op.value, "targets": NEXT_NODE})
         return (
-            *(begin, lambda _: (rest, begin) if self._left else None),
-            lasts,
-            *(one_back, lambda _: (rest, one_back) if back.to_go_back else None),
+            *(start_op, lambda _: (wait, start_op) if self._remaining else None),
+            hold,
+            *(
+                roll_back_next,
+                lambda _: (wait, roll_back_next) if rollback.rollback_nodes else None,
+            ),
         )
 
-    def plan(self, op: Op, view: View, rng: Random) -> Actions:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """Begin with the next node, or with the first of new targets; or undo."""
-        if op.f == self._begin:
-            if not self._left:
-                nodes, _ = target.aim(op, view, rng, view.runs)
-                self._left = tuple(rng.sample(nodes, len(nodes)))
-            if self._left:
-                node, *left = self._left
-                self._left = tuple(left)
+        if op.f == self._start_f:
+            if not self._remaining:
+                nodes, _ = target.select_nodes(op, view, rng, view.is_running)
+                self._remaining = tuple(rng.sample(nodes, len(nodes)))
+            if self._remaining:
+                node, *remaining = self._remaining
+                self._remaining = tuple(remaining)
                 op = replace(op, value={**op.value, "targets": node})
-        return self._inner.plan(op, view, rng)
+        return self._inner.plan_actions(op, view, rng)
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """What the fault itself reports."""
-        failed = [a for a, o in zip(actions, outcomes, strict=True) if not o.done]
-        is_out = bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], Administer)
-        if is_out or any(isinstance(action, Start) for action in failed):
-            self._left = ()
-        return self._inner.done(op, actions, outcomes)
+        failed = [a for a, r in zip(actions, results, strict=True) if not r.applied]
+        admin_op_failed = (
+            bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], RunAdminOp)
+        )
+        if admin_op_failed or any(isinstance(action, StartNode) for action in failed):
+            self._remaining = ()
+        return self._inner.complete_op(op, actions, results)
 
 
-def restart(grace: Nanos, begin: str = "restart") -> Process:
+def make_restart_nemesis(grace_period: Nanos, start_f: str = "restart") -> ProcessNemesis:
     """SIGTERM, and a start from what was persisted, after which the node serves."""
-    return Process(begin, begin, partial(Terminate, grace=grace), partial(Start, serves=True))
+    return ProcessNemesis(
+        start_f,
+        start_f,
+        partial(TerminateNode, grace_period=grace_period),
+        partial(StartNode, wait_until_ready=True),
+    )
 
 
-class Upgrade:
+class UpgradeNemesis:
     """upgrade restarts a node with other options of the system; roll-back restarts it, or all that
     this package has upgraded, as the plan has them. A node that does not come up gets back what it
     ran with before, and nobody else is changed in that direction. Where an upgrade `stays`, nothing
@@ -100,71 +123,88 @@ class Upgrade:
     It remembers who is upgraded, and who does not run because of it.
     """
 
-    needs: frozenset[type] = frozenset({Change, Terminate, Start})
-    asks: frozenset[str] = frozenset()
+    required_actions: frozenset[type] = frozenset({Reconfigure, TerminateNode, StartNode})
+    required_operations: frozenset[str] = frozenset()
 
-    def __init__(self, to: Mapping[str, Any], grace: Nanos, *, stays: bool) -> None:
-        self._to, self._grace, self._stays = to, grace, stays
+    def __init__(
+        self, new_options: Mapping[str, Any], grace_period: Nanos, *, is_permanent: bool
+    ) -> None:
+        self._new_options, self._grace_period, self._is_permanent = (
+            new_options,
+            grace_period,
+            is_permanent,
+        )
         self._upgraded: tuple[NodeId, ...] = ()
         self._down: tuple[NodeId, ...] = ()
-        self._why = ""
+        self._skip_reason = ""
 
     @property
-    def to_go_back(self) -> tuple[NodeId, ...]:
+    def rollback_nodes(self) -> tuple[NodeId, ...]:
         """Who is to be rolled back."""
-        return () if self._stays else self._upgraded
+        return () if self._is_permanent else self._upgraded
 
-    def plan(self, op: Op, view: View, rng: Random) -> Acting:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
         """Restart the targets under other options; or under the plan's."""
         if op.f == "upgrade":
-            nodes, nobody = target.aim(op, view, rng)
-            self._why = "" if nodes else nobody
-            return self._restart(nodes, self._to)
-        is_one = op.value.get("targets") == NEXT
-        return self._restart(self.to_go_back[:1] if is_one else self.to_go_back, {})
+            nodes, no_target_reason = target.select_nodes(op, view, rng)
+            self._skip_reason = "" if nodes else no_target_reason
+            return self._restart(nodes, self._new_options)
+        is_single_node = op.value.get("targets") == NEXT_NODE
+        return self._restart(self.rollback_nodes[:1] if is_single_node else self.rollback_nodes, {})
 
-    def _restart(self, nodes: Sequence[NodeId], to: Mapping[str, Any]) -> Acting:
+    def _restart(self, nodes: Sequence[NodeId], options: Mapping[str, Any]) -> ActionGenerator:
         """Restart nodes; one that another fault holds down is changed when that starts it."""
         for node in self._down:
             yield from self._start(node)
         for node in nodes:
-            before = self._to if node in self._upgraded else {}
-            if not (yield from self._change(node, to)):
+            old_options = self._new_options if node in self._upgraded else {}
+            if not (yield from self._reconfigure(node, options)):
                 continue
-            if not (yield Terminate(node, self._grace)).done or (yield from self._start(node)):
+            if not (yield TerminateNode(node, self._grace_period)).applied or (
+                yield from self._start(node)
+            ):
                 continue
-            self._stays = not to
-            yield from self._change(node, before)
+            self._is_permanent = not options
+            yield from self._reconfigure(node, old_options)
             yield from self._start(node)
             return
 
-    def _change(self, node: NodeId, to: Mapping[str, Any]) -> Generator[Action, Outcome, bool]:
-        is_changed = (yield Change(node, to)).done
+    def _reconfigure(
+        self, node: NodeId, options: Mapping[str, Any]
+    ) -> Generator[Action, ActionResult, bool]:
+        is_changed = (yield Reconfigure(node, options)).applied
         if is_changed:
             others = tuple(other for other in self._upgraded if other != node)
-            self._upgraded = (*others, node) if to else others
+            self._upgraded = (*others, node) if options else others
         return is_changed
 
-    def _start(self, node: NodeId) -> Generator[Action, Outcome, bool]:
-        is_up = (yield Start(node, serves=True)).done
+    def _start(self, node: NodeId) -> Generator[Action, ActionResult, bool]:
+        is_up = (yield StartNode(node, wait_until_ready=True)).applied
         others = tuple(other for other in self._down if other != node)
         self._down = others if is_up else (*others, node)
         return is_up
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Installed with the nodes that were upgraded, healed with those that were rolled back. The
         proof has how they ended, and their versions before and after."""
-        pairs = zip(actions, outcomes, strict=True)
-        changed = dict.fromkeys(a.node for a, o in pairs if isinstance(a, Change) and o.done)
+        pairs = zip(actions, results, strict=True)
+        changed = dict.fromkeys(
+            a.node for a, r in pairs if isinstance(a, Reconfigure) and r.applied
+        )
         if op.f != "upgrade":
             nodes = tuple(node for node in changed if node not in self._upgraded)
-            return completion.ended(op, "upgrade", outcomes, targets=nodes)
+            return completion.complete_stop(op, "upgrade", results, targets=nodes)
         nodes = tuple(node for node in changed if node in self._upgraded)
         if not nodes:
-            outcomes = [outcome for outcome in outcomes if not outcome.done]
-        shape = " ".join(nodes)
-        return completion.started(
-            op, "upgrade", outcomes, targets=nodes, shape=shape, why=self._why
+            results = [result for result in results if not result.applied]
+        description = " ".join(nodes)
+        return completion.complete_start(
+            op,
+            "upgrade",
+            results,
+            targets=nodes,
+            description=description,
+            skip_reason=self._skip_reason,
         )
 
 
@@ -184,9 +224,14 @@ class RestartOptions(RollingOptions):
     """Restart nodes one at a time. `duration` (default: 100 ms) is each node's downtime."""
 
 
-def restart_fault(options: RestartOptions) -> Fault:
-    nemesis = InTurn(restart(options.grace_period), "restart", options.node_interval, DOWNTIME)
-    return Fault(nemesis, "restart", "restarted")
+def restart_fault(options: RestartOptions) -> FaultDefinition:
+    nemesis = RollingNemesis(
+        make_restart_nemesis(options.grace_period),
+        "restart",
+        options.node_interval,
+        DEFAULT_DOWNTIME,
+    )
+    return FaultDefinition(nemesis, "restart", "restarted")
 
 
 class UpgradeOptions(RollingOptions):
@@ -201,10 +246,10 @@ class UpgradeOptions(RollingOptions):
     to: Annotated[dict[str, Any], Meta(min_length=1)]
 
 
-def upgrade_fault(options: UpgradeOptions) -> Fault:
+def upgrade_fault(options: UpgradeOptions) -> FaultDefinition:
     is_random = options.at is UNSET and options.trigger is UNSET
-    inner = Upgrade(
-        options.to, options.grace_period, stays=options.duration is UNSET and not is_random
+    inner = UpgradeNemesis(
+        options.to, options.grace_period, is_permanent=options.duration is UNSET and not is_random
     )
-    nemesis = InTurn(inner, "upgrade", options.node_interval, FOREVER, inner)
-    return Fault(nemesis, "upgrade", "roll-back")
+    nemesis = RollingNemesis(inner, "upgrade", options.node_interval, FOREVER, inner)
+    return FaultDefinition(nemesis, "upgrade", "roll-back")

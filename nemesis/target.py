@@ -1,7 +1,7 @@
 """Whom a fault hits: a node, a list, a role or a count becomes names of nodes.
 
-A plan's `targets` are checked (`check`), one is drawn for each start (`draws`), and when the fault
-begins that one is turned into nodes (`aim`).
+A plan's `targets` are checked (`check`), one is drawn for each start (`cycle_targets`), and when the fault
+begins that one is turned into nodes (`select_nodes`).
 """
 
 from __future__ import annotations
@@ -12,36 +12,43 @@ from itertools import product
 from random import Random
 from typing import Any
 
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
-    COUNTS,
+    COUNT_TARGETS,
     QUORUM_SAFE,
-    ROLES,
+    ROLE_TARGETS,
     TRIGGER_NODE,
-    View,
+    ClusterView,
 )
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
-ALSO = {"primary": "leader", "master": "leader", "replica": "follower", "backup": "follower"}
-SINGLE = (*ROLES, "one")  # words for one node: twice they mean two
+ROLE_SYNONYMS = {
+    "primary": "leader",
+    "master": "leader",
+    "replica": "follower",
+    "backup": "follower",
+}
+SINGLE_NODE_TARGETS = (*ROLE_TARGETS, "one")  # words for one node: twice they mean two
 
 
-def of(options: Mapping[str, Any]) -> Any:
+def get_targets(options: Mapping[str, Any]) -> Any:
     """A fault's `targets`: by default one node, or the node where its moment comes."""
     return options.get("targets", TRIGGER_NODE if "trigger" in options else "one")
 
 
-def aim(
-    op: Op, view: View, rng: Random, is_fit: Callable[[NodeId], bool] | None = None
+def select_nodes(
+    op: Op, view: ClusterView, rng: Random, is_eligible: Callable[[NodeId], bool] | None = None
 ) -> tuple[tuple[NodeId, ...], str]:
     """The nodes that a start op hits now, and what to say if there are none. A count is drawn from
     the nodes that are fit."""
-    fit = [*filter(is_fit, view.nodes)] if is_fit else None
-    return nodes_of(op.value["targets"], view, rng, fit), nobody(op.value["targets"])
+    eligible = [*filter(is_eligible, view.nodes)] if is_eligible else None
+    return resolve_nodes(op.value["targets"], view, rng, eligible), explain_no_match(
+        op.value["targets"]
+    )
 
 
 def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionError]:
@@ -52,16 +59,16 @@ def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionErro
             role, a count, a list of these that are hit together, or a grudge.
         shapes: Additional words that this fault accepts as a target.
     """
-    words = (*ROLES, *COUNTS, TRIGGER_NODE)
+    keywords = (*ROLE_TARGETS, *COUNT_TARGETS, TRIGGER_NODE)
     is_choice = isinstance(targets, list) and not _is_group(targets)
-    for index, target in enumerate(alternatives(targets)):
+    for index, target in enumerate(list_alternatives(targets)):
         path: OptionPath = ("targets", index) if is_choice else ("targets",)
         if isinstance(target, dict):
             yield from _check_grudge(path, target)
         elif isinstance(target, list):
-            yield from _check_group(path, target, words, shapes)
+            yield from _check_group(path, target, keywords, shapes)
         else:
-            yield from _check_word(path, in_service(target)[1], (*words, *shapes))
+            yield from _check_keyword(path, split_service(target)[1], (*keywords, *shapes))
         if is_choice and isinstance(targets[index], str) and target in targets[:index]:
             message = (
                 f"{target} is named twice, in a list of which each start picks one entry. "
@@ -71,35 +78,41 @@ def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionErro
             yield OptionError(path, message)
 
 
-def _check_word(path: OptionPath, word: str, words: Sequence[str]) -> Iterator[OptionError]:
-    if word not in words and not is_node(word):
-        hint = f"did you mean {ALSO[word]!r}?" if word in ALSO else nearest(word, set(words))
-        yield OptionError(path, f"unknown target {word!r}: {hint}", OptionCode.UNKNOWN_NAME)
+def _check_keyword(
+    path: OptionPath, keyword: str, keywords: Sequence[str]
+) -> Iterator[OptionError]:
+    if keyword not in keywords and not is_node_name(keyword):
+        hint = (
+            f"did you mean {ROLE_SYNONYMS[keyword]!r}?"
+            if keyword in ROLE_SYNONYMS
+            else suggest_spelling(keyword, set(keywords))
+        )
+        yield OptionError(path, f"unknown target {keyword!r}: {hint}", OptionCode.UNKNOWN_NAME)
 
 
 def _check_group(
-    path: OptionPath, group: Sequence[str], words: Sequence[str], shapes: Sequence[str]
+    path: OptionPath, group: Sequence[str], keywords: Sequence[str], shapes: Sequence[str]
 ) -> Iterator[OptionError]:
-    if all(map(is_node, group)):
+    if all(map(is_node_name, group)):
         yield from _check_nodes(path, group)
         return
     for index, target in enumerate(group):
-        _, word = in_service(target)
-        at = (*path, index)
-        if word in (QUORUM_SAFE, *shapes):
-            yield OptionError(at, f"{word} cannot be hit together with others")
+        _, keyword = split_service(target)
+        entry_path = (*path, index)
+        if keyword in (QUORUM_SAFE, *shapes):
+            yield OptionError(entry_path, f"{keyword} cannot be hit together with others")
         elif target not in group[:index]:
-            yield from _check_word(at, word, words)
-        elif word not in SINGLE:
-            yield OptionError(at, f"{target} is named twice: only a role or `one` can be")
+            yield from _check_keyword(entry_path, keyword, keywords)
+        elif keyword not in SINGLE_NODE_TARGETS:
+            yield OptionError(entry_path, f"{target} is named twice: only a role or `one` can be")
 
 
 def _check_grudge(path: OptionPath, grudge: Mapping[str, Sequence[str]]) -> Iterator[OptionError]:
     yield from _check_nodes(path, list(grudge))
-    for node, refused in grudge.items():
-        if nodes := [name for name in refused if name != CLIENTS]:
+    for node, blocked in grudge.items():
+        if nodes := [name for name in blocked if name != CLIENTS]:
             yield from _check_nodes((*path, node), nodes)
-        if node in refused:
+        if node in blocked:
             yield OptionError((*path, node), f"{node} cannot drop its own messages")
 
 
@@ -107,63 +120,63 @@ def _check_nodes(path: OptionPath, names: Sequence[str]) -> Iterator[OptionError
     if not names:
         yield OptionError(path, "no node is named")
     for name in names:
-        if not is_node(name):
+        if not is_node_name(name):
             message = f"expected a node's name such as n1, got {name!r}"
             yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
     if len(set(names)) < len(names):
         yield OptionError(path, f"a node is named twice in {' '.join(names)}")
 
 
-def is_node(word: Any) -> bool:
+def is_node_name(name: Any) -> bool:
     """Whether a word is a node's name (n3, api1) or a manager's (m1), and no role nor count."""
     return (
-        isinstance(word, str) and re.fullmatch(r"[a-z][\w-]*?(?<!\d)(0|[1-9]\d*)", word) is not None
+        isinstance(name, str) and re.fullmatch(r"[a-z][\w-]*?(?<!\d)(0|[1-9]\d*)", name) is not None
     )
 
 
-def has_words(target: Any) -> bool:
+def is_symbolic_group(target: Any) -> bool:
     """Whether a target is a list with a role or a count in it."""
-    return isinstance(target, list) and not all(map(is_node, target))
+    return isinstance(target, list) and not all(map(is_node_name, target))
 
 
-def in_service(target: Any) -> tuple[str, Any]:
+def split_service(target: Any) -> tuple[str, Any]:
     """The service that a target is of, "" where none is named, and the target within it.
 
-    >>> in_service("db.leader"), in_service("leader")
+    >>> split_service("db.leader"), split_service("leader")
     (('db', 'leader'), ('', 'leader'))
     """
     if not isinstance(target, str) or "." not in target:
         return "", target
-    service, _, word = target.partition(".")
-    return service, word
+    service, _, local_target = target.partition(".")
+    return service, local_target
 
 
-def spelled_out(
+def expand_services(
     options: Mapping[str, Any], services: Mapping[str, Sequence[NodeId]]
 ) -> Mapping[str, Any]:
     """A fault's options in which names of services stand for their nodes: as a target for all of
     them, as the end of a link for each.
 
-    >>> spelled_out({"targets": "api", "links": [["api", "db"]]}, {"api": ["api1"], "db": ["db1"]})
+    >>> expand_services({"targets": "api", "links": [["api", "db"]]}, {"api": ["api1"], "db": ["db1"]})
     {'targets': 'api.all', 'links': [['api1', 'db1']]}
     """
 
-    def aimed(target: Any) -> Any:
+    def expand_target(target: Any) -> Any:
         if isinstance(target, list):
-            return [aimed(one) for one in target]
+            return [expand_target(entry) for entry in target]
         return f"{target}.all" if isinstance(target, str) and target in services else target
 
-    def between(pair: Any) -> list[Any]:
+    def expand_link(pair: Any) -> list[Any]:
         if not isinstance(pair, list) or not all(isinstance(end, str) for end in pair):
             return [pair]
         return list(map(list, product(*(services.get(end, [end]) for end in pair))))
 
-    written = dict(options)
+    expanded = dict(options)
     if "targets" in options:
-        written["targets"] = aimed(options["targets"])
+        expanded["targets"] = expand_target(options["targets"])
     if isinstance(links := options.get("links"), list):
-        written["links"] = [link for pair in links for link in between(pair)]
-    return written
+        expanded["links"] = [link for pair in links for link in expand_link(pair)]
+    return expanded
 
 
 def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str]]:
@@ -178,138 +191,154 @@ def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[Opti
         for index, entry in enumerate(targets):
             yield from names_with_paths(entry, (*path, index))
     elif isinstance(targets, dict):
-        for node, refused in targets.items():
+        for node, blocked in targets.items():
             yield (*path, node), node
-            yield from names_with_paths(refused, (*path, node))
+            yield from names_with_paths(blocked, (*path, node))
 
 
-def alternatives(targets: Any) -> list[Any]:
+def list_alternatives(targets: Any) -> list[Any]:
     """The targets one of which is drawn at each start. A list of node names is one target, and so
     is a list of one word several times.
 
-    >>> alternatives(["leader", ["one"]]), alternatives(["follower", "follower"])
+    >>> list_alternatives(["leader", ["one"]]), list_alternatives(["follower", "follower"])
     (['leader', 'one'], [['follower', 'follower']])
     """
     if not isinstance(targets, list) or _is_group(targets):
         return [targets]
-    is_word = [isinstance(one, list) and len(one) == 1 and not is_node(one[0]) for one in targets]
-    return [one[0] if alone else one for one, alone in zip(targets, is_word, strict=True)]
+    is_singleton = [
+        isinstance(entry, list) and len(entry) == 1 and not is_node_name(entry[0])
+        for entry in targets
+    ]
+    return [
+        entry[0] if unwrap else entry for entry, unwrap in zip(targets, is_singleton, strict=True)
+    ]
 
 
-def first_node(options: Mapping[str, Any], system: System) -> NodeId:
+def find_first_node(options: Mapping[str, Any], system: System) -> NodeId:
     """The first node of the service that a fault aims at; "" where there is no such service."""
-    service, _ = in_service(alternatives(of(options))[0])
+    service, _ = split_service(list_alternatives(get_targets(options))[0])
     nodes = system.services.get(service, ()) if service else system.nodes
     return next(iter(nodes), "")
 
 
 def _is_group(targets: list[Any]) -> bool:
-    if all(map(is_node, targets)):
+    if all(map(is_node_name, targets)):
         return True
     return isinstance(targets[0], str) and 1 < len(targets) == targets.count(targets[0])
 
 
 def has_trigger_node(targets: Any) -> bool:
     """Whether targets name the node at which a moment came."""
-    return bool(at_node(targets, "") != targets)
+    return bool(bind_trigger_node(targets, "") != targets)
 
 
-def at_node(targets: Any, node: NodeId) -> Any:
+def bind_trigger_node(targets: Any, node: NodeId) -> Any:
     """The targets for a moment that came at this node.
 
-    >>> at_node(["trigger-node", "leader"], "n2")
+    >>> bind_trigger_node(["trigger-node", "leader"], "n2")
     ['n2', 'leader']
     """
     if isinstance(targets, list):
-        return [at_node(one, node) for one in targets]
+        return [bind_trigger_node(entry, node) for entry in targets]
     return node if targets == TRIGGER_NODE else targets
 
 
-def draws(targets: Any, rng: Random) -> Iterator[Any]:
+def cycle_targets(targets: Any, rng: Random) -> Iterator[Any]:
     """A target for each start, without end: all alternatives in a random order, then again, so
     that each comes up even in a short run."""
     while True:
-        order = alternatives(targets)
+        order = list_alternatives(targets)
         yield from rng.sample(order, len(order))
 
 
-def nodes_of(
-    target: Any, view: View, rng: Random, fit: Sequence[NodeId] | None = None
+def resolve_nodes(
+    target: Any, view: ClusterView, rng: Random, eligible: Sequence[NodeId] | None = None
 ) -> tuple[NodeId, ...]:
     """The nodes that a target names now, in name order; empty where nobody has the role.
 
-    Counts are of all replicas, drawn from those that are `fit` (all, if not given): managers are
+    Counts are of all replicas, drawn from those that are `eligible` (all, if not given): managers are
     hit only by role or name. A majority is the smallest one, a minority the largest that is none;
     `quorum-safe` is one without which a majority is still up and connected; `primaries` are all
     that take themselves for a leader or head, under whatever epoch.
     """
     if isinstance(target, list):
-        return _together(target, view, rng, fit)
-    if is_node(target):
+        return _resolve_group(target, view, rng, eligible)
+    if is_node_name(target):
         return (target,)
     if target == "primaries":
-        leading = {node for node, role in view.roles.items() if role.name in ("leader", "head")}
-        return tuple(node for node in view.nodes if node in leading & view.up)
-    if target in ROLES:
-        holders = _holders(target, view)
+        leaders = {node for node, role in view.roles.items() if role.name in ("leader", "head")}
+        return tuple(node for node in view.nodes if node in leaders & view.up)
+    if target in ROLE_TARGETS:
+        holders = _find_role_holders(target, view)
         return (rng.choice(holders),) if holders else ()
-    pool = view.nodes if fit is None else tuple(node for node in view.nodes if node in fit)
+    pool = (
+        view.nodes if eligible is None else tuple(node for node in view.nodes if node in eligible)
+    )
     if target == QUORUM_SAFE:
-        out = {n for n in view.nodes if not view.runs(n) or n in view.cut_off}
-        if len(out) >= (len(view.nodes) - 1) // 2:
-            pool = tuple(node for node in pool if node in out)
-    count = min(_count(target, len(view.nodes)), len(pool))
+        unavailable = {n for n in view.nodes if not view.is_running(n) or n in view.isolated}
+        if len(unavailable) >= (len(view.nodes) - 1) // 2:
+            pool = tuple(node for node in pool if node in unavailable)
+    count = min(_resolve_count(target, len(view.nodes)), len(pool))
     return tuple(sorted(rng.sample(pool, count)))
 
 
-def _together(
-    group: Sequence[str], view: View, rng: Random, fit: Sequence[NodeId] | None
+def _resolve_group(
+    group: Sequence[str], view: ClusterView, rng: Random, eligible: Sequence[NodeId] | None
 ) -> tuple[NodeId, ...]:
     """Other nodes for each word of a list; empty unless there are some for each."""
-    hit: set[NodeId] = {*filter(is_node, group)}
-    words = [in_service(target) for target in group if not is_node(target)]
-    for service, word in sorted(words, key=lambda pair: pair[1] in COUNTS):  # which can take any
-        seen = view.of(service) if service else view
-        if word in ROLES:
-            holders = [node for node in _holders(word, seen) if node not in hit]
+    selected: set[NodeId] = {*filter(is_node_name, group)}
+    symbolic = [split_service(target) for target in group if not is_node_name(target)]
+    # which can take any
+    for service, keyword in sorted(symbolic, key=lambda pair: pair[1] in COUNT_TARGETS):
+        service_view = view.for_service(service) if service else view
+        if keyword in ROLE_TARGETS:
+            holders = [
+                node for node in _find_role_holders(keyword, service_view) if node not in selected
+            ]
             nodes: Sequence[NodeId] = [rng.choice(holders)] if holders else []
         else:
-            able = [*filter(seen.runs, seen.nodes)] if service else fit
-            left = [node for node in (seen.nodes if able is None else able) if node not in hit]
-            nodes = nodes_of(word, seen, rng, left)
+            candidates = (
+                [*filter(service_view.is_running, service_view.nodes)] if service else eligible
+            )
+            remaining = [
+                node
+                for node in (service_view.nodes if candidates is None else candidates)
+                if node not in selected
+            ]
+            nodes = resolve_nodes(keyword, service_view, rng, remaining)
         if not nodes:
             return ()
-        hit.update(nodes)
-    return tuple(sorted(hit))
+        selected.update(nodes)
+    return tuple(sorted(selected))
 
 
-def nobody(target: Any) -> str:
+def explain_no_match(target: Any) -> str:
     """Why a target names no node now: nobody has the role, or of those that are counted none is
     fit.
 
-    >>> nobody("tail"), nobody("one")
+    >>> explain_no_match("tail"), explain_no_match("one")
     ('no node is tail now', 'no node is left to be hit')
     """
-    if target in ROLES:
+    if target in ROLE_TARGETS:
         return f"no node is {target} now"
     if isinstance(target, list):
         return f"there are too few nodes for {' and '.join(target)} now"
     return "no node is primary now" if target == "primaries" else "no node is left to be hit"
 
 
-def _holders(role: str, view: View) -> Sequence[NodeId]:
+def _find_role_holders(role: str, view: ClusterView) -> Sequence[NodeId]:
     """The nodes that have a role now. A follower is any replica that is up and does not lead; a
     manager is one that manages, or else any. Where several services have the role, it is that of
     the service whose nodes these are."""
     if role == "follower":
-        leading = set(view.with_role("leader"))
-        return [n for n in view.nodes if n in view.up and n not in leading]
-    holders = view.with_role(role)
-    own = [node for node in holders if node in view.nodes] if view.services else []
-    return own or holders or (view.managers if role == "manager" else ())
+        leaders = set(view.nodes_with_role("leader"))
+        return [n for n in view.nodes if n in view.up and n not in leaders]
+    holders = view.nodes_with_role(role)
+    in_this_service = [node for node in holders if node in view.nodes] if view.services else []
+    return in_this_service or holders or (view.managers if role == "manager" else ())
 
 
-def _count(word: str, n: int) -> int:
+def _resolve_count(keyword: str, n: int) -> int:
     """How many of n nodes a count means; at least one."""
     return {
         "one": 1,
@@ -318,4 +347,4 @@ def _count(word: str, n: int) -> int:
         "majority": n // 2 + 1,
         "minority-third": max(1, (n - 1) // 3),
         "all": n,
-    }[word]
+    }[keyword]

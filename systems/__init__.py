@@ -11,38 +11,40 @@ if __name__ != "weaklink.systems":  # found at a checkout's root: it would be a 
     raise ModuleNotFoundError("systems is imported as weaklink.systems", name="systems")
 
 REGISTRY: dict[str, str] = {
-    "toy": "weaklink.systems.toy:Toy",
-    "raft": "weaklink.systems.raft.store:RaftStore",
-    "zookeeper": "weaklink.systems.zookeeper.system:ZooKeeper",
+    "toy": "weaklink.systems.toy:ToySystem",
+    "raft": "weaklink.systems.raft.kv_store:RaftStore",
+    "zookeeper": "weaklink.systems.zookeeper.system:BundledZooKeeper",
     "craq": "weaklink.systems.craq.system:Craq",
-    "maelstrom": "weaklink.systems.maelstrom.system:Maelstrom",
+    "maelstrom": "weaklink.systems.maelstrom.system:MaelstromSystem",
 }
 
 # Foreign databases (docs/reference/databases.md), which are programs; few can be simulated.
-DATABASES: dict[str, str] = {
-    "zookeeper-server": "weaklink.systems.external.zookeeper:ZooKeeper",
-    "etcd": "weaklink.systems.external.etcd:Etcd",
-    "redis": "weaklink.systems.external.redis:Redis",
-    "valkey": "weaklink.systems.external.redis:Valkey",
-    "nats": "weaklink.systems.external.nats:Nats",
-    "rabbitmq": "weaklink.systems.external.rabbitmq:RabbitMQ",
-    "postgres": "weaklink.systems.external.postgres:Postgres",
-    "patroni": "weaklink.systems.external.patroni:Patroni",
-    "galera": "weaklink.systems.external.galera:Galera",
-    "program": "weaklink.systems.external.program:Program",
-    "services": "weaklink.systems.external.services:Services",
+EXTERNAL_SYSTEMS: dict[str, str] = {
+    "zookeeper-server": "weaklink.systems.external.zookeeper:ApacheZooKeeperSystem",
+    "etcd": "weaklink.systems.external.etcd:EtcdSystem",
+    "redis": "weaklink.systems.external.redis:RedisSystem",
+    "valkey": "weaklink.systems.external.redis:ValkeySystem",
+    "nats": "weaklink.systems.external.nats:NatsSystem",
+    "rabbitmq": "weaklink.systems.external.rabbitmq:RabbitMQSystem",
+    "postgres": "weaklink.systems.external.postgres:PostgresSystem",
+    "patroni": "weaklink.systems.external.patroni:PatroniSystem",
+    "galera": "weaklink.systems.external.galera:GaleraSystem",
+    "program": "weaklink.systems.external.program:ProgramSystem",
+    "services": "weaklink.systems.external.services:ServicesSystem",
 }
 
 # Modules with a system's planted variants (harness.contracts.workload), for `bug` in a plan.
-BUGS: dict[str, tuple[str, ...]] = {
+SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
     "craq": ("weaklink.bugs.craq", "weaklink.bugs.craq_rare"),
-    "raft": ("weaklink.bugs.raft", "weaklink.bugs.raft_store", "weaklink.bugs.raft_rare"),
+    "raft": ("weaklink.bugs.raft", "weaklink.bugs.raft_kv_store", "weaklink.bugs.raft_rare"),
     "zookeeper": ("weaklink.bugs.zookeeper", "weaklink.bugs.zookeeper_rare", "weaklink.bugs.raft"),
 }
 
 # Systems with commands of their own in `weaklink shell` (harness.shell.command_set),
 # "module:factory".
-SHELLS: dict[str, str] = {"zookeeper": "weaklink.systems.zookeeper.shell:Shell"}
+SHELL_COMMAND_SETS: dict[str, str] = {
+    "zookeeper": "weaklink.systems.zookeeper.shell:ZooKeeperCommandSet"
+}
 
 
 class SystemTraits(NamedTuple):
@@ -73,6 +75,6 @@ _TRAITS = {
 }
 
 
-def traits_of(name: str) -> SystemTraits:
+def get_system_traits(name: str) -> SystemTraits:
     """Return the traits of a system by its name in a plan. Nothing is imported."""
     return _TRAITS.get(name, SystemTraits())

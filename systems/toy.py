@@ -19,32 +19,32 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Options, Period
-from weaklink.harness.client.coroutine import Ask, Running, Script
+from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait
 from weaklink.harness.contracts.state_machine import (
-    ClientCore,
-    Core,
+    ClientStateMachine,
     Effect,
-    Note,
+    NodeStateMachine,
     Persist,
+    PersistSnapshot,
+    ReportState,
     Send,
     SetTimer,
-    Snapshot,
-    dump_of,
+    make_node_state,
 )
 from weaklink.harness.contracts.system import (
-    Carries,
+    CarriedOperations,
     StateMachineSystem,
     SystemCapabilities,
     node_names,
 )
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, fail, ok
 
-BEAT: Nanos = 100 * MS
-SILENCE: Nanos = 500 * MS  # not heard for so long: taken for dead
+HEARTBEAT_INTERVAL: Nanos = 100 * MS
+FAILURE_TIMEOUT: Nanos = 500 * MS  # not heard for so long: taken for dead
 
 
-class Request(Struct, frozen=True, gc=False, tag=True):
+class ToyRequest(Struct, frozen=True, gc=False, tag=True):
     """A client's operation. `client` and `id` name it for good: the same id is the same request."""
 
     client: str
@@ -54,7 +54,7 @@ class Request(Struct, frozen=True, gc=False, tag=True):
     value: Any = None
 
 
-class Reply(Struct, frozen=True, gc=False, tag=True):
+class ToyReply(Struct, frozen=True, gc=False, tag=True):
     """An answer: `error` is "" where the operation took effect; `version` is the key's."""
 
     id: int
@@ -63,7 +63,7 @@ class Reply(Struct, frozen=True, gc=False, tag=True):
     version: int = 0
 
 
-class Write(Struct, frozen=True, gc=False, tag=True):
+class ToyWrite(Struct, frozen=True, gc=False, tag=True):
     """The primary's update of one key: to the backups, and to the write-ahead file.
 
     `seq` numbers the primary's writes; it is the key's version too.
@@ -76,31 +76,33 @@ class Write(Struct, frozen=True, gc=False, tag=True):
     id: int
 
 
-class Written(Struct, frozen=True, gc=False, tag=True):
+class ToyWriteAck(Struct, frozen=True, gc=False, tag=True):
     """A backup has Write `seq` on disk."""
 
     seq: int
 
 
-class State(Struct, frozen=True, gc=False, tag=True):
+class ToyStateTransfer(Struct, frozen=True, gc=False, tag=True):
     """All a primary has (the last write of every key), for a backup that it had lost sight of."""
 
     seq: int
-    writes: tuple[Write, ...]
+    writes: tuple[ToyWrite, ...]
 
 
-class Adopted(Struct, frozen=True, gc=False, tag=True):
+class ToyStateAck(Struct, frozen=True, gc=False, tag=True):
     """A backup has thrown away what it had and taken State `seq` instead."""
 
     seq: int
 
 
-class Beat(Struct, frozen=True, gc=False, tag=True):
+class ToyHeartbeat(Struct, frozen=True, gc=False, tag=True):
     """From node to node: the sender lives."""
 
 
-Message = Request | Reply | Write | Written | State | Adopted | Beat
-Record = Write | State
+ToyMessage = (
+    ToyRequest | ToyReply | ToyWrite | ToyWriteAck | ToyStateTransfer | ToyStateAck | ToyHeartbeat
+)
+ToyRecord = ToyWrite | ToyStateTransfer
 
 
 class ToyOptions(Options):
@@ -115,257 +117,277 @@ class ToyOptions(Options):
     timeout: Period = SECOND
 
 
-class Toy(StateMachineSystem):
+class ToySystem(StateMachineSystem):
     """One register per key. With several nodes, a primary and backups that can split brain."""
 
     name = "toy"
     roles = frozenset({"leader", "follower"})
     supports = frozenset({"read", "write", "cas"})
-    message = Message
-    record = Record
-    capabilities = SystemCapabilities(carried_operations={Request: Carries("f", supports)})
+    message = ToyMessage
+    record = ToyRecord
+    capabilities = SystemCapabilities(
+        carried_operations={ToyRequest: CarriedOperations("f", supports)}
+    )
 
     def __init__(self, nodes: int = 1, options: ToyOptions = ToyOptions()) -> None:
         if nodes < 1:
             raise ValueError("nodes: at least one is needed")
         self.nodes = node_names(nodes)
         self.timeout = options.timeout
-        self.core = BUGS[options.bug] if options.bug else Node
+        self.node_class = SEEDED_BUGS[options.bug] if options.bug else ToyNode
 
-    def node(self, me: NodeId, rng: Random) -> Core:
+    def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
         """A new node."""
-        return self.core(me, self.nodes)
+        return self.node_class(node_id, self.nodes)
 
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """A client that stays with a node until that does not answer."""
-        return Script(_Client(me, home, self.nodes, self.timeout).run, timeout=self.timeout)
+        return CoroutineClient(
+            _ToyClient(client_id, home, self.nodes, self.timeout).run, timeout=self.timeout
+        )
 
 
-class Node:
+class ToyNode:
     """The core of one node: a register a key, and a belief about who is primary."""
 
-    def __init__(self, me: NodeId, members: Sequence[NodeId]) -> None:
-        self.me = me
-        self.others = tuple(m for m in members if m != me)
+    def __init__(self, node_id: NodeId, members: Sequence[NodeId]) -> None:
+        self.node_id = node_id
+        self.peers = tuple(m for m in members if m != node_id)
         self.seq = 0
-        self.last: dict[Any, Write] = {}  # key -> its last write
-        self.done: dict[str, Write] = {}  # client -> its last write: a request is done once
-        self.refused: dict[str, Reply] = {}  # client -> its last refused compare-and-set
-        self.log: list[Write] = []
-        self.heard: dict[NodeId, Nanos] = {}
-        self.primary = me
+        self.last_write_by_key: dict[Any, ToyWrite] = {}  # key -> its last write
+        # client -> its last write: a request is done once
+        self.last_write_by_client: dict[str, ToyWrite] = {}
+        self.last_rejection: dict[str, ToyReply] = {}  # client -> its last refused compare-and-set
+        self.log: list[ToyWrite] = []
+        self.last_contact: dict[NodeId, Nanos] = {}
+        self.primary = node_id
         # Primary only: what each backup that it hears has yet to confirm, by seq; and which of them
         # have all that came before.
-        self.unconfirmed: dict[NodeId, dict[int, Write]] = {}
-        self.in_step: set[NodeId] = set()
+        self.unacked: dict[NodeId, dict[int, ToyWrite]] = {}
+        self.in_sync: set[NodeId] = set()
 
-    def start(self, stored: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+    def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
         """Read back the stored writes, and take the other nodes to be alive."""
-        for record in stored:
-            if isinstance(record, State):
-                self._adopt(record)
+        for record in records:
+            if isinstance(record, ToyStateTransfer):
+                self._install_state(record)
             else:
                 self._apply(record)
-        self.heard = dict.fromkeys(self.others, now)
-        return [*self._believe(now, first=True), *self._beat()]
+        self.last_contact = dict.fromkeys(self.peers, now)
+        return [*self._update_primary(now, is_startup=True), *self._send_heartbeats()]
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Every BEAT: tell the others that this node lives, see who else does, and send again what
         is not confirmed."""
-        effects = [*self._beat(), *self._believe(now)]
-        for backup, writes in self.unconfirmed.items():
-            if backup in self.in_step:
+        effects = [*self._send_heartbeats(), *self._update_primary(now)]
+        for backup, writes in self.unacked.items():
+            if backup in self.in_sync:
                 effects += [Send(backup, write) for write in writes.values()]
         return effects
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Handle a message by its type."""
-        if isinstance(message, Request):
-            return self._request(message)
-        self.heard[source] = now
-        effects = self._believe(now)
-        if isinstance(message, Beat):
-            return effects + self._welcome(source)
-        if isinstance(message, Write | State) and source != self.primary:
+        if isinstance(message, ToyRequest):
+            return self._handle_request(message)
+        self.last_contact[source] = now
+        effects = self._update_primary(now)
+        if isinstance(message, ToyHeartbeat):
+            return effects + self._send_state_if_behind(source)
+        if isinstance(message, ToyWrite | ToyStateTransfer) and source != self.primary:
             return effects  # from a primary of before, on its way when the partition healed
-        if isinstance(message, Write):
-            return effects + self._replicate(source, message)
-        if isinstance(message, Written):
-            return effects + self._confirmed(source, message.seq)
-        if isinstance(message, State):
-            self._adopt(message)
-            return [*effects, Snapshot(message), Send(source, Adopted(message.seq))]
-        if isinstance(message, Adopted):
-            return effects + self._in_step(source, message.seq)
+        if isinstance(message, ToyWrite):
+            return effects + self._handle_write(source, message)
+        if isinstance(message, ToyWriteAck):
+            return effects + self._handle_write_ack(source, message.seq)
+        if isinstance(message, ToyStateTransfer):
+            self._install_state(message)
+            return [*effects, PersistSnapshot(message), Send(source, ToyStateAck(message.seq))]
+        if isinstance(message, ToyStateAck):
+            return effects + self._handle_state_ack(source, message.seq)
         return effects
 
-    def dump(self) -> Dump:
+    def dump(self) -> NodeState:
         """The writes in order, and each key's last value."""
         log = [[w.seq, w.key, w.value] for w in self.log]
-        state = sorted(([w.key, w.seq, w.value] for w in self.last.values()), key=repr)
-        return dump_of(log, state)
+        state = sorted(([w.key, w.seq, w.value] for w in self.last_write_by_key.values()), key=repr)
+        return make_node_state(log, state)
 
     # -- belief --
 
-    def _believe(self, now: Nanos, *, first: bool = False) -> list[Effect]:
+    def _update_primary(self, now: Nanos, *, is_startup: bool = False) -> list[Effect]:
         """Take for primary the smallest name heard of lately, including this node's."""
-        alive = [m for m in self.others if now - self.heard[m] < SILENCE]
-        before, self.primary = self.primary, min([self.me, *alive])
+        alive = [peer for peer in self.peers if now - self.last_contact[peer] < FAILURE_TIMEOUT]
+        previous, self.primary = self.primary, min([self.node_id, *alive])
         effects: list[Effect] = []
-        if self.primary != before or first:
-            name = "leader" if self.primary == self.me else "follower"
-            effects.append(Note("role", {"role": name, "epoch": 0}))
-            self.unconfirmed.clear()
-            self.in_step.clear()
-        for backup in [b for b in self.unconfirmed if b not in alive]:
-            self.in_step.discard(backup)
-            effects += self._answers(self.unconfirmed.pop(backup).values())
-        if self.primary == self.me:
+        if self.primary != previous or is_startup:
+            role = "leader" if self.primary == self.node_id else "follower"
+            effects.append(ReportState("role", {"role": role, "epoch": 0}))
+            self.unacked.clear()
+            self.in_sync.clear()
+        for backup in [b for b in self.unacked if b not in alive]:
+            self.in_sync.discard(backup)
+            effects += self._reply_to_acked(self.unacked.pop(backup).values())
+        if self.primary == self.node_id:
             for backup in alive:
-                self.unconfirmed.setdefault(backup, {})
+                self.unacked.setdefault(backup, {})
         return effects
 
-    def _beat(self) -> list[Effect]:
-        return [SetTimer("beat", BEAT), *(Send(other, Beat()) for other in self.others)]
+    def _send_heartbeats(self) -> list[Effect]:
+        return [
+            SetTimer("beat", HEARTBEAT_INTERVAL),
+            *(Send(peer, ToyHeartbeat()) for peer in self.peers),
+        ]
 
     # -- a client's request --
 
-    def _request(self, request: Request) -> list[Effect]:
-        if self.primary != self.me:
+    def _handle_request(self, request: ToyRequest) -> list[Effect]:
+        if self.primary != self.node_id:
             return [Send(self.primary, request)]
         if request.f == "read":
             return [Send(request.client, self._read(request))]
-        if known := self._known(request):
-            return known
-        if self._repeated(request):
+        if resent := self._resend_reply(request):
+            return resent
+        if self._is_duplicate(request):
             return []
         value = request.value
         if request.f == "cas":
-            old, value = request.value
-            seen = self._read(request)
-            if seen.value != old:
-                refusal = Reply(request.id, "precondition-failed", seen.value, seen.version)
-                self.refused[request.client] = refusal
-                return [Send(request.client, refusal)]
-        write = Write(self.seq + 1, request.key, value, request.client, request.id)
-        return self._write(write)
+            expected, value = request.value
+            current = self._read(request)
+            if current.value != expected:
+                rejection = ToyReply(
+                    request.id, "precondition-failed", current.value, current.version
+                )
+                self.last_rejection[request.client] = rejection
+                return [Send(request.client, rejection)]
+        write = ToyWrite(self.seq + 1, request.key, value, request.client, request.id)
+        return self._start_write(write)
 
-    def _read(self, request: Request) -> Reply:
-        write = self.last.get(request.key)
+    def _read(self, request: ToyRequest) -> ToyReply:
+        write = self.last_write_by_key.get(request.key)
         if write is None:
-            return Reply(request.id)
-        return Reply(request.id, "", write.value, write.seq)
+            return ToyReply(request.id)
+        return ToyReply(request.id, "", write.value, write.seq)
 
-    def _known(self, request: Request) -> list[Effect]:
+    def _resend_reply(self, request: ToyRequest) -> list[Effect]:
         """The answer to a request that had one already."""
-        refusal = self.refused.get(request.client)
-        if refusal and refusal.id == request.id:
-            return [Send(request.client, refusal)]
-        done = self.done.get(request.client)
-        return self._answer(done) if done and done.id == request.id else []
+        rejection = self.last_rejection.get(request.client)
+        if rejection and rejection.id == request.id:
+            return [Send(request.client, rejection)]
+        write = self.last_write_by_client.get(request.client)
+        return self._reply_if_acked(write) if write and write.id == request.id else []
 
-    def _repeated(self, request: Request) -> bool:
+    def _is_duplicate(self, request: ToyRequest) -> bool:
         """Whether this is an old request come late, or one still waiting for a backup."""
-        done, refusal = self.done.get(request.client), self.refused.get(request.client)
-        return max(done.id if done else 0, refusal.id if refusal else 0) >= request.id
+        write, rejection = (
+            self.last_write_by_client.get(request.client),
+            self.last_rejection.get(request.client),
+        )
+        return max(write.id if write else 0, rejection.id if rejection else 0) >= request.id
 
-    def _write(self, write: Write) -> list[Effect]:
+    def _start_write(self, write: ToyWrite) -> list[Effect]:
         self._apply(write)
         effects: list[Effect] = [Persist(write)]
-        for backup, writes in self.unconfirmed.items():
+        for backup, writes in self.unacked.items():
             writes[write.seq] = write
-            if backup in self.in_step:
+            if backup in self.in_sync:
                 effects.append(Send(backup, write))
-        return effects + self._answer(write)
+        return effects + self._reply_if_acked(write)
 
-    def _answer(self, write: Write) -> list[Effect]:
+    def _reply_if_acked(self, write: ToyWrite) -> list[Effect]:
         """The reply to a write's client, once no backup is without it."""
-        if any(write.seq in writes for writes in self.unconfirmed.values()):
+        if any(write.seq in writes for writes in self.unacked.values()):
             return []
-        return [Send(write.client, Reply(write.id, "", write.value, write.seq))]
+        return [Send(write.client, ToyReply(write.id, "", write.value, write.seq))]
 
-    def _answers(self, writes: Iterable[Write]) -> list[Effect]:
-        return [reply for write in writes for reply in self._answer(write)]
+    def _reply_to_acked(self, writes: Iterable[ToyWrite]) -> list[Effect]:
+        return [reply for write in writes for reply in self._reply_if_acked(write)]
 
     # -- primary and backup --
 
-    def _replicate(self, source: NodeId, write: Write) -> list[Effect]:
-        known = self.last.get(write.key)
-        if known and known.seq >= write.seq:
-            return [Send(source, Written(write.seq))]
+    def _handle_write(self, source: NodeId, write: ToyWrite) -> list[Effect]:
+        current = self.last_write_by_key.get(write.key)
+        if current and current.seq >= write.seq:
+            return [Send(source, ToyWriteAck(write.seq))]
         self._apply(write)
-        return [Persist(write), Send(source, Written(write.seq))]
+        return [Persist(write), Send(source, ToyWriteAck(write.seq))]
 
-    def _confirmed(self, backup: NodeId, seq: int) -> list[Effect]:
-        write = self.unconfirmed.get(backup, {}).pop(seq, None)
-        return self._answer(write) if write else []
+    def _handle_write_ack(self, backup: NodeId, seq: int) -> list[Effect]:
+        write = self.unacked.get(backup, {}).pop(seq, None)
+        return self._reply_if_acked(write) if write else []
 
-    def _welcome(self, backup: NodeId) -> list[Effect]:
+    def _send_state_if_behind(self, backup: NodeId) -> list[Effect]:
         """A backup that is not in step gets all there is."""
-        if self.primary != self.me or backup in self.in_step:
+        if self.primary != self.node_id or backup in self.in_sync:
             return []
-        return [Send(backup, State(self.seq, tuple(self.last.values())))]
+        return [Send(backup, ToyStateTransfer(self.seq, tuple(self.last_write_by_key.values())))]
 
-    def _in_step(self, backup: NodeId, seq: int) -> list[Effect]:
+    def _handle_state_ack(self, backup: NodeId, seq: int) -> list[Effect]:
         """The backup has all up to `seq`: send what came since."""
-        if backup not in self.unconfirmed or backup in self.in_step:
+        if backup not in self.unacked or backup in self.in_sync:
             return []
-        self.in_step.add(backup)
-        writes = self.unconfirmed[backup]
-        has = [writes.pop(it) for it in list(writes) if it <= seq]
-        return [*self._answers(has), *(Send(backup, write) for write in writes.values())]
+        self.in_sync.add(backup)
+        writes = self.unacked[backup]
+        acked = [writes.pop(write_seq) for write_seq in list(writes) if write_seq <= seq]
+        return [*self._reply_to_acked(acked), *(Send(backup, write) for write in writes.values())]
 
-    def _apply(self, write: Write) -> None:
+    def _apply(self, write: ToyWrite) -> None:
         self.seq = max(self.seq, write.seq)
-        self.last[write.key] = self.done[write.client] = write
+        self.last_write_by_key[write.key] = self.last_write_by_client[write.client] = write
         self.log.append(write)
 
-    def _adopt(self, state: State) -> None:
+    def _install_state(self, state: ToyStateTransfer) -> None:
         """Forget everything and take the primary's: what this node served alone is lost."""
         self.seq = 0
-        self.last, self.done, self.refused, self.log = {}, {}, {}, []
+        self.last_write_by_key, self.last_write_by_client, self.last_rejection, self.log = (
+            {},
+            {},
+            {},
+            [],
+        )
         for write in sorted(state.writes, key=lambda w: w.seq):
             self._apply(write)
 
 
-class RefusingNode(Node):
+class RejectingToyNode(ToyNode):
     """The variant `refuse-all`: no operation is ever done."""
 
-    def _request(self, request: Request) -> list[Effect]:
-        return [Send(request.client, Reply(request.id, "refused"))]
+    def _handle_request(self, request: ToyRequest) -> list[Effect]:
+        return [Send(request.client, ToyReply(request.id, "refused"))]
 
 
-BUGS = {"refuse-all": RefusingNode}
+SEEDED_BUGS = {"refuse-all": RejectingToyNode}
 
 
-class _Client:
-    def __init__(self, me: NodeId, home: NodeId, nodes: tuple[NodeId, ...], timeout: Nanos) -> None:
-        self.me, self.nodes, self.wait = me, nodes, timeout // 4
-        self.turn = nodes.index(home)
-        self.id = 0
+class _ToyClient:
+    def __init__(
+        self, client_id: NodeId, home_node: NodeId, nodes: tuple[NodeId, ...], timeout: Nanos
+    ) -> None:
+        self.client_id, self.nodes, self.attempt_timeout = client_id, nodes, timeout // 4
+        self.node_index = nodes.index(home_node)
+        self.request_id = 0
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> ClientCoroutine:
         """Ask one node after another until one answers; a pinned operation asks its own only.
 
         A backup sends the request on and the primary answers the client: of a pinned operation
         `node` is still the one that was asked.
         """
-        self.id += 1
+        self.request_id += 1
         key = None if op.key is UNSET else op.key
-        request = Request(self.me, self.id, op.f, key, op.value)
+        request = ToyRequest(self.client_id, self.request_id, op.f, key, op.value)
         while True:
-            node = op.node or self.nodes[self.turn]
-            reply = yield Ask(node, request, self.wait)
+            node = op.node or self.nodes[self.node_index]
+            reply = yield SendAndWait(node, request, self.attempt_timeout)
             if reply is not None:
-                return _completion(op, op.node or reply.source, reply.message)
-            self.turn = (self.turn + 1) % len(self.nodes)
+                return _make_completion(op, op.node or reply.source, reply.message)
+            self.node_index = (self.node_index + 1) % len(self.nodes)
 
 
-def _completion(op: Op, node: NodeId, answer: Reply) -> Op:
+def _make_completion(op: Op, node: NodeId, reply: ToyReply) -> Op:
     fields: dict[str, Any] = {"node": node}
-    if answer.error == "refused":
-        return fail(op, answer.error, **fields)
-    fields["position"] = answer.version
-    if answer.error:
-        return fail(op, answer.error, observed=answer.value, **fields)
-    return ok(op, answer.value if op.f == "read" else op.value, **fields)
+    if reply.error == "refused":
+        return fail(op, reply.error, **fields)
+    fields["position"] = reply.version
+    if reply.error:
+        return fail(op, reply.error, observed=reply.value, **fields)
+    return ok(op, reply.value if op.f == "read" else op.value, **fields)

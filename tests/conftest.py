@@ -20,16 +20,16 @@ import pytest
 
 import weaklink
 
-HERE = Path(__file__).resolve().parents[1]
-if Path(weaklink.__file__).resolve().parents[2] != HERE:
+ROOT = Path(__file__).resolve().parents[1]
+if Path(weaklink.__file__).resolve().parents[2] != ROOT:
     sys.exit(
-        f"these tests are of {HERE}, but `import weaklink` finds {Path(weaklink.__file__).parent}; "
-        f"this mends it: {sys.executable} -m pip install -e {HERE}"
+        f"these tests are of {ROOT}, but `import weaklink` finds {Path(weaklink.__file__).parent}; "
+        f"this mends it: {sys.executable} -m pip install -e {ROOT}"
     )
 
 pytest_plugins = ["tests.support.browser", "tests.support.seeds", "tests.support.reporting_plugin"]
 
-LATER = [pytest.mark.real, pytest.mark.ci]  # left to CI, `make real` and the night
+SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]  # left to CI, `make real` and the night
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -43,12 +43,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @functools.cache
-def able() -> dict[str, Any]:
+def probe_capabilities() -> dict[str, Any]:
     """What this machine can do, by what the doctor calls it."""
-    from weaklink.harness.drivers.live.hosts.probe import probe
+    from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
     from weaklink.harness.runner import host_capabilities
 
-    return {row.what: row for row in host_capabilities.rows(probe())}
+    return {row.name: row for row in host_capabilities.evaluate_features(probe_host())}
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -58,11 +58,11 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     ):
         pytest.skip("takes long: `make real` runs it, or pytest --real")
     for mark in item.iter_markers("needs"):
-        for what in mark.args:
-            row = able()[what]
-            if not row.able:
-                cures = "; ".join(row.cures)
-                pytest.skip(f"this machine cannot do {what!r} ({row.seen}): {cures}")
+        for capability in mark.args:
+            row = probe_capabilities()[capability]
+            if not row.available:
+                remedies = "; ".join(row.install_hints)
+                pytest.skip(f"this machine cannot do {capability!r} ({row.detail}): {remedies}")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -71,12 +71,14 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture
-def here(monkeypatch: pytest.MonkeyPatch) -> None:
+def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Execute runs in the test's own process, and skip plotting."""
 
-    def carry_out(do: Any, work: Iterable[Any], jobs: int, patience: Any) -> Iterator[Any]:
-        return ((place, piece, do(piece)) for place, piece in enumerate(work))
+    def run_sequentially(
+        fn: Any, items: Iterable[Any], workers: int, timeout_s: Any
+    ) -> Iterator[Any]:
+        return ((index, item, fn(item)) for index, item in enumerate(items))
 
     for module in ("cli.execution", "cli.commands.shrink", "runner.isolation"):
-        monkeypatch.setattr(f"weaklink.harness.{module}.carry_out", carry_out)
-    monkeypatch.setattr("weaklink.harness.report.draw", lambda *_, **__: [])
+        monkeypatch.setattr(f"weaklink.harness.{module}.carry_out", run_sequentially)
+    monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])

@@ -52,7 +52,7 @@ def is_within(module: str, *packages: str) -> bool:
     return any(f"{module}.".startswith(f"{package}.") for package in packages)
 
 
-def test_harness_has_at_most_five_loose_modules() -> None:
+def test_harness_has_at_most_five_top_level_modules() -> None:
     assert len([*(ROOT / "harness").glob("*.py")]) <= 5
 
 
@@ -96,14 +96,14 @@ def test_systems_import_only_the_systems_they_are_built_on() -> None:
     allowed = {
         "weaklink.systems.zookeeper": "weaklink.systems.raft",
         "weaklink.systems.craq.system": "weaklink.systems.zookeeper",
-        "weaklink.systems.craq.coordination": "weaklink.systems.zookeeper",
+        "weaklink.systems.craq.zookeeper_coordination": "weaklink.systems.zookeeper",
     }
     systems = import_graph().find_descendants("weaklink.systems")
     for module in systems:
-        own = ".".join(module.split(".")[:3])
-        below = [base for user, base in allowed.items() if is_within(module, user)]
+        own_package = ".".join(module.split(".")[:3])
+        dependencies = [base for user, base in allowed.items() if is_within(module, user)]
         for imported in import_graph().find_modules_directly_imported_by(module) & systems:
-            assert is_within(imported, own, *below), f"{module} imports {imported}"
+            assert is_within(imported, own_package, *dependencies), f"{module} imports {imported}"
 
 
 def test_terminal_output_goes_through_one_module() -> None:
@@ -138,7 +138,7 @@ def test_wheel_and_editable_install_have_the_same_packages() -> None:
 
 # Phrases from text that Weaklink does not write at run time, but that also occur in its source.
 EXTERNAL_PHRASES = {
-    ("bench/performance/checking/row.py", "no verdict"),  # A table in the documentation.
+    ("bench/performance/checking/cases.py", "no verdict"),  # A table in the documentation.
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),
     ("harness/report/attribution.py", "too many open files"),

@@ -24,23 +24,23 @@ from typer.main import get_command
 from weaklink.harness.cli.commands import check, maelstrom
 from weaklink.harness.cli.main import app
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.build import validate
+from weaklink.harness.runner.build import find_plan_errors
 
 ROOT = Path(__file__).parents[1]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
 PAGES.remove(ROOT / "CHANGELOG.md")  # says what was
-BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
-EXAMPLE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
-QUICK = r"weaklink (check|run majority)"
+FAST_COMMANDS = r"weaklink (check|run majority)"
 # What these print depends on the machine.
-VARIES = r"live|examples/|known|shell|doctor|chaos|jetstream"
-BEFORE = {  # what a command needs, by its words: another command
+MACHINE_DEPENDENT_OUTPUT = r"live|examples/|known|shell|doctor|chaos|jetstream"
+SETUP_COMMANDS = {  # what a command needs, by its words: another command
     r"latest|weaklink github": "weaklink run plans/demo/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
     r"< commands": "echo nodes > commands",
 }
-NEEDS = {  # and abilities, as `weaklink doctor` calls them
+REQUIRED_CAPABILITIES = {  # and abilities, as `weaklink doctor` calls them
     r"namespaces|etcd-(faults|robustness)": "hosts: namespaces",
     r"etcd(?!-report)": "system: etcd",
     r"redis-": "system: redis",
@@ -49,19 +49,19 @@ NEEDS = {  # and abilities, as `weaklink doctor` calls them
     r"zookeeper-server": "system: zookeeper-server",
     r"known.(redis-unsynced|zookeeper-server-disks)": "disks of databases",
 }
-NEVER = {  # what no test can run, and why
+SKIP_REASONS = {  # what no test can run, and why
     r"^make|^source|pip install": "CI sets up a clean clone by `make test`",
     r"ssh://|^ssh": "its hosts do not exist; tests/integration/live/test_ssh_runs.py makes some",
     r"tcp://|^dask": "its cluster does not exist; tests/integration/cli/test_dask.py makes one",
     r"^\.venv/bin/pytest|bench/": "it is a test or a measurement itself",
     r"orders\.yaml": "it needs the steps before it; test_debugging.py runs them all",
     r"latest/|kinto-|acknowledged\.yaml": "it needs a library that Weaklink does not install",
-    r"journal": "it needs Go and a module; tests/integration/live/test_said.py builds and runs it",
+    r"journal": "it needs Go and a module; tests/integration/live/test_log_role_assertion_checks.py builds and runs it",
     r"--debug": "somebody has to type; tests/integration/process_sim/test_debugging.py does",
 }
 
 
-class Command(NamedTuple):
+class DocumentedCommand(NamedTuple):
     """A command of a page, and what the page says it prints."""
 
     page: Path
@@ -69,36 +69,48 @@ class Command(NamedTuple):
     output: str = ""
 
 
-def commands() -> Iterator[Command]:
+def find_commands() -> Iterator[DocumentedCommand]:
     for page in PAGES:
-        blocks = [match.groups() for match in BLOCK.finditer(page.read_text())]
-        for (_, kind, text), (_, after, output) in pairwise([*blocks, ("", "end", "")]):
-            lines = text.replace("\\\n", "").splitlines() if kind == "sh" else []
+        blocks = [match.groups() for match in CODE_BLOCK.finditer(page.read_text())]
+        for (_, language, text), (_, next_language, output) in pairwise([*blocks, ("", "end", "")]):
+            lines = text.replace("\\\n", "").splitlines() if language == "sh" else []
             for line in lines:
-                shown = output if after == "" and len(lines) == 1 else ""
-                yield Command(page, re.sub(r"\s+#.*", "", line.strip()), shown)
+                expected_output = output if next_language == "" and len(lines) == 1 else ""
+                yield DocumentedCommand(page, re.sub(r"\s+#.*", "", line.strip()), expected_output)
 
 
-COMMANDS = [command for command in commands() if command.line]
+COMMANDS = [command for command in find_commands() if command.line]
 
 
-def name(command: Command) -> str:
+def command_id(command: DocumentedCommand) -> str:
     return f"{command.page.relative_to(ROOT)}: {command.line}"
 
 
-def marked(command: Command) -> Any:
-    marks = [] if re.search(QUICK, command.line) else [pytest.mark.real, pytest.mark.timeout(600)]
-    marks += [pytest.mark.needs(able) for word, able in NEEDS.items() if has(word, command)]
-    marks += [pytest.mark.skip(reason=why) for word, why in NEVER.items() if has(word, command)]
-    return pytest.param(command, id=name(command), marks=marks)
+def to_marked_param(command: DocumentedCommand) -> Any:
+    marks = (
+        []
+        if re.search(FAST_COMMANDS, command.line)
+        else [pytest.mark.real, pytest.mark.timeout(600)]
+    )
+    marks += [
+        pytest.mark.needs(capability)
+        for pattern, capability in REQUIRED_CAPABILITIES.items()
+        if matches_command(pattern, command)
+    ]
+    marks += [
+        pytest.mark.skip(reason=reason)
+        for pattern, reason in SKIP_REASONS.items()
+        if matches_command(pattern, command)
+    ]
+    return pytest.param(command, id=command_id(command), marks=marks)
 
 
-def has(words: str, command: Command) -> bool:
-    return re.search(words, command.line) is not None
+def matches_command(pattern: str, command: DocumentedCommand) -> bool:
+    return re.search(pattern, command.line) is not None
 
 
 @pytest.fixture
-def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The folder in which a reader tries commands."""
     shutil.copytree(ROOT / "plans", tmp_path / "plans")  # `weaklink new` adds to them
     (tmp_path / "docs").symlink_to(ROOT / "docs")
@@ -108,116 +120,133 @@ def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def save_examples(page: Path, folder: Path) -> None:
+def save_examples(page: Path, directory: Path) -> None:
     """The files that a page has its reader save."""
-    for file, text in EXAMPLE.findall(page.read_text()):
-        with (folder / file).open("a") as saved:
+    for file, text in EXAMPLE_FILE.findall(page.read_text()):
+        with (directory / file).open("a") as saved:
             saved.write(text)
 
 
-@pytest.mark.parametrize("command", [marked(command) for command in COMMANDS])
-def test_command_works(command: Command, reader: Path) -> None:
-    save_examples(command.page, reader)
-    for word, first in BEFORE.items():
-        if has(word, command):
-            subprocess.run(first, shell=True, check=True)
-    done = subprocess.run(
+@pytest.mark.parametrize("command", [to_marked_param(command) for command in COMMANDS])
+def test_documented_command_runs(command: DocumentedCommand, docs_workdir: Path) -> None:
+    save_examples(command.page, docs_workdir)
+    for pattern, setup_command in SETUP_COMMANDS.items():
+        if matches_command(pattern, command):
+            subprocess.run(setup_command, shell=True, check=True)
+    result = subprocess.run(
         command.line, shell=True, stdin=subprocess.DEVNULL, capture_output=True, text=True
     )
-    assert done.returncode in (0, 1, 2), done.stderr  # a verdict, not a mistake
-    if not has(VARIES, command):
-        printed = shape(done.stdout)
+    assert result.returncode in (0, 1, 2), result.stderr  # a verdict, not a mistake
+    if not matches_command(MACHINE_DEPENDENT_OUTPUT, command):
+        printed = normalize_output(result.stdout)
         for line in command.output.splitlines():
-            assert shape(line.partition("...")[0].rstrip()) in printed
+            assert normalize_output(line.partition("...")[0].rstrip()) in printed
 
 
-def shape(text: str) -> str:
+def normalize_output(text: str) -> str:
     """A text without its figures, some of which are times, and without how slow a machine is."""
     return re.sub(r"\d[\d.,]*", "0", text).replace(", before time ran out", "")
 
 
-@pytest.mark.parametrize("command", COMMANDS, ids=name)
-def test_command_is_right(command: Command, reader: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("command", COMMANDS, ids=command_id)
+def test_documented_command_has_valid_arguments(
+    command: DocumentedCommand, docs_workdir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its options, plans and models exist."""
-    save_examples(command.page, reader)
-    words = shlex.split(re.split(" [<>] ", command.line)[0])
-    if words[0] == "make":
-        subprocess.run(["make", "-n", *words[1:]], cwd=ROOT, check=True, capture_output=True)
-    while words and re.fullmatch(r"\w+=.*", words[0]):
-        variable, _, value = words.pop(0).partition("=")
+    save_examples(command.page, docs_workdir)
+    argv = shlex.split(re.split(" [<>] ", command.line)[0])
+    if argv[0] == "make":
+        subprocess.run(["make", "-n", *argv[1:]], cwd=ROOT, check=True, capture_output=True)
+    while argv and re.fullmatch(r"\w+=.*", argv[0]):
+        variable, _, value = argv.pop(0).partition("=")
         monkeypatch.setenv(variable, value)
-    if words[0].endswith("weaklink"):
-        understand(words[1:])
+    if argv[0].endswith("weaklink"):
+        validate_cli_args(argv[1:])
 
 
-def understand(words: list[str]) -> None:
+def validate_cli_args(argv: list[str]) -> None:
     """Read a command line as `weaklink` does, and the plans that it names."""
     command: Any = get_command(app)
     while hasattr(command, "commands"):
-        command = command.commands[words.pop(0)]
-    given = command.make_context(command.name, words).params
+        command = command.commands[argv.pop(0)]
+    params = command.make_context(command.name, argv).params
     if command.name in ("run", "chaos", "validate"):
-        flags = {key: given.get(key) for key in ("driver", "hosts", "seed", "time_limit")}
-        plans = [plan for word in given["plans"] for plan in glob(word) or [word]]
-        assert plan_loader.load_all(
-            plans, plan_loader.Flags(**flags, sets=tuple(given["set_"] or ()))
+        flags = {key: params.get(key) for key in ("driver", "hosts", "seed", "time_limit")}
+        plans = [plan for argument in params["plans"] for plan in glob(argument) or [argument]]
+        assert plan_loader.load_plans(
+            plans, plan_loader.PlanOverrides(**flags, set_options=tuple(params["set_"] or ()))
         )
-    elif command.name == "check" and given["model"] and ":" not in given["model"]:
-        limits = given["time_limit"], given["memory_limit"]
-        check.terms(given["model"], *limits, given["split"], given["bound"], level=given["level"])
+    elif command.name == "check" and params["model"] and ":" not in params["model"]:
+        limits = params["time_limit"], params["memory_limit"]
+        check.parse_check_options(
+            params["model"],
+            *limits,
+            params["split"],
+            params["bound"],
+            consistency_models=params["level"],
+        )
     elif command.name == "test":
-        flags = {key: value for key, value in given.items() if key not in ("json", "args")}
-        validate(maelstrom.plan_of(maelstrom.Flags(**flags)))
+        flags = {key: value for key, value in params.items() if key not in ("json", "args")}
+        find_plan_errors(maelstrom.plan_from_flags(maelstrom.MaelstromFlags(**flags)))
 
 
-def test_commands_in_sentences_are_right() -> None:
-    weaklink: Any = get_command(app)
+def test_inline_commands_and_flags_exist() -> None:
+    root_command: Any = get_command(app)
     for page in PAGES:
-        text = BLOCK.sub("", page.read_text())
+        text = CODE_BLOCK.sub("", page.read_text())
         for line in re.findall(r"`(?:\.venv/bin/)?weaklink ([a-z][^`]*)`", text):
-            words = shlex.split(line)
-            command = weaklink
-            while words and hasattr(command, "commands"):
-                assert words[0] in command.commands, f"{page}: {line}"
-                command = command.commands[words.pop(0)]
-            known = {word for option in command.params for word in option.opts} | {"--help"}
-            flags = {word.partition("=")[0] for word in words if re.match("--?[a-z]", word)}
-            assert flags <= known, f"{page}: {line}"
+            argv = shlex.split(line)
+            command = root_command
+            while argv and hasattr(command, "commands"):
+                assert argv[0] in command.commands, f"{page}: {line}"
+                command = command.commands[argv.pop(0)]
+            known_flags = {argument for option in command.params for argument in option.opts} | {
+                "--help"
+            }
+            flags = {
+                argument.partition("=")[0] for argument in argv if re.match("--?[a-z]", argument)
+            }
+            assert flags <= known_flags, f"{page}: {line}"
 
 
-def test_every_command_is_in_a_block_of_commands() -> None:
+def test_code_blocks_with_commands_are_marked_sh() -> None:
     for page in PAGES:
-        for _, kind, text in BLOCK.findall(page.read_text()):
+        for _, language, text in CODE_BLOCK.findall(page.read_text()):
             hidden = re.search(r"^ *(\$ |\.venv/bin/|make |weaklink )", text, re.MULTILINE)
-            assert kind == "sh" or not hidden, f"{page}: mark this block `sh`:\n{text}"
+            assert language == "sh" or not hidden, f"{page}: mark this block `sh`:\n{text}"
 
 
-def anchors(page: Path) -> set[str]:
+def heading_anchors(page: Path) -> set[str]:
     """What links to headings of a page end with."""
-    heads = re.findall(r"^#+ (.*)$", BLOCK.sub("", page.read_text()), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", head.lower()).replace(" ", "-") for head in heads}
+    headings = re.findall(r"^#+ (.*)$", CODE_BLOCK.sub("", page.read_text()), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_links_and_pictures_lead_somewhere(page: Path) -> None:
-    text = re.sub(r"`[^`\n]*`", "", BLOCK.sub("", page.read_text()))
+def test_links_and_images_resolve(page: Path) -> None:
+    text = re.sub(r"`[^`\n]*`", "", CODE_BLOCK.sub("", page.read_text()))
     for link in re.findall(r"\]\(([^)\s]+)\)", text):
         if re.match(r"https?:", link):
             continue
         file, _, anchor = link.partition("#")
         target = page.parent / file if file else page
         assert target.exists(), link
-        assert not anchor or anchor in anchors(target), link
+        assert not anchor or anchor in heading_anchors(target), link
 
 
-def test_files_that_code_and_pages_name_exist() -> None:
-    rooms = "harness checker workloads nemesis systems src bench plans tests .github".split()
-    files = [path for room in rooms for path in (ROOT / room).rglob("*") if path.is_file()]
+def test_paths_mentioned_in_code_and_docs_exist() -> None:
+    directories = "harness checker workloads nemesis systems src bench plans tests .github".split()
+    files = [
+        path
+        for directory in directories
+        for path in (ROOT / directory).rglob("*")
+        if path.is_file()
+    ]
     path = r"(?<![\w/])(?:docs/[\w./-]+\.(?:md|png|py|yaml)|(?:checker|harness)/[\w/]+\.py)"
     assert not [
-        f"{file}: {named}"
+        f"{file}: {mentioned}"
         for file in [*files, ROOT / "Makefile", *PAGES]
         if file.suffix in (".py", ".yaml", ".yml", ".md", "")
-        for named in re.findall(path, file.read_text())
-        if not (ROOT / named).exists()
+        for mentioned in re.findall(path, file.read_text())
+        if not (ROOT / mentioned).exists()
     ]

@@ -5,24 +5,28 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from weaklink.harness.contracts.workload import Workload
-from weaklink.workloads.counter_set_comments import LEDGERS
-from weaklink.workloads.custom import operations
-from weaklink.workloads.etcd_robustness import robustness
-from weaklink.workloads.external import PROGRAM
-from weaklink.workloads.kafka import kafka
-from weaklink.workloads.kv import kv
-from weaklink.workloads.lease_lock import lease_lock
-from weaklink.workloads.maelstrom import MAELSTROM
-from weaklink.workloads.queue import QUEUES
-from weaklink.workloads.register import cas_register, register
-from weaklink.workloads.sequential_causal import causal, sequential
-from weaklink.workloads.set import set_
-from weaklink.workloads.snapshot_isolation import adya, bank, long_fork
-from weaklink.workloads.throughput import load
-from weaklink.workloads.transactions import append, rw_register
-from weaklink.workloads.znode_tree import tree
+from weaklink.workloads.counter_set_comments import LEDGER_WORKLOADS
+from weaklink.workloads.custom_operations import build_custom_workload
+from weaklink.workloads.etcd_robustness import build_etcd_robustness_workload
+from weaklink.workloads.external_program import PROGRAM_WORKLOADS
+from weaklink.workloads.kafka import build_kafka_workload
+from weaklink.workloads.kv import build_kv_workload
+from weaklink.workloads.lease_lock import build_lease_lock_workload
+from weaklink.workloads.maelstrom import MAELSTROM_WORKLOADS
+from weaklink.workloads.queue import QUEUE_WORKLOADS
+from weaklink.workloads.register import build_cas_register_workload, build_register_workload
+from weaklink.workloads.sequential_causal import build_causal_workload, build_sequential_workload
+from weaklink.workloads.set import build_set_workload
+from weaklink.workloads.snapshot_isolation import (
+    build_adya_workload,
+    build_bank_workload,
+    build_long_fork_workload,
+)
+from weaklink.workloads.throughput import build_load_workload
+from weaklink.workloads.transactions import build_append_workload, build_rw_register_workload
+from weaklink.workloads.znode_tree import build_tree_workload
 from weaklink.workloads.zookeeper_recipes.barrier import barrier
-from weaklink.workloads.zookeeper_recipes.config import config
+from weaklink.workloads.zookeeper_recipes.config_update import config
 from weaklink.workloads.zookeeper_recipes.counter import counter, counter_herd
 from weaklink.workloads.zookeeper_recipes.election import election
 from weaklink.workloads.zookeeper_recipes.list_append import list_append
@@ -33,24 +37,24 @@ if __name__ != "weaklink.workloads":  # found at a checkout's root: it would be 
     raise ModuleNotFoundError("workloads is imported as weaklink.workloads", name="workloads")
 
 REGISTRY: dict[str, Callable[..., Workload]] = {
-    "register": register,
-    "cas-register": cas_register,
-    "kv": kv,
-    "append": append,
-    "rw-register": rw_register,
-    "bank": bank,
-    "long-fork": long_fork,
-    "adya": adya,
-    "sequential": sequential,
-    "causal": causal,
-    **LEDGERS,
-    **QUEUES,
-    "kafka": kafka,
-    "load": load,
-    "set": set_,
-    "tree": tree,
-    "lease-lock": lease_lock,
-    "etcd-robustness": robustness,
+    "register": build_register_workload,
+    "cas-register": build_cas_register_workload,
+    "kv": build_kv_workload,
+    "append": build_append_workload,
+    "rw-register": build_rw_register_workload,
+    "bank": build_bank_workload,
+    "long-fork": build_long_fork_workload,
+    "adya": build_adya_workload,
+    "sequential": build_sequential_workload,
+    "causal": build_causal_workload,
+    **LEDGER_WORKLOADS,
+    **QUEUE_WORKLOADS,
+    "kafka": build_kafka_workload,
+    "load": build_load_workload,
+    "set": build_set_workload,
+    "tree": build_tree_workload,
+    "lease-lock": build_lease_lock_workload,
+    "etcd-robustness": build_etcd_robustness_workload,
     "lock": lock,
     "herd": herd,
     "counter": counter,
@@ -64,16 +68,16 @@ REGISTRY: dict[str, Callable[..., Workload]] = {
 
 # Systems that have workloads of their own, and no others. A program that a plan describes has no
 # znodes: `queue`, `counter` and `lock` are what people call so.
-OWN: dict[str, Mapping[str, Callable[..., Workload]]] = {
-    "maelstrom": MAELSTROM,
-    "program": {**REGISTRY, **PROGRAM},
-    "services": {**REGISTRY, **PROGRAM, "operations": operations},
+WORKLOADS_BY_SYSTEM: dict[str, Mapping[str, Callable[..., Workload]]] = {
+    "maelstrom": MAELSTROM_WORKLOADS,
+    "program": {**REGISTRY, **PROGRAM_WORKLOADS},
+    "services": {**REGISTRY, **PROGRAM_WORKLOADS, "operations": build_custom_workload},
 }
 
 # The module with a workload's planted variants (harness.contracts.workload), for `bug` in a plan:
 # those of recipes.
-BUGS: dict[str, str] = {
-    name: "weaklink.bugs.recipes"
+SEEDED_BUG_MODULES: dict[str, str] = {
+    name: "weaklink.bugs.zookeeper_recipes"
     for name, make in REGISTRY.items()
     if make.__module__.startswith("weaklink.workloads.zookeeper_recipes.")
 }

@@ -12,26 +12,31 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.workloads.counter import Counter
-from weaklink.checker.workloads.isolation_anomalies import CausalReverse, Comments
-from weaklink.checker.workloads.sets import EveryRead
+from weaklink.checker.workloads.counter import CounterBoundsChecker
+from weaklink.checker.workloads.isolation_anomalies import CausalReverseChecker, CommentsChecker
+from weaklink.checker.workloads.sets import SetFullChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import Do, Running
+from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.workload import (
     Workload,
     WorkloadOptions,
+    key_node_pairs,
     numbered_keys,
-    reads_of_every_key,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.workloads.register import TRIES, TRY_AGAIN
-from weaklink.workloads.zookeeper_recipes.critical_section import Clients, Translator, done, ended
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    OpAdapter,
+    RecipeClientWrapper,
+    complete_ok,
+    propagate_failure,
+)
 
-MOST = 5  # that a counter is raised by at once
+MAX_INCREMENT = 5  # that a counter is raised by at once
 
 
 class LedgerOptions(WorkloadOptions):
@@ -46,69 +51,81 @@ class LedgerOptions(WorkloadOptions):
     read_ratio: Probability = 0.5
 
 
-class Rules(Struct, frozen=True):
-    """The operation that `adds`, the number of `lists` that a key's entries are spread over, and
+class LedgerSettings(Struct, frozen=True):
+    """The operation that `add_f`, the number of `lists_per_key` that a key's entries are spread over, and
     what a read makes of all entries."""
 
-    adds: str
-    lists: int
-    answer: Callable[[list[int]], Any]
+    add_f: str
+    lists_per_key: int
+    aggregate: Callable[[list[int]], Any]
 
 
-class Ledger(Translator):
+class LedgerClient(OpAdapter):
     """A client that makes entries, and reads all entries of a key at once."""
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """One entry, or a read, as one transaction."""
-        lists = [f"{place}-{op.key}" for place in range(self.rules.lists)]
-        if op.f == self.rules.adds:
-            parts = [["append", lists[op.value % len(lists)], op.value]]
+        lists = [f"{i}-{op.key}" for i in range(self.settings.lists_per_key)]
+        if op.f == self.settings.add_f:
+            micro_ops = [["append", lists[op.value % len(lists)], op.value]]
         else:
-            parts = [["r", name, None] for name in lists]
-        answer: Op = yield Do("txn", parts)
-        if answer.type != OK:
-            return ended(op, answer)
-        if op.f == self.rules.adds:
-            return done(op, op.value, answer)
-        entries = [entry for _, _, some in answer.value for entry in some or ()]
-        return done(op, self.rules.answer(entries), answer)
+            micro_ops = [["r", name, None] for name in lists]
+        response: Op = yield SubOp("txn", micro_ops)
+        if response.type != OK:
+            return propagate_failure(op, response)
+        if op.f == self.settings.add_f:
+            return complete_ok(op, op.value, response)
+        entries = [entry for _, _, items in response.value for entry in items or ()]
+        return complete_ok(op, self.settings.aggregate(entries), response)
 
 
-def _ledger(name: str, checker: Checker, rules: Rules) -> Callable[..., Workload]:
+def _make_ledger_factory(
+    name: str, checker: Checker, settings: LedgerSettings
+) -> Callable[..., Workload]:
     """Makes the workload `name`, whose keys have nothing to do with one another."""
 
-    def workload(options: LedgerOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-        keys, reads = numbered_keys(options.keys), options.read_ratio
-        numbers = count(1)
+    def build_workload(options: LedgerOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+        keys, read_ratio = numbered_keys(options.keys), options.read_ratio
+        values = count(1)
 
         def next_op(ctx: gen.Context) -> Op:
             key = keys[int(rng.random() * len(keys))]
-            if rng.random() < reads:
+            if rng.random() < read_ratio:
                 return invoke("read", key=key)
-            value = rng.randint(1, MOST) if rules.answer is sum else next(numbers)
-            return invoke(rules.adds, value, key=key)
+            value = rng.randint(1, MAX_INCREMENT) if settings.aggregate is sum else next(values)
+            return invoke(settings.add_f, value, key=key)
 
-        finals = [invoke("read", key=key, node=at) for key, at in reads_of_every_key(keys, nodes)]
+        final_reads = [
+            invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)
+        ]
         return Workload(
             name=name,
-            needs=frozenset({"txn"}),
-            generator=gen.lift(next_op),
-            movable=True,
-            final=gen.retry(finals, TRIES, TRY_AGAIN),
+            required_operations=frozenset({"txn"}),
+            generator=gen.to_generator(next_op),
+            supports_pinned_clients=True,
+            final_generator=gen.retry(final_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY),
             checkers={checker.name: checker},
-            listable=True,
-            wrap=Clients(Ledger, rules),
-            asks=frozenset({rules.adds, "read"}),
+            supports_op_list=True,
+            wrap_client=RecipeClientWrapper(LedgerClient, settings),
+            workload_operations=frozenset({settings.add_f, "read"}),
             keys=len(keys),
         )
 
-    return workload
+    return build_workload
 
 
 # The final reads go through every node.
-LEDGERS: Mapping[str, Callable[..., Workload]] = {
-    "jepsen:counter": _ledger("jepsen:counter", Counter(), Rules("add", 1, sum)),
-    "set-full": _ledger("set-full", EveryRead(linearizable=True), Rules("add", 1, list)),
-    "comments": _ledger("comments", Comments(), Rules("write", 10, list)),
-    "causal-reverse": _ledger("causal-reverse", CausalReverse(), Rules("write", 2, list)),
+LEDGER_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
+    "jepsen:counter": _make_ledger_factory(
+        "jepsen:counter", CounterBoundsChecker(), LedgerSettings("add", 1, sum)
+    ),
+    "set-full": _make_ledger_factory(
+        "set-full", SetFullChecker(linearizable=True), LedgerSettings("add", 1, list)
+    ),
+    "comments": _make_ledger_factory(
+        "comments", CommentsChecker(), LedgerSettings("write", 10, list)
+    ),
+    "causal-reverse": _make_ledger_factory(
+        "causal-reverse", CausalReverseChecker(), LedgerSettings("write", 2, list)
+    ),
 }

@@ -2,7 +2,7 @@
 
 Clients read ranges, now and at older revisions, run transactions, tie keys to leases, compact and
 watch. Values are requests and answers as etcd's reports have them
-(harness/history/formats/etcd.py).
+(harness/history/formats/etcd_report.py).
 """
 
 from __future__ import annotations
@@ -14,132 +14,176 @@ from typing import Any
 
 from msgspec import convert, to_builtins
 
-from weaklink.checker.etcd.replay import Etcd
+from weaklink.checker.etcd.checker import EtcdChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import Count
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
-from weaklink.harness.history.formats import etcd
-from weaklink.harness.history.formats.etcd import (
-    Condition,
-    Delete,
-    Input,
-    Put,
-    Range,
-    Step,
-    Txn,
-    Value,
+from weaklink.harness.history.formats import etcd_report
+from weaklink.harness.history.formats.etcd_report import (
+    DeleteRequest,
+    EtcdRequest,
+    PutRequest,
+    RangeRequest,
+    TxnCondition,
+    TxnOperation,
+    TxnRequest,
+    ValueOrHash,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, OK, Op, invoke
-from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening
+from weaklink.workloads.register import (
+    FINAL_READ_ATTEMPTS,
+    FINAL_READ_RETRY_DELAY,
+    FeedbackGenerator,
+)
 
-SHARES = {"range": 30, "transact": 52, "grant": 4, "revoke": 3, "compact": 3, etcd.FOLLOW: 8}
-EVERYTHING = Range("key", "kez")
-RECENT = 20  # revisions, among which older ones are drawn
+OP_WEIGHTS = {
+    "range": 30,
+    "transact": 52,
+    "grant": 4,
+    "revoke": 3,
+    "compact": 3,
+    etcd_report.WATCH_F: 8,
+}
+FULL_RANGE = RangeRequest("key", "kez")
+RECENT_REVISIONS = 20  # revisions, among which older ones are drawn
 
 
-class Client:
+class EtcdOpGenerator:
     """Makes the clients' operations, from what the answers so far have shown.
 
     Watches of all keys go on where the last one stopped, so that they see every revision.
     Other watches never begin at a revision that is compacted, unless `watch_compacted`: older
     versions of etcd lose a delete there (its issue 18089)."""
 
-    def __init__(self, keys: Sequence[int], rng: Random, progress: bool, watch_compacted: bool):
+    def __init__(
+        self, keys: Sequence[int], rng: Random, progress_notify: bool, watch_compacted: bool
+    ):
         self._keys, self._rng = [f"key{key}" for key in keys], rng
-        self._progress, self._watch_compacted = progress, watch_compacted
-        self._numbers = count(1)  # for values and leases
-        self._seen: dict[str, etcd.KeyValue] = {}
+        self._progress_notify, self._watch_compacted = progress_notify, watch_compacted
+        self._ids = count(1)  # for values and leases
+        self._last_seen: dict[str, etcd_report.EtcdKeyValue] = {}
         self._leases: list[int] = []
-        self._revision = self._unwatched = 1
-        self._compacted = 0  # the highest compaction that was asked for
-        self._watches: dict[Any, int] = {}  # where the open ones begin, by process
+        self._revision = self._first_unwatched = 1
+        self._compacted_revision = 0  # the highest compaction that was asked for
+        self._watch_starts: dict[Any, int] = {}  # where the open ones begin, by process
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next operation."""
-        (f,) = self._rng.choices([*SHARES], [*SHARES.values()])
-        if f == etcd.FOLLOW:
-            return self.rest(ctx) if self._rng.random() < 0.5 else self._follow()
+        (f,) = self._rng.choices([*OP_WEIGHTS], [*OP_WEIGHTS.values()])
+        if f == etcd_report.WATCH_F:
+            return self.watch_remaining(ctx) if self._rng.random() < 0.5 else self._random_watch()
         if f == "grant":
-            return _asked(f, Input("leaseGrant", lease_grant=etcd.Grant(next(self._numbers))))
+            return _make_invocation(
+                f,
+                EtcdRequest(
+                    "leaseGrant", lease_grant=etcd_report.LeaseGrantRequest(next(self._ids))
+                ),
+            )
         if f == "revoke" and self._leases:
-            return _asked(f, Input("leaseRevoke", lease_revoke=etcd.Revoke(self._leases[0])))
-        begins = () if self._watch_compacted else self._watches.values()
-        revision = min(self._older(), min((self._unwatched, *begins)) - 1)
+            return _make_invocation(
+                f,
+                EtcdRequest(
+                    "leaseRevoke", lease_revoke=etcd_report.LeaseRevokeRequest(self._leases[0])
+                ),
+            )
+        watch_starts = () if self._watch_compacted else self._watch_starts.values()
+        revision = min(self._random_revision(), min((self._first_unwatched, *watch_starts)) - 1)
         if f == "compact" and revision > 0:
-            return _asked(f, Input("compact", compact=etcd.Compact(revision)))
+            return _make_invocation(
+                f, EtcdRequest("compact", compact=etcd_report.CompactRequest(revision))
+            )
         if f == "transact":
-            return _asked(f, Input("txn", txn=self._txn()))
-        return _asked("range", Input("range", self._range()))
+            return _make_invocation(f, EtcdRequest("txn", txn=self._random_txn()))
+        return _make_invocation("range", EtcdRequest("range", self._random_range()))
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Remember revisions, keys and leases, and how far watches have got."""
-        if event.f not in SHARES or not event.is_client:
+        if event.f not in OP_WEIGHTS or not event.is_client:
             return
-        if event.type == INVOKE and event.f == etcd.FOLLOW:
-            self._watches[event.process] = event.value["Revision"]
+        if event.type == INVOKE and event.f == etcd_report.WATCH_F:
+            self._watch_starts[event.process] = event.value["Revision"]
         elif event.type == INVOKE and event.f == "compact":
-            self._compacted = max(self._compacted, event.value["Compact"]["Revision"])
+            self._compacted_revision = max(
+                self._compacted_revision, event.value["Compact"]["Revision"]
+            )
         elif event.type == INVOKE and event.f == "revoke":
             del self._leases[:1]
         elif event.type == INVOKE and event.f == "grant":
             self._leases.append(event.value["LeaseGrant"]["LeaseID"])
-        elif event.f == etcd.FOLLOW:
-            begin = self._watches.pop(event.process)
-            responses = convert(event.value, list[etcd.Response]) if event.type == OK else []
-            told = [one.revision for response in responses for one in response.events or ()]
-            if told and begin <= self._unwatched and event.key == "all":
-                self._unwatched = max(self._unwatched, told[-1] + 1)
+        elif event.f == etcd_report.WATCH_F:
+            start_revision = self._watch_starts.pop(event.process)
+            responses = (
+                convert(event.value, list[etcd_report.WatchResponse]) if event.type == OK else []
+            )
+            revisions = [
+                change.revision for response in responses for change in response.events or ()
+            ]
+            if revisions and start_revision <= self._first_unwatched and event.key == "all":
+                self._first_unwatched = max(self._first_unwatched, revisions[-1] + 1)
         elif event.type == OK:
-            out = convert(event.value, etcd.Output)
-            self._revision = max(self._revision, out.revision)
-            self._seen |= {kv.key: kv for kv in (out.range and out.range.kvs) or ()}
+            output = convert(event.value, etcd_report.EtcdResponse)
+            self._revision = max(self._revision, output.revision)
+            self._last_seen |= {kv.key: kv for kv in (output.range and output.range.kvs) or ()}
 
-    def rest(self, ctx: gen.Context) -> Op:
+    def watch_remaining(self, ctx: gen.Context) -> Op:
         """A watch of all that no watch of all keys has seen yet."""
-        asked = etcd.Watched("", self._unwatched, True, self._progress, with_prev_kv=True)
-        return invoke(etcd.FOLLOW, to_builtins(asked), key="all")
+        request = etcd_report.WatchRequest(
+            "", self._first_unwatched, True, self._progress_notify, with_prev_kv=True
+        )
+        return invoke(etcd_report.WATCH_F, to_builtins(request), key="all")
 
-    def _follow(self) -> Op:
-        revision = max(self._older(), self._compacted + 1)
+    def _random_watch(self) -> Op:
+        revision = max(self._random_revision(), self._compacted_revision + 1)
         if self._watch_compacted:
-            revision = max(self._compacted, 1)
+            revision = max(self._compacted_revision, 1)
         key = self._rng.choice([*self._keys, *["key"] * len(self._keys)])
-        asked = etcd.Watched(key, revision, key == "key", self._progress, self._rng.random() < 0.5)
-        return invoke(etcd.FOLLOW, to_builtins(asked))
+        request = etcd_report.WatchRequest(
+            key, revision, key == "key", self._progress_notify, self._rng.random() < 0.5
+        )
+        return invoke(etcd_report.WATCH_F, to_builtins(request))
 
-    def _older(self) -> int:
-        return max(1, self._revision - self._rng.randrange(RECENT))
+    def _random_revision(self) -> int:
+        return max(1, self._revision - self._rng.randrange(RECENT_REVISIONS))
 
-    def _range(self) -> Range:
+    def _random_range(self) -> RangeRequest:
         rng = self._rng
-        revision = rng.choice((0, 0, self._older(), max(self._compacted - rng.randrange(2), 0)))
+        revision = rng.choice(
+            (0, 0, self._random_revision(), max(self._compacted_revision - rng.randrange(2), 0))
+        )
         if rng.random() < 0.4:
-            return Range(rng.choice(self._keys), revision=revision)
-        start = rng.choice((EVERYTHING.start, rng.choice(self._keys)))
-        return Range(start, EVERYTHING.end, rng.choice((0, 0, 2)), revision)
+            return RangeRequest(rng.choice(self._keys), revision=revision)
+        start = rng.choice((FULL_RANGE.start, rng.choice(self._keys)))
+        return RangeRequest(start, FULL_RANGE.end, rng.choice((0, 0, 2)), revision)
 
-    def _txn(self) -> Txn:
+    def _random_txn(self) -> TxnRequest:
         if self._rng.random() < 0.5:
-            return Txn(success=self._steps())
+            return TxnRequest(success=self._random_steps())
         key = self._rng.choice(self._keys)
-        seen = self._seen.get(key, etcd.KeyValue())
-        either = Condition(key, seen.mod_revision), Condition(key, expected_version=seen.version)
-        return Txn((self._rng.choice(either),), self._steps(), self._steps())
+        last_seen = self._last_seen.get(key, etcd_report.EtcdKeyValue())
+        conditions = (
+            TxnCondition(key, last_seen.mod_revision),
+            TxnCondition(key, expected_version=last_seen.version),
+        )
+        return TxnRequest(
+            (self._rng.choice(conditions),), self._random_steps(), self._random_steps()
+        )
 
-    def _steps(self) -> tuple[Step, ...]:
+    def _random_steps(self) -> tuple[TxnOperation, ...]:
         """Each for another key: etcd refuses a transaction that changes one twice."""
         keys = self._rng.sample(self._keys, min(self._rng.choice((1, 1, 3)), len(self._keys)))
-        return tuple(map(self._step, keys))
+        return tuple(map(self._random_step, keys))
 
-    def _step(self, key: str) -> Step:
-        draw = self._rng.random()
-        if draw < 0.2:
-            return Step(etcd.RANGE, range=Range(key))
-        if draw < 0.45:
-            return Step(etcd.DELETE, delete=Delete(key))
-        lease = self._rng.choice(self._leases[:2]) if self._leases and draw < 0.7 else 0
-        return Step(etcd.PUT, put=Put(key, Value(str(next(self._numbers))), lease))
+    def _random_step(self, key: str) -> TxnOperation:
+        roll = self._rng.random()
+        if roll < 0.2:
+            return TxnOperation(etcd_report.RANGE, range=RangeRequest(key))
+        if roll < 0.45:
+            return TxnOperation(etcd_report.DELETE, delete=DeleteRequest(key))
+        lease = self._rng.choice(self._leases[:2]) if self._leases and roll < 0.7 else 0
+        return TxnOperation(
+            etcd_report.PUT, put=PutRequest(key, ValueOrHash(str(next(self._ids))), lease)
+        )
 
 
 class EtcdRobustnessOptions(WorkloadOptions):
@@ -156,22 +200,33 @@ class EtcdRobustnessOptions(WorkloadOptions):
     watch_compacted: bool = False
 
 
-def robustness(options: EtcdRobustnessOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_etcd_robustness_workload(
+    options: EtcdRobustnessOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build a workload of ranges, transactions, leases, compactions and watches."""
-    client = Client(numbered_keys(options.keys), rng, options.progress, options.watch_compacted)
-    everything = to_builtins(Input("range", EVERYTHING))
-    first = gen.retry([invoke("range", everything)], TRIES, TRY_AGAIN)  # shows that it is empty
-    reads = gen.retry([invoke("range", everything, node=node) for node in nodes], TRIES, TRY_AGAIN)
+    source = EtcdOpGenerator(
+        numbered_keys(options.keys), rng, options.progress, options.watch_compacted
+    )
+    read_all = to_builtins(EtcdRequest("range", FULL_RANGE))
+    # shows that it is empty
+    initial_read = gen.retry(
+        [invoke("range", read_all)], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+    )
+    final_reads = gen.retry(
+        [invoke("range", read_all, node=node) for node in nodes],
+        FINAL_READ_ATTEMPTS,
+        FINAL_READ_RETRY_DELAY,
+    )
     return Workload(
-        name=etcd.WORKLOAD,
-        exports={etcd.FOLDER: etcd.write},
-        needs=frozenset(SHARES),
-        generator=gen.then(first, Listening(client, gen.lift(client))),
-        final=gen.then(reads, gen.once(client.rest)),
-        checkers={"etcd": Etcd()},
-        asks=frozenset({"range", "transact", etcd.FOLLOW}),
+        name=etcd_report.WORKLOAD_NAME,
+        exports={etcd_report.REPORT_DIR: etcd_report.write_report},
+        required_operations=frozenset(OP_WEIGHTS),
+        generator=gen.then(initial_read, FeedbackGenerator(source, gen.to_generator(source))),
+        final_generator=gen.then(final_reads, gen.once(source.watch_remaining)),
+        checkers={"etcd": EtcdChecker()},
+        workload_operations=frozenset({"range", "transact", etcd_report.WATCH_F}),
     )
 
 
-def _asked(f: str, request: Input) -> Op:
+def _make_invocation(f: str, request: EtcdRequest) -> Op:
     return invoke(f, to_builtins(request))

@@ -7,76 +7,84 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from weaklink.checker.workloads.kafka import Kafka
+from weaklink.checker.workloads.kafka import KafkaChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import Do, Running
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke, ok
-from weaklink.workloads.register import TRIES
-from weaklink.workloads.zookeeper_recipes.critical_section import Translator, done, ended
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    OpAdapter,
+    complete_ok,
+    propagate_failure,
+)
 
-REASSIGNED = 0.03  # the share of operations of `kafka` that assign other logs
+ASSIGN_PROBABILITY = 0.03  # the share of operations of `kafka` that assign other logs
 
 
-class Consumer(Translator):
+class ListBackedKafkaClient(OpAdapter):
     """A client that sends to logs, and polls those that are assigned to it."""
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random, rules: Any = None) -> None:
-        super().__init__(inner, me, rng, rules)
-        self._next: dict[Any, int] = {}  # by log: the offset from which it polls
+    def __init__(
+        self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
+    ) -> None:
+        super().__init__(inner, client_id, rng, settings)
+        self._next_offsets: dict[Any, int] = {}  # by log: the offset from which it polls
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Take over some logs, or send and poll in one transaction. It polls before it sends, so
         that it does not get what is not committed yet."""
         if op.f == "assign":
-            self._next = {key: self._next.get(key, 0) for key in op.value}
+            self._next_offsets = {key: self._next_offsets.get(key, 0) for key in op.value}
             return ok(op, op.value)
-        sends = [part for part in op.value if part[0] == "send"]
-        logs = list(self._next) if len(sends) < len(op.value) else []
-        parts = [["r", key, None] for key in logs]
+        sends = [micro_op for micro_op in op.value if micro_op[0] == "send"]
+        polled_keys = list(self._next_offsets) if len(sends) < len(op.value) else []
+        micro_ops = [["r", key, None] for key in polled_keys]
         for _, key, value in sends:
-            parts += [["append", key, value], ["r", key, None]]
-        answer: Op = yield Do("txn", parts)
-        if answer.type != OK:
-            return ended(op, answer)
-        reads = [log or [] for f, _, log in answer.value if f == "r"]
+            micro_ops += [["append", key, value], ["r", key, None]]
+        response: Op = yield SubOp("txn", micro_ops)
+        if response.type != OK:
+            return propagate_failure(op, response)
+        reads = [log or [] for f, _, log in response.value if f == "r"]
         polled = {}
-        for key, log in zip(logs, reads, strict=False):
-            polled[key] = [[offset, log[offset]] for offset in range(self._next[key], len(log))]
-            self._next[key] = max(self._next[key], len(log))
+        for key, log in zip(polled_keys, reads, strict=False):
+            polled[key] = [
+                [offset, log[offset]] for offset in range(self._next_offsets[key], len(log))
+            ]
+            self._next_offsets[key] = max(self._next_offsets[key], len(log))
         sent = [
             ["send", key, [len(log) - 1, value]]
-            for (_, key, value), log in zip(sends, reads[len(logs) :], strict=True)
+            for (_, key, value), log in zip(sends, reads[len(polled_keys) :], strict=True)
         ]
-        return done(op, [*([["poll", polled]] if logs else []), *sent], answer)
+        return complete_ok(op, [*([["poll", polled]] if polled_keys else []), *sent], response)
 
 
-class Traffic:
-    """Makes the operations of `kafka`."""
+class KafkaOpGenerator:
+    """Makes the operations of `build_kafka_workload`."""
 
-    def __init__(self, keys: Sequence[int], polls: float, rng: Random) -> None:
-        self._keys, self._polls, self._rng = keys, polls, rng
+    def __init__(self, keys: Sequence[int], poll_ratio: float, rng: Random) -> None:
+        self._keys, self._poll_ratio, self._rng = keys, poll_ratio, rng
         self._values = count(1)
 
     def assign(self, ctx: gen.Context) -> Op:
         """Give a process some of the logs."""
-        some = self._rng.sample(self._keys, self._rng.randint(1, len(self._keys)))
-        return invoke("assign", sorted(some))
+        keys = self._rng.sample(self._keys, self._rng.randint(1, len(self._keys)))
+        return invoke("assign", sorted(keys))
 
     def __call__(self, ctx: gen.Context) -> Op:
         """Poll, send, or both; now and then other logs are assigned."""
         rng = self._rng
-        if rng.random() < REASSIGNED:
+        if rng.random() < ASSIGN_PROBABILITY:
             return self.assign(ctx)
-        polls, sends = rng.random() < self._polls, rng.random() >= self._polls
-        value: list[Any] = [["poll"]] if polls or not sends else []
-        if sends:
-            value += [["send", rng.choice(self._keys), next(self._values)]]
-        return invoke("txn" if len(value) > 1 else value[0][0], value)
+        should_poll, should_send = rng.random() < self._poll_ratio, rng.random() >= self._poll_ratio
+        micro_ops: list[Any] = [["poll"]] if should_poll or not should_send else []
+        if should_send:
+            micro_ops += [["send", rng.choice(self._keys), next(self._values)]]
+        return invoke("txn" if len(micro_ops) > 1 else micro_ops[0][0], micro_ops)
 
 
 class KafkaOptions(WorkloadOptions):
@@ -91,17 +99,19 @@ class KafkaOptions(WorkloadOptions):
     poll_ratio: Probability = 0.5
 
 
-def kafka(options: KafkaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_kafka_workload(
+    options: KafkaOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build a workload of producers and consumers."""
     keys = numbered_keys(options.keys)
-    traffic = Traffic(keys, options.poll_ratio, rng)
-    poll = gen.until_ok(gen.repeat(invoke("poll", [["poll"]]), TRIES))
+    source = KafkaOpGenerator(keys, options.poll_ratio, rng)
+    poll = gen.until_ok(gen.repeat(invoke("poll", [["poll"]]), FINAL_READ_ATTEMPTS))
     return Workload(
         name="kafka",
-        needs=frozenset({"txn"}),
-        generator=gen.each_process([gen.once(traffic.assign), gen.lift(traffic)]),
-        final=gen.on_threads([0], gen.each_process([invoke("assign", keys), poll, poll])),
-        checkers={"kafka": Kafka()},
-        wrap=Consumer,
-        asks=frozenset({"send", "poll", "txn"}),
+        required_operations=frozenset({"txn"}),
+        generator=gen.each_process([gen.once(source.assign), gen.to_generator(source)]),
+        final_generator=gen.on_threads([0], gen.each_process([invoke("assign", keys), poll, poll])),
+        checkers={"kafka": KafkaChecker()},
+        wrap_client=ListBackedKafkaClient,
+        workload_operations=frozenset({"send", "poll", "txn"}),
     )

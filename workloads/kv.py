@@ -14,9 +14,9 @@ from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from weaklink.checker.bounded_staleness import BoundedStaleness
-from weaklink.checker.linearizability.checker import Linearizable
-from weaklink.checker.models.kv import Kv
+from weaklink.checker.bounded_staleness import BoundedStalenessChecker
+from weaklink.checker.linearizability.checker import LinearizabilityChecker
+from weaklink.checker.models.kv import KvModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.options import (
     Count,
@@ -27,26 +27,26 @@ from weaklink.harness.base.options import (
     dump_options,
 )
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.workload import Workload, numbered_keys, reads_of_every_key
+from weaklink.harness.contracts.workload import Workload, key_node_pairs, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
 from weaklink.workloads.register import (
-    TRIES,
-    TRY_AGAIN,
-    Client,
-    Listening,
-    Mix,
+    FINAL_READ_ATTEMPTS,
+    FINAL_READ_RETRY_DELAY,
+    FeedbackGenerator,
     ReadRoutingOptions,
+    RegisterOpGenerator,
+    RegisterOpMix,
     route_reads,
 )
 
 REGISTER, LIST, COUNTER = "register", "list", "counter"
-KINDS = {
+OPS_BY_KEY_TYPE = {
     REGISTER: frozenset({"read", "write", "cas"}),
     LIST: frozenset({"read", "append"}),
     COUNTER: frozenset({"read", "increment"}),
 }
-SYSTEM_OPTIONS = ("read_mode", "bound", "bound_versions")
+FORWARDED_OPTIONS = ("read_mode", "bound", "bound_versions")
 
 
 class KvOptions(ReadRoutingOptions):
@@ -91,81 +91,81 @@ class KvOptions(ReadRoutingOptions):
             yield OptionError(("read_mode",), message, OptionCode.MISSING_KEY)
 
 
-class Shares(Struct, frozen=True):
+class KvOpMix(Struct, frozen=True):
     """Shares of all operations: reads, compare-and-sets among a register's other operations, and
     operations on the first `hot_keys` keys (besides those that get there by chance)."""
 
-    read: float
-    cas: float
-    hot: float
+    read_ratio: float
+    cas_ratio: float
+    hot_ratio: float
     hot_keys: int
 
 
-class Many:
+class KvOpGenerator:
     """Makes the clients' operations: a random key, and what its kind allows."""
 
     def __init__(
-        self, keys: Sequence[int], kinds: Sequence[str], shares: Shares, rng: Random
+        self, keys: Sequence[int], key_types: Sequence[str], mix: KvOpMix, rng: Random
     ) -> None:
         self._keys = keys
-        self._kind = {key: kinds[(key - 1) % len(kinds)] for key in keys}
-        self._shares = shares
+        self._key_types = {key: key_types[(key - 1) % len(key_types)] for key in keys}
+        self._mix = mix
         self._rng = rng
         self._elements = count(1)
-        mix = Mix(0.0, 1 - shares.cas)
+        register_mix = RegisterOpMix(0.0, 1 - mix.cas_ratio)
         self._registers = {
-            key: Client([key], mix, rng, self._elements)
+            key: RegisterOpGenerator([key], register_mix, rng, self._elements)
             for key in keys
-            if self._kind[key] == REGISTER
+            if self._key_types[key] == REGISTER
         }
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next operation."""
-        rng, shares = self._rng, self._shares
-        keys = self._keys[: shares.hot_keys] if rng.random() < shares.hot else self._keys
+        rng, mix = self._rng, self._mix
+        keys = self._keys[: mix.hot_keys] if rng.random() < mix.hot_ratio else self._keys
         key = keys[int(rng.random() * len(keys))]
-        if rng.random() < shares.read:
+        if rng.random() < mix.read_ratio:
             return invoke("read", key=key)
-        if self._kind[key] == LIST:
+        if self._key_types[key] == LIST:
             return invoke("append", next(self._elements), key=key)
-        if self._kind[key] == COUNTER:
+        if self._key_types[key] == COUNTER:
             return invoke("increment", 1, key=key)
         return self._registers[key](ctx)
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Remember what a register was known to have."""
-        client = self._registers.get(event.key) if isinstance(event.key, int) else None
-        if client is not None:
-            client.heard(event)
+        register = self._registers.get(event.key) if isinstance(event.key, int) else None
+        if register is not None:
+            register.on_event(event)
 
 
-def kv(options: KvOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of reads, writes, compare-and-sets, appends and increments."""
     keys, kinds = numbered_keys(options.keys), options.kinds[: options.keys]
-    shares = Shares(options.read_ratio, options.cas_ratio, options.hot_ratio, options.hot_keys)
-    client = Many(keys, kinds, shares, rng)
-    ops: Any = Listening(client, gen.lift(client))
+    mix = KvOpMix(options.read_ratio, options.cas_ratio, options.hot_ratio, options.hot_keys)
+    source = KvOpGenerator(keys, kinds, mix, rng)
+    ops: Any = FeedbackGenerator(source, gen.to_generator(source))
     ops, roles = route_reads(ops, options, keys, nodes, rng)
-    needs = frozenset[str]().union(*(KINDS[kind] for kind in kinds))
-    finals = [invoke("read", key=key, node=node) for key, node in reads_of_every_key(keys, nodes)]
+    required_ops = frozenset[str]().union(*(OPS_BY_KEY_TYPE[kind] for kind in kinds))
+    final_reads = [invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)]
     return Workload(
         name="kv",
         keys=len(keys),
-        needs=needs if shares.cas else needs - {"cas"},
+        required_operations=required_ops if mix.cas_ratio else required_ops - {"cas"},
         generator=ops,
-        movable=True,
-        final=gen.retry(finals, TRIES, TRY_AGAIN),
-        checkers=_checkers(options),
-        system_options={k: v for k, v in dump_options(options).items() if k in SYSTEM_OPTIONS},
+        supports_pinned_clients=True,
+        final_generator=gen.retry(final_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY),
+        checkers=_select_checkers(options),
+        system_options={k: v for k, v in dump_options(options).items() if k in FORWARDED_OPTIONS},
         roles=roles,
-        listable=True,
+        supports_op_list=True,
     )
 
 
-def _checkers(options: KvOptions) -> dict[str, Checker]:
+def _select_checkers(options: KvOptions) -> dict[str, Checker]:
     if options.read_mode in (UNSET, "strong"):
-        return {"linearizable": Linearizable(Kv())}
-    checker = BoundedStaleness(
+        return {"linearizable": LinearizabilityChecker(KvModel())}
+    checker = BoundedStalenessChecker(
         bound=options.bound,
         versions=options.bound_versions,
         monotone=options.read_mode == "eventual",

@@ -15,59 +15,67 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from weaklink.checker.zookeeper_recipes.lock import Lock
+from weaklink.checker.zookeeper_recipes.lock import LockRecipeChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.options import Count, Duration
-from weaklink.harness.client.composite_ops import Do, Running, Sleep
+from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info
-from weaklink.workloads.register import Listening
+from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
-    Clients,
-    Translator,
-    Turns,
-    done,
-    final,
+    LockOpGenerator,
+    OpAdapter,
+    RecipeClientWrapper,
+    complete_ok,
+    final_lock_generator,
 )
 
 
-class Rules(Struct, frozen=True):
+class LeaseLockSettings(Struct, frozen=True):
     """The behaviour of lock holders: whether writes are fenced, and how long (ns) each takes."""
 
     fenced: bool
-    hold: Nanos
+    hold_time: Nanos
 
 
-class LeaseLock(Translator):
+class LeaseLockClient(OpAdapter):
     """A client that holds one lock at a time."""
 
     _token: int | None = None  # None: it holds nothing
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Acquire, write or release."""
         if op.f == "acquire":
-            locked: Op = yield Do("lock", key=op.key)
-            if locked.type != OK:
-                return _ended(op, locked)
-            self._token = locked.value["token"]
-            return done(op, {"token": self._token, "requests": 1, "events": 0}, locked)
+            acquired: Op = yield SubOp("lock", key=op.key)
+            if acquired.type != OK:
+                return _propagate_failure(op, acquired)
+            self._token = acquired.value["token"]
+            return complete_ok(op, {"token": self._token, "requests": 1, "events": 0}, acquired)
         if self._token is None:
             return fail(op, ["not-asked", "it does not hold the lock"])
         if op.f == "release":
             self._token = None
-            gone: Op = yield Do("unlock", key=op.key)
-            return done(op, {"requests": 1}, gone) if gone.type == OK else _ended(op, gone)
-        yield Sleep(self.rules.hold)
-        f = "write-locked" if self.rules.fenced else "write"
+            released: Op = yield SubOp("unlock", key=op.key)
+            return (
+                complete_ok(op, {"requests": 1}, released)
+                if released.type == OK
+                else _propagate_failure(op, released)
+            )
+        yield RecipeSleep(self.settings.hold_time)
+        f = "write-locked" if self.settings.fenced else "write"
         value = [self._token, op.value]
-        wrote: Op = yield Do(f, value, key=f"under-{op.key}")
-        return done(op, value, wrote) if wrote.type == OK else _ended(op, wrote)
+        written: Op = yield SubOp(f, value, key=f"under-{op.key}")
+        return (
+            complete_ok(op, value, written)
+            if written.type == OK
+            else _propagate_failure(op, written)
+        )
 
 
-def _ended(op: Op, last: Op) -> Op:
-    return (info if last.type == INFO else fail)(op, last.error, node=last.node)
+def _propagate_failure(op: Op, response: Op) -> Op:
+    return (info if response.type == INFO else fail)(op, response.error, node=response.node)
 
 
 class LeaseLockOptions(WorkloadOptions):
@@ -86,16 +94,23 @@ class LeaseLockOptions(WorkloadOptions):
     fenced: bool = False
 
 
-def lease_lock(options: LeaseLockOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_lease_lock_workload(
+    options: LeaseLockOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build a workload of clients that lock, write and unlock."""
-    keys, rules = numbered_keys(options.keys), Rules(options.fenced, options.hold_time)
-    turns = Turns(keys, ["write"] * options.writes, rng)
+    keys, settings = (
+        numbered_keys(options.keys),
+        LeaseLockSettings(options.fenced, options.hold_time),
+    )
+    source = LockOpGenerator(keys, ["write"] * options.writes, rng)
     return Workload(
         name="lease-lock",
-        needs=frozenset({"lock", "unlock", "write-locked" if options.fenced else "write"}),
-        generator=Listening(turns, gen.lift(turns)),
-        final=final(turns, keys),
-        checkers={"lock": Lock(guarded=False)},
-        wrap=Clients(LeaseLock, rules),
-        asks=frozenset({"acquire", "write", "release"}),
+        required_operations=frozenset(
+            {"lock", "unlock", "write-locked" if options.fenced else "write"}
+        ),
+        generator=FeedbackGenerator(source, gen.to_generator(source)),
+        final_generator=final_lock_generator(source, keys),
+        checkers={"lock": LockRecipeChecker(fenced=False)},
+        wrap_client=RecipeClientWrapper(LeaseLockClient, settings),
+        workload_operations=frozenset({"acquire", "write", "release"}),
     )

@@ -1,6 +1,6 @@
 """Maelstrom's ten workloads, for programs that speak its protocol (doc/workloads.md there).
 
-Operations and answers are Maelstrom's, in the words of Jepsen's histories. `REQUESTS` says for most
+Operations and answers are Maelstrom's, in the words of Jepsen's histories. `RPCS_BY_WORKLOAD` says for most
 of them what a client asks a node, and which field of the answer has the value.
 """
 
@@ -13,41 +13,45 @@ from typing import Any, Literal
 
 from msgspec import UNSET, Struct, ValidationError, convert
 
-from weaklink.checker.linearizability.checker import Linearizable
-from weaklink.checker.models.counter import UniqueIds
-from weaklink.checker.models.register import CasRegister
-from weaklink.checker.transactions import STRICTEST, Transactions
-from weaklink.checker.workloads.kafka import Kafka
+from weaklink.checker.linearizability.checker import LinearizabilityChecker
+from weaklink.checker.models.counter import UniqueIdsModel
+from weaklink.checker.models.register import CasRegisterModel
+from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
+from weaklink.checker.workloads.kafka import KafkaChecker
 from weaklink.checker.workloads.maelstrom import (
     MALFORMED,
-    Answers,
-    Broadcast,
-    Echo,
-    LastSum,
-    OkFraction,
+    BroadcastChecker,
+    EchoChecker,
+    FinalSumChecker,
+    OkFractionChecker,
+    WellFormedResponseChecker,
 )
-from weaklink.checker.workloads.sets import EveryRead
+from weaklink.checker.workloads.sets import SetFullChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Options, Probability
-from weaklink.harness.client.composite_ops import Do, Recipe, Running, Step
+from weaklink.harness.client.composite_ops import RecipeClient, RecipeCoroutine, RecipeStep, SubOp
 from weaklink.harness.contracts.checker import Checker
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.stdio_node import Topology
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.workloads.register import Client as Registers, Listening, Mix
+from weaklink.workloads.register import (
+    FeedbackGenerator,
+    RegisterOpGenerator as Registers,
+    RegisterOpMix,
+)
 from weaklink.workloads.transactions import AllowedAnomalies, IsolationLevels
-from weaklink.workloads.zookeeper_recipes.critical_section import Clients
+from weaklink.workloads.zookeeper_recipes.critical_section import RecipeClientWrapper
 
-TRIES, TRY_AGAIN = 5, 250 * MS  # of a last read
-RECOVERY = 10 * SECOND
-NO_SUCH_KEY = 20
-MOST_POLLS = 1_000  # after the end, until there is nothing more
+FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY = 5, 250 * MS  # of a last read
+RECOVERY_TIME = 10 * SECOND
+KEY_DOES_NOT_EXIST = 20
+MAX_FINAL_POLLS = 1_000  # after the end, until there is nothing more
 
 
-class Field(Struct, frozen=True):
+class ResponseField(Struct, frozen=True):
     """What an answer must have: its name, and a type as msgspec knows them. Lists may be null, as
     Go writes empty ones."""
 
@@ -55,89 +59,108 @@ class Field(Struct, frozen=True):
     type: Any = Any
 
 
-Request = tuple[Callable[[Op], Mapping[str, Any]], Field | None]  # its fields; the answer's
-Requests = Mapping[str, Request]
+RpcSpec = tuple[Callable[[Op], Mapping[str, Any]], ResponseField | None]  # its fields; the answer's
+RpcSpecs = Mapping[str, RpcSpec]
 
 
-def _nothing(op: Op) -> Mapping[str, Any]:
+def _no_fields(op: Op) -> Mapping[str, Any]:
     return {}
 
 
-ELEMENTS = list[Any] | None
-PAIRS = dict[str, list[tuple[int, Any]] | None] | None
-OFFSETS = dict[str, int] | None
+ELEMENTS_TYPE = list[Any] | None
+POLLED_MESSAGES_TYPE = dict[str, list[tuple[int, Any]] | None] | None
+OFFSETS_TYPE = dict[str, int] | None
 
-COUNTER: Requests = {
+COUNTER_RPCS: RpcSpecs = {
     "add": (lambda op: {"delta": op.value}, None),
-    "read": (_nothing, Field("value", int)),
+    "read": (_no_fields, ResponseField("value", int)),
 }
-TXN: Requests = {"txn": (lambda op: {"txn": op.value}, Field("txn", list[tuple[str, Any, Any]]))}
-REQUESTS: Mapping[str, Requests] = {
-    "echo": {"echo": (lambda op: {"echo": op.value}, Field("echo"))},
-    "unique-ids": {"generate": (_nothing, Field("id"))},
+TXN_RPCS: RpcSpecs = {
+    "txn": (lambda op: {"txn": op.value}, ResponseField("txn", list[tuple[str, Any, Any]]))
+}
+RPCS_BY_WORKLOAD: Mapping[str, RpcSpecs] = {
+    "echo": {"echo": (lambda op: {"echo": op.value}, ResponseField("echo"))},
+    "unique-ids": {"generate": (_no_fields, ResponseField("id"))},
     "broadcast": {
         "broadcast": (lambda op: {"message": op.value}, None),
-        "read": (_nothing, Field("messages", ELEMENTS)),
+        "read": (_no_fields, ResponseField("messages", ELEMENTS_TYPE)),
     },
     "g-set": {
         "add": (lambda op: {"element": op.value}, None),
-        "read": (_nothing, Field("value", ELEMENTS)),
+        "read": (_no_fields, ResponseField("value", ELEMENTS_TYPE)),
     },
-    "g-counter": COUNTER,
-    "pn-counter": COUNTER,
+    "g-counter": COUNTER_RPCS,
+    "pn-counter": COUNTER_RPCS,
     "lin-kv": {
-        "read": (lambda op: {"key": op.key}, Field("value")),
+        "read": (lambda op: {"key": op.key}, ResponseField("value")),
         "write": (lambda op: {"key": op.key, "value": op.value}, None),
         "cas": (lambda op: {"key": op.key, "from": op.value[0], "to": op.value[1]}, None),
     },
-    "txn-list-append": TXN,
-    "txn-rw-register": TXN,
+    "txn-list-append": TXN_RPCS,
+    "txn-rw-register": TXN_RPCS,
 }
-READS = frozenset({"read", "poll", "assign"})  # which change nothing
+READ_ONLY_OPS = frozenset({"read", "poll", "assign"})  # which change nothing
 
 
-class Asking(Recipe):
+class MaelstromWorkloadClient(RecipeClient):
     """A client that asks in Maelstrom's words: one request an operation, by `requests`."""
 
     def __init__(
-        self, inner: ClientCore, me: NodeId, rng: Random, requests: Requests | None = None
+        self,
+        inner: ClientStateMachine,
+        client_id: NodeId,
+        rng: Random,
+        rpcs: RpcSpecs | None = None,
     ) -> None:
         super().__init__(inner, 600 * SECOND)  # the system's client gives up sooner
-        self._requests = requests or {}
+        self._rpcs = rpcs or {}
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """The operation, with the answer's value."""
-        fields, field = self._requests[op.f]
-        done = yield from self.ask(op, op.f, fields(op), field)
-        if done.type == OK:
-            return ok(op, done.value[field.name] if field else op.value, node=done.node)
-        if op.f == "read" and op.key is not UNSET and done.error[0] == NO_SUCH_KEY:
-            return ok(op, None, node=done.node)
-        return done
+        make_fields, response_field = self._rpcs[op.f]
+        response = yield from self.call_rpc(op, op.f, make_fields(op), response_field)
+        if response.type == OK:
+            return ok(
+                op,
+                response.value[response_field.name] if response_field else op.value,
+                node=response.node,
+            )
+        if op.f == "read" and op.key is not UNSET and response.error[0] == KEY_DOES_NOT_EXIST:
+            return ok(op, None, node=response.node)
+        return response
 
-    def ask(
-        self, op: Op, what: str, fields: Mapping[str, Any], field: Field | None
-    ) -> Generator[Step, Any, Op]:
-        """Ask this: ok with the whole answer, which has `field`, or the failed operation."""
-        done: Op = yield Do("rpc", {"type": what, **fields}, op.node or None)
-        error, is_open = done.error, done.type == INFO
-        if done.type == OK:
-            if not (wrong := _lacks(done.value, f"{what}_ok", field)):
-                return done
-            error, is_open = [MALFORMED, f"answered {what!r} with {done.value}: {wrong}"], True
-        return (info if is_open and op.f not in READS else fail)(op, error, node=done.node)
+    def call_rpc(
+        self, op: Op, rpc_type: str, fields: Mapping[str, Any], response_field: ResponseField | None
+    ) -> Generator[RecipeStep, Any, Op]:
+        """Ask this: ok with the whole answer, which has `response_field`, or the failed operation."""
+        response: Op = yield SubOp("rpc", {"type": rpc_type, **fields}, op.node or None)
+        error, is_indeterminate = response.error, response.type == INFO
+        if response.type == OK:
+            if not (
+                problem := _find_response_error(response.value, f"{rpc_type}_ok", response_field)
+            ):
+                return response
+            error, is_indeterminate = (
+                [MALFORMED, f"answered {rpc_type!r} with {response.value}: {problem}"],
+                True,
+            )
+        return (info if is_indeterminate and op.f not in READ_ONLY_OPS else fail)(
+            op, error, node=response.node
+        )
 
 
-def _lacks(answer: Mapping[str, Any], kind: str, field: Field | None) -> str:
+def _find_response_error(
+    response: Mapping[str, Any], expected_type: str, field: ResponseField | None
+) -> str:
     """Why an answer is not of this type, or lacks this field; "" where it is right."""
-    if answer.get("type") != kind:
-        return f"its type should be {kind!r}"
+    if response.get("type") != expected_type:
+        return f"its type should be {expected_type!r}"
     if field is None:
         return ""
-    if field.name not in answer:
+    if field.name not in response:
         return f"it lacks {field.name!r}"
     try:
-        convert(answer[field.name], field.type)
+        convert(response[field.name], field.type)
     except ValidationError as error:
         return f"{field.name!r}: {error}"
     return ""
@@ -187,7 +210,7 @@ class MaelstromTransactionsOptions(MaelstromWorkloadOptions):
     keys: Count = 10
     max_txn_length: Count = 4
     max_writes_per_key: Count = 16
-    level: IsolationLevels = STRICTEST
+    level: IsolationLevels = DEFAULT_LEVEL
     allow: AllowedAnomalies = ()
 
 
@@ -201,218 +224,265 @@ class MaelstromKafkaOptions(MaelstromWorkloadOptions):
     keys: Count = 4
 
 
-def _workload(
+def _build_workload(
     name: str,
     options: MaelstromWorkloadOptions,
-    source: Any,
+    generator: Any,
     checker: Checker,
-    fs: Collection[str],
-    **parts: Any,
+    op_names: Collection[str],
+    **overrides: Any,
 ) -> Workload:
-    """Build a Maelstrom workload. `parts` override the defaults of the `Workload`."""
-    checkers: dict[str, Checker] = {checker.name: checker, "answers": Answers()}
+    """Build a Maelstrom workload. `overrides` override the defaults of the `Workload`."""
+    checkers: dict[str, Checker] = {checker.name: checker, "answers": WellFormedResponseChecker()}
     if options.availability:
-        least = 1.0 if options.availability == "total" else options.availability
-        checkers[OkFraction.name] = OkFraction(least)
+        min_ok_fraction = 1.0 if options.availability == "total" else options.availability
+        checkers[OkFractionChecker.name] = OkFractionChecker(min_ok_fraction)
     return Workload(
         **{
             "name": name,
             "needs": frozenset({"rpc"}),
-            "generator": source,
+            "generator": generator,
             "final": None,
             "checkers": checkers,
-            "wrap": Clients(Asking, REQUESTS.get(name)),
-            "asks": frozenset(fs),
-            **parts,
+            "wrap": RecipeClientWrapper(MaelstromWorkloadClient, RPCS_BY_WORKLOAD.get(name)),
+            "asks": frozenset(op_names),
+            **overrides,
         }
     )
 
 
-def echo(options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_echo_workload(
+    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Say something, and hear it again."""
     numbers = count(1)
-    source = gen.lift(lambda ctx: invoke("echo", f"Please echo {next(numbers)}"))
-    return _workload("echo", options, source, Echo(), {"echo"})
+    generator = gen.to_generator(lambda ctx: invoke("echo", f"Please echo {next(numbers)}"))
+    return _build_workload("echo", options, generator, EchoChecker(), {"echo"})
 
 
-def unique_ids(
+def build_unique_ids_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Ask for ids, which must all differ."""
-    source = gen.repeat(invoke("generate"))
-    return _workload("unique-ids", options, source, Linearizable(UniqueIds()), {"generate"})
+    generator = gen.repeat(invoke("generate"))
+    return _build_workload(
+        "unique-ids", options, generator, LinearizabilityChecker(UniqueIdsModel()), {"generate"}
+    )
 
 
-def lin_kv(options: LinKvOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_lin_kv_workload(
+    options: LinKvOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Read, write, and compare and set `keys` registers."""
-    client = Registers(numbered_keys(options.keys), Mix(0.5, 0.25), rng)
+    registers = Registers(numbered_keys(options.keys), RegisterOpMix(0.5, 0.25), rng)
 
     def next_op(ctx: gen.Context) -> Op:
-        op = client(ctx)
+        op = registers(ctx)
         if op.f == "cas" and op.value[0] is None:  # programs need not know null
             return invoke("write", op.value[1], key=op.key)
         return op
 
-    return _workload(
+    return _build_workload(
         "lin-kv",
         options,
-        Listening(client, gen.lift(next_op)),
-        Linearizable(CasRegister(), unique=True),
+        FeedbackGenerator(registers, gen.to_generator(next_op)),
+        LinearizabilityChecker(CasRegisterModel(), require_unique_values=True),
         {"read", "write"},
         system_options={"timeout": "1s"},
     )
 
 
-def _in_the_end(source: Any) -> Any:
+def _delay_until_recovered(generator: Any) -> Any:
     """After a time that programs may count on, since Maelstrom gives it to them."""
-    return gen.phases(gen.sleep(RECOVERY), source)
+    return gen.phases(gen.sleep(RECOVERY_TIME), generator)
 
 
-def _collected(
+def _build_add_read_workload(
     name: str,
     options: MaelstromWorkloadOptions,
     checker: Checker,
-    add: str,
-    draw: Callable[[], int],
+    add_f: str,
+    next_value: Callable[[], int],
     nodes: Sequence[NodeId],
     rng: Random,
-    **parts: Any,
+    **overrides: Any,
 ) -> Workload:
     """Add what is drawn, and read all; at the end from every node."""
-    return _workload(
+    return _build_workload(
         name,
         options,
-        gen.lift(lambda ctx: invoke("read") if rng.random() < 0.5 else invoke(add, draw())),
+        gen.to_generator(
+            lambda ctx: invoke("read") if rng.random() < 0.5 else invoke(add_f, next_value())
+        ),
         checker,
-        {add, "read"},
-        final=_in_the_end(gen.retry([invoke("read", node=n) for n in nodes], TRIES, TRY_AGAIN)),
-        **parts,
+        {add_f, "read"},
+        final_generator=_delay_until_recovered(
+            gen.retry(
+                [invoke("read", node=n) for n in nodes], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+            )
+        ),
+        **overrides,
     )
 
 
-def broadcast(options: BroadcastOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_broadcast_workload(
+    options: BroadcastOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build a workload of messages that must reach every node."""
-    draw, given = count().__next__, {"topology": options.topology}
-    return _collected(
-        "broadcast", options, Broadcast(), "broadcast", draw, nodes, rng, system_options=given
+    next_value, system_options = count().__next__, {"topology": options.topology}
+    return _build_add_read_workload(
+        "broadcast",
+        options,
+        BroadcastChecker(),
+        "broadcast",
+        next_value,
+        nodes,
+        rng,
+        system_options=system_options,
     )
 
 
-def g_set(options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_g_set_workload(
+    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """A set that grows."""
-    return _collected("g-set", options, EveryRead(), "add", count().__next__, nodes, rng)
+    return _build_add_read_workload(
+        "g-set", options, SetFullChecker(), "add", count().__next__, nodes, rng
+    )
 
 
-def g_counter(
+def build_g_counter_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """A counter that grows."""
-    return _collected("g-counter", options, LastSum(), "add", lambda: rng.randint(0, 4), nodes, rng)
-
-
-def pn_counter(
-    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
-) -> Workload:
-    """A counter that also shrinks."""
-    return _collected(
-        "pn-counter", options, LastSum(), "add", lambda: rng.randint(-5, 4), nodes, rng
+    return _build_add_read_workload(
+        "g-counter", options, FinalSumChecker(), "add", lambda: rng.randint(0, 4), nodes, rng
     )
 
 
-class Transacting:
+def build_pn_counter_workload(
+    options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """A counter that also shrinks."""
+    return _build_add_read_workload(
+        "pn-counter", options, FinalSumChecker(), "add", lambda: rng.randint(-5, 4), nodes, rng
+    )
+
+
+class MaelstromTxnGenerator:
     """Generates transactions whose micro-operations are reads or `change` (append or w)."""
 
-    def __init__(self, options: MaelstromTransactionsOptions, rng: Random, change: str) -> None:
-        self._rng, self._change = rng, change
-        self._most_parts = options.max_txn_length
-        self._most_writes = options.max_writes_per_key
-        self._new = count(1)
-        self._writes = {next(self._new): 0 for _ in range(options.keys)}
+    def __init__(self, options: MaelstromTransactionsOptions, rng: Random, write_f: str) -> None:
+        self._rng, self._write_f = rng, write_f
+        self._max_txn_length = options.max_txn_length
+        self._max_writes_per_key = options.max_writes_per_key
+        self._fresh_keys = count(1)
+        self._write_counts = {next(self._fresh_keys): 0 for _ in range(options.keys)}
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next transaction."""
-        return invoke("txn", [self._part() for _ in range(self._rng.randint(1, self._most_parts))])
-
-    def _part(self) -> list[Any]:
-        key = self._rng.choice(list(self._writes))
-        if self._rng.random() < 0.5:
-            return ["r", key, None]
-        self._writes[key] += 1
-        value = self._writes[key]
-        if value == self._most_writes:
-            del self._writes[key]
-            self._writes[next(self._new)] = 0
-        return [self._change, key, value]
-
-
-def _transactions(name: str, change: str) -> Callable[..., Workload]:
-    def workload(
-        options: MaelstromTransactionsOptions, *, nodes: Sequence[NodeId], rng: Random
-    ) -> Workload:
-        checker = Transactions(options.level, allow=",".join(options.allow))
-        return _workload(
-            name, options, gen.lift(Transacting(options, rng, change)), checker, {"txn"}
+        return invoke(
+            "txn",
+            [self._next_micro_op() for _ in range(self._rng.randint(1, self._max_txn_length))],
         )
 
-    return workload
+    def _next_micro_op(self) -> list[Any]:
+        key = self._rng.choice(list(self._write_counts))
+        if self._rng.random() < 0.5:
+            return ["r", key, None]
+        self._write_counts[key] += 1
+        value = self._write_counts[key]
+        if value == self._max_writes_per_key:
+            del self._write_counts[key]
+            self._write_counts[next(self._fresh_keys)] = 0
+        return [self._write_f, key, value]
 
 
-class Consumer(Asking):
-    """A client of `kafka`: it sends messages to logs, and polls those that are assigned to it."""
+def _make_txn_factory(name: str, write_f: str) -> Callable[..., Workload]:
+    def build_workload(
+        options: MaelstromTransactionsOptions, *, nodes: Sequence[NodeId], rng: Random
+    ) -> Workload:
+        checker = TransactionChecker(options.level, allow=",".join(options.allow))
+        return _build_workload(
+            name,
+            options,
+            gen.to_generator(MaelstromTxnGenerator(options, rng, write_f)),
+            checker,
+            {"txn"},
+        )
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random) -> None:
-        super().__init__(inner, me, rng)
-        self._next: dict[str, int] = {}  # by log: the offset from which it polls
+    return build_workload
 
-    def run(self, op: Op, now: Nanos) -> Running:
+
+class MaelstromKafkaClient(MaelstromWorkloadClient):
+    """A client of `build_kafka_workload`: it sends messages to logs, and polls those that are assigned to it."""
+
+    def __init__(self, inner: ClientStateMachine, client_id: NodeId, rng: Random) -> None:
+        super().__init__(inner, client_id, rng)
+        self._next_offsets: dict[str, int] = {}  # by log: the offset from which it polls
+
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Take over logs, from where others have committed; send a message; or poll and commit."""
         if op.f == "assign":
-            done = yield from self.ask(
-                op, "list_committed_offsets", {"keys": op.value}, Field("offsets", OFFSETS)
+            response = yield from self.call_rpc(
+                op,
+                "list_committed_offsets",
+                {"keys": op.value},
+                ResponseField("offsets", OFFSETS_TYPE),
             )
-            if done.type != OK:
-                return done
-            committed = done.value["offsets"] or {}
-            self._next = {key: self._next.get(key, committed.get(key, 0)) for key in op.value}
-            return ok(op, op.value, node=done.node)
+            if response.type != OK:
+                return response
+            committed = response.value["offsets"] or {}
+            self._next_offsets = {
+                key: self._next_offsets.get(key, committed.get(key, 0)) for key in op.value
+            }
+            return ok(op, op.value, node=response.node)
         if op.f == "send":
             _, key, message = op.value[0]
-            done = yield from self.ask(
-                op, "send", {"key": key, "msg": message}, Field("offset", int)
+            response = yield from self.call_rpc(
+                op, "send", {"key": key, "msg": message}, ResponseField("offset", int)
             )
-            if done.type != OK:
-                return done
-            return ok(op, [["send", key, [done.value["offset"], message]]], node=done.node)
-        done = yield from self.ask(op, "poll", {"offsets": self._next}, Field("msgs", PAIRS))
-        if done.type != OK:
-            return done
-        logs = {key: pairs for key, pairs in (done.value["msgs"] or {}).items() if pairs}
+            if response.type != OK:
+                return response
+            return ok(op, [["send", key, [response.value["offset"], message]]], node=response.node)
+        response = yield from self.call_rpc(
+            op, "poll", {"offsets": self._next_offsets}, ResponseField("msgs", POLLED_MESSAGES_TYPE)
+        )
+        if response.type != OK:
+            return response
+        logs = {key: pairs for key, pairs in (response.value["msgs"] or {}).items() if pairs}
         if logs:
-            last = {key: max(offset for offset, _ in pairs) for key, pairs in logs.items()}
-            self._next = self._next | {key: offset + 1 for key, offset in last.items()}
-            committed = yield from self.ask(op, "commit_offsets", {"offsets": last}, None)
+            last_offsets = {key: max(offset for offset, _ in pairs) for key, pairs in logs.items()}
+            self._next_offsets = self._next_offsets | {
+                key: offset + 1 for key, offset in last_offsets.items()
+            }
+            committed = yield from self.call_rpc(
+                op, "commit_offsets", {"offsets": last_offsets}, None
+            )
             if committed.type != OK and committed.error[0] == MALFORMED:
                 return committed
-        return ok(op, [["poll", logs]], node=done.node)
+        return ok(op, [["poll", logs]], node=response.node)
 
 
-class Rest:
+class FinalPollGenerator:
     """Polls until there is nothing more."""
 
     def __init__(self) -> None:
-        self._is_over = False
+        self._is_drained = False
 
     def __call__(self, ctx: gen.Context) -> Op | None:
         """The next poll."""
-        return None if self._is_over else invoke("poll", [["poll"]])
+        return None if self._is_drained else invoke("poll", [["poll"]])
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Look whether a poll found nothing."""
         if event.f == "poll" and event.type == OK and not event.value[0][1]:
-            self._is_over = True
+            self._is_drained = True
 
 
-def kafka(options: MaelstromKafkaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_kafka_workload(
+    options: MaelstromKafkaOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Send messages to `keys` logs, and poll them; now and then take over others."""
     logs = [str(key) for key in numbered_keys(options.keys)]
     messages = count(1)
@@ -421,38 +491,40 @@ def kafka(options: MaelstromKafkaOptions, *, nodes: Sequence[NodeId], rng: Rando
         return invoke("assign", sorted(rng.sample(logs, rng.randint(1, len(logs)))))
 
     def next_op(ctx: gen.Context) -> Op:
-        draw = rng.random()
-        if draw < 0.05:
+        roll = rng.random()
+        if roll < 0.05:
             return assign(ctx)
-        if draw < 0.5:
+        if roll < 0.5:
             return invoke("poll", [["poll"]])
         return invoke("send", [["send", rng.choice(logs), next(messages)]])
 
-    rest = Rest()
-    all_ = gen.until_ok(gen.repeat(invoke("assign", logs)))
-    last = Listening(rest, gen.limit(MOST_POLLS, gen.lift(rest)))
-    return _workload(
+    poller = FinalPollGenerator()
+    assign_all = gen.until_ok(gen.repeat(invoke("assign", logs)))
+    final_polls = FeedbackGenerator(poller, gen.limit(MAX_FINAL_POLLS, gen.to_generator(poller)))
+    return _build_workload(
         "kafka",
         options,
-        gen.each_process([gen.once(assign), gen.lift(next_op)]),
-        Kafka(),
+        gen.each_process([gen.once(assign), gen.to_generator(next_op)]),
+        KafkaChecker(),
         {"send", "poll"},
-        final=_in_the_end(
-            gen.time_limit(10 * SECOND, gen.on_threads([0], gen.each_process([all_, last])))
+        final_generator=_delay_until_recovered(
+            gen.time_limit(
+                10 * SECOND, gen.on_threads([0], gen.each_process([assign_all, final_polls]))
+            )
         ),
-        wrap=Consumer,
+        wrap_client=MaelstromKafkaClient,
     )
 
 
-MAELSTROM: Mapping[str, Callable[..., Workload]] = {
-    "broadcast": broadcast,
-    "echo": echo,
-    "g-counter": g_counter,
-    "g-set": g_set,
-    "kafka": kafka,
-    "lin-kv": lin_kv,
-    "pn-counter": pn_counter,
-    "txn-list-append": _transactions("txn-list-append", "append"),
-    "txn-rw-register": _transactions("txn-rw-register", "w"),
-    "unique-ids": unique_ids,
+MAELSTROM_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
+    "broadcast": build_broadcast_workload,
+    "echo": build_echo_workload,
+    "g-counter": build_g_counter_workload,
+    "g-set": build_g_set_workload,
+    "kafka": build_kafka_workload,
+    "lin-kv": build_lin_kv_workload,
+    "pn-counter": build_pn_counter_workload,
+    "txn-list-append": _make_txn_factory("txn-list-append", "append"),
+    "txn-rw-register": _make_txn_factory("txn-rw-register", "w"),
+    "unique-ids": build_unique_ids_workload,
 }

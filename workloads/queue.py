@@ -8,73 +8,79 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from weaklink.checker.workloads.queues import TotalQueue, UnorderedQueue
+from weaklink.checker.workloads.queues import TotalQueueChecker, UnorderedQueueChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import Do, Running
+from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.workloads.register import TRIES, TRY_AGAIN
-from weaklink.workloads.zookeeper_recipes.critical_section import Translator, done, ended
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    OpAdapter,
+    complete_ok,
+    propagate_failure,
+)
 
-PUT, TAKE, GOT = "put", "take", "got"
+PUT, TAKE, ACK = "put", "take", "got"
 
 
-class Queue(Translator):
+class LogBackedQueueClient(OpAdapter):
     """A client of queues. To take something it adds an entry with a name of its own to the log, and
     reads there what was first in the queue then. Another entry says that it has got it: what is
     taken without one, since the answer was lost, is among what is left at the end."""
 
-    _takes = 0
+    _take_count = 0
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Put a value in, take one out, or read all that is left."""
         if op.f == "dequeue":
             return (yield from self._dequeue(op))
-        is_put = op.f == "enqueue"
-        part = ["append", op.key, [PUT, op.value]] if is_put else ["r", op.key, None]
-        answer: Op = yield Do("txn", [part])
-        if answer.type != OK:
-            return ended(op, answer)
-        if is_put:
-            return done(op, op.value, answer)
-        inside, taken = replayed(answer.value[0][2] or ())
-        return done(op, [*taken.values(), *inside], answer)
+        is_enqueue = op.f == "enqueue"
+        micro_op = ["append", op.key, [PUT, op.value]] if is_enqueue else ["r", op.key, None]
+        response: Op = yield SubOp("txn", [micro_op])
+        if response.type != OK:
+            return propagate_failure(op, response)
+        if is_enqueue:
+            return complete_ok(op, op.value, response)
+        queued, unacked = replay_queue_log(response.value[0][2] or ())
+        return complete_ok(op, [*unacked.values(), *queued], response)
 
-    def _dequeue(self, op: Op) -> Running:
+    def _dequeue(self, op: Op) -> RecipeCoroutine:
         """Ok with the value, or with null where the queue was empty."""
-        self._takes += 1
-        take = f"{self.me}-{self._takes}"
-        answer: Op = yield Do("txn", [["append", op.key, [TAKE, take]], ["r", op.key, None]])
-        if answer.type != OK:
-            return ended(op, answer)
-        _, taken = replayed(answer.value[1][2])
-        if take in taken:
-            yield Do("txn", [["append", op.key, [GOT, take]]])
-        return done(op, taken.get(take), answer)
+        self._take_count += 1
+        take_id = f"{self.client_id}-{self._take_count}"
+        response: Op = yield SubOp(
+            "txn", [["append", op.key, [TAKE, take_id]], ["r", op.key, None]]
+        )
+        if response.type != OK:
+            return propagate_failure(op, response)
+        _, unacked = replay_queue_log(response.value[1][2])
+        if take_id in unacked:
+            yield SubOp("txn", [["append", op.key, [ACK, take_id]]])
+        return complete_ok(op, unacked.get(take_id), response)
 
 
-def replayed(log: Iterable[Sequence[Any]]) -> tuple[deque[Any], dict[str, Any]]:
+def replay_queue_log(log: Iterable[Sequence[Any]]) -> tuple[deque[Any], dict[str, Any]]:
     """What is in the queue that has this log; and what was taken and has not arrived, by take.
 
-    >>> replayed([["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7], ["take", "c"]])
+    >>> replay_queue_log([["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7], ["take", "c"]])
     (deque([7]), {'a': 5, 'c': 6})
-    >>> replayed([["put", 5], ["take", "a"], ["got", "a"]])
+    >>> replay_queue_log([["put", 5], ["take", "a"], ["got", "a"]])
     (deque([]), {})
     """
-    inside: deque[Any] = deque()
-    taken: dict[str, Any] = {}
-    for what, value in log:
-        if what == PUT:
-            inside.append(value)
-        elif what == GOT:
-            taken.pop(value, None)
-        elif inside:
-            taken[value] = inside.popleft()
-    return inside, taken
+    queued: deque[Any] = deque()
+    unacked: dict[str, Any] = {}
+    for action, value in log:
+        if action == PUT:
+            queued.append(value)
+        elif action == ACK:
+            unacked.pop(value, None)
+        elif queued:
+            unacked[value] = queued.popleft()
+    return queued, unacked
 
 
 class QueueOptions(WorkloadOptions):
@@ -89,37 +95,43 @@ class QueueOptions(WorkloadOptions):
     put_ratio: Probability = 0.5
 
 
-def _queue(name: str, checker: Checker, *, drained: bool) -> Callable[..., Workload]:
-    """Makes the workload `name`; `drained`: all that is left is read at the end."""
+def _make_queue_factory(
+    name: str, checker: Checker, *, drain_at_end: bool
+) -> Callable[..., Workload]:
+    """Makes the workload `name`; `drain_at_end`: all that is left is read at the end."""
 
-    def workload(options: QueueOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-        keys, puts = numbered_keys(options.keys), options.put_ratio
+    def build_workload(options: QueueOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+        keys, put_ratio = numbered_keys(options.keys), options.put_ratio
         values = count(1)
 
         def next_op(ctx: gen.Context) -> Op:
             key = keys[int(rng.random() * len(keys))]
-            if rng.random() < puts:
+            if rng.random() < put_ratio:
                 return invoke("enqueue", next(values), key=key)
             return invoke("dequeue", key=key)
 
         drains = [invoke("drain", key=key) for key in keys]
         return Workload(
             name=name,
-            needs=frozenset({"txn"}),
-            generator=gen.lift(next_op),
-            movable=True,
-            final=gen.retry(drains, TRIES, TRY_AGAIN) if drained else None,
+            required_operations=frozenset({"txn"}),
+            generator=gen.to_generator(next_op),
+            supports_pinned_clients=True,
+            final_generator=gen.retry(drains, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY)
+            if drain_at_end
+            else None,
             checkers={name: checker},
-            wrap=Queue,
-            asks=frozenset({"enqueue", "dequeue"}),
-            own=frozenset({"enqueue", "dequeue", "drain"}),
+            wrap_client=LogBackedQueueClient,
+            workload_operations=frozenset({"enqueue", "dequeue"}),
+            native_operations=frozenset({"enqueue", "dequeue", "drain"}),
             keys=len(keys),
         )
 
-    return workload
+    return build_workload
 
 
-QUEUES: Mapping[str, Callable[..., Workload]] = {
-    "total-queue": _queue("total-queue", TotalQueue(), drained=True),
-    "unordered-queue": _queue("unordered-queue", UnorderedQueue(), drained=False),
+QUEUE_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
+    "total-queue": _make_queue_factory("total-queue", TotalQueueChecker(), drain_at_end=True),
+    "unordered-queue": _make_queue_factory(
+        "unordered-queue", UnorderedQueueChecker(), drain_at_end=False
+    ),
 }

@@ -15,94 +15,104 @@ from typing import Any, Literal, Protocol
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.checker import Linearizable
-from weaklink.checker.models.register import CasRegister, Register
+from weaklink.checker.linearizability.checker import LinearizabilityChecker
+from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import Count, Options, Probability
 from weaklink.harness.contracts.workload import (
     Workload,
     WorkloadOptions,
+    key_node_pairs,
     numbered_keys,
-    reads_of_every_key,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 
-TRIES = 20  # of a final read, before it is given up
-TRY_AGAIN = 250 * MS
-OLDER = 0.15  # share of compare-and-sets that take one of the RECENT values seen, not the last
-RECENT = 4
+FINAL_READ_ATTEMPTS = 20  # of a final read, before it is given up
+FINAL_READ_RETRY_DELAY = 250 * MS
+# share of compare-and-sets that take one of the RECENT values seen, not the last
+STALE_CAS_PROBABILITY = 0.15
+MAX_RECENT_VALUES = 4
 
 
-class Mix(Struct, frozen=True):
+class RegisterOpMix(Struct, frozen=True):
     """Shares of reads, writes and (the rest) compare-and-sets."""
 
-    read: float
-    write: float
+    read_ratio: float
+    write_ratio: float
 
 
-class Client:
+class RegisterOpGenerator:
     """Makes the clients' operations: random keys, values counted up, so that none is written twice.
 
-    A compare-and-set takes as old value what was last seen on its key (told by `heard`), and
+    A compare-and-set takes as old value what was last seen on its key (told by `on_event`), and
     now and then something older, which is to be refused.
     """
 
     def __init__(
-        self, keys: Sequence[int], mix: Mix, rng: Random, values: Iterator[int] | None = None
+        self,
+        keys: Sequence[int],
+        mix: RegisterOpMix,
+        rng: Random,
+        values: Iterator[int] | None = None,
     ) -> None:
         self._keys, self._mix, self._rng = keys, mix, rng
         self._values = count(1) if values is None else values
-        self._seen: dict[int, list[Any]] = {key: [None] for key in keys}  # newest last
+        self._recent_values: dict[int, list[Any]] = {key: [None] for key in keys}  # newest last
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next operation."""
         key = self._keys[int(self._rng.random() * len(self._keys))]
-        draw = self._rng.random()
-        if draw < self._mix.read:
+        roll = self._rng.random()
+        if roll < self._mix.read_ratio:
             return invoke("read", key=key)
         value = next(self._values)
-        if draw < self._mix.read + self._mix.write:
+        if roll < self._mix.read_ratio + self._mix.write_ratio:
             return invoke("write", value, key=key)
-        return invoke("cas", (self._old(self._seen[key]), value), key=key)
+        return invoke(
+            "cas", (self._choose_expected_value(self._recent_values[key]), value), key=key
+        )
 
-    def _old(self, seen: Sequence[Any]) -> Any:
-        if self._rng.random() < OLDER:
-            return seen[int(self._rng.random() * len(seen))]
-        return seen[-1]
+    def _choose_expected_value(self, recent_values: Sequence[Any]) -> Any:
+        if self._rng.random() < STALE_CAS_PROBABILITY:
+            return recent_values[int(self._rng.random() * len(recent_values))]
+        return recent_values[-1]
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Remember the last few values that a key was known to have."""
-        if event.type == OK and event.key in self._seen:
+        if event.type == OK and event.key in self._recent_values:
             value = event.value[1] if event.f == "cas" else event.value
-            self._seen[event.key] = [*self._seen[event.key][1 - RECENT :], value]
+            self._recent_values[event.key] = [
+                *self._recent_values[event.key][1 - MAX_RECENT_VALUES :],
+                value,
+            ]
 
 
-class Hears(Protocol):
+class OpEventListener(Protocol):
     """Makes operations that depend on the outcomes of earlier ones."""
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """A line of the history: an invocation or a completion, of anybody."""
         ...
 
 
-class Listening(Struct, frozen=True):
-    """Emits the clients' operations, and reports to `client` when each begins and completes."""
+class FeedbackGenerator(Struct, frozen=True):
+    """Emits the clients' operations, and reports to `listener` when each begins and completes."""
 
-    client: Hears
+    listener: OpEventListener
     inner: gen.Generator
 
-    hears = True
+    wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.Step:
         """The next operation."""
         step = self.inner.op(ctx)
-        return (step[0], Listening(self.client, step[1])) if step else None
+        return (step[0], FeedbackGenerator(self.listener, step[1])) if step else None
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Report the event to the client."""
-        self.client.heard(event)
+        self.listener.on_event(event)
         return self
 
 
@@ -144,74 +154,86 @@ class RegisterOptions(ReadRoutingOptions):
     read_mode: Literal["plain", "sync"] | UnsetType = UNSET
 
 
-def register(options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build a workload of reads and writes."""
-    return _workload("register", nodes, rng, options, cas=0.0)
-
-
-def cas_register(options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build a register workload in which half of the updates are compare-and-sets."""
-    return _workload("cas-register", nodes, rng, options, cas=0.5)
-
-
-def _workload(
-    name: str, nodes: Sequence[NodeId], rng: Random, options: RegisterOptions, cas: float
+def build_register_workload(
+    options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    keys, read = numbered_keys(options.keys), options.read_ratio
-    client = Client(keys, Mix(read, (1 - read) * (1 - cas)), rng)
-    ops: Any = Listening(client, gen.lift(client)) if cas else gen.lift(client)
+    """Build a workload of reads and writes."""
+    return _build_workload("register", nodes, rng, options, cas_ratio=0.0)
+
+
+def build_cas_register_workload(
+    options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """Build a register workload in which half of the updates are compare-and-sets."""
+    return _build_workload("cas-register", nodes, rng, options, cas_ratio=0.5)
+
+
+def _build_workload(
+    name: str, nodes: Sequence[NodeId], rng: Random, options: RegisterOptions, cas_ratio: float
+) -> Workload:
+    keys, read_ratio = numbered_keys(options.keys), options.read_ratio
+    source = RegisterOpGenerator(
+        keys, RegisterOpMix(read_ratio, (1 - read_ratio) * (1 - cas_ratio)), rng
+    )
+    ops: Any = (
+        FeedbackGenerator(source, gen.to_generator(source))
+        if cas_ratio
+        else gen.to_generator(source)
+    )
     ops, roles = route_reads(ops, options, keys, nodes, rng)
-    model: Any = CasRegister() if cas else Register()
+    model: Any = CasRegisterModel() if cas_ratio else RegisterModel()
     return Workload(
         name=name,
-        needs=frozenset({"read", "write", "cas"} if cas else {"read", "write"}),
+        required_operations=frozenset({"read", "write", "cas"} if cas_ratio else {"read", "write"}),
         generator=ops,
-        movable=True,
-        final=gen.retry(
-            [invoke("read", key=key, node=node) for key, node in reads_of_every_key(keys, nodes)],
-            TRIES,
-            TRY_AGAIN,
+        supports_pinned_clients=True,
+        final_generator=gen.retry(
+            [invoke("read", key=key, node=node) for key, node in key_node_pairs(keys, nodes)],
+            FINAL_READ_ATTEMPTS,
+            FINAL_READ_RETRY_DELAY,
         ),
-        checkers={"linearizable": Linearizable(model, unique=True)},
+        checkers={"linearizable": LinearizabilityChecker(model, require_unique_values=True)},
         system_options={"read_mode": options.read_mode} if options.read_mode else {},
         roles=roles,
         keys=len(keys),
-        listable=True,
+        supports_op_list=True,
     )
 
 
-class Spread:
+class RoundRobinReadRouter:
     """Sends reads to each node in turn."""
 
     def __init__(self, nodes: Sequence[NodeId]) -> None:
         self._nodes = nodes
-        self._next = count()
+        self._counter = count()
 
     def __call__(self, op: Op) -> Op:
         """The operation, sent through the next node if it is a read."""
         if op.f != "read":
             return op
-        return replace(op, node=self._nodes[next(self._next) % len(self._nodes)])
+        return replace(op, node=self._nodes[next(self._counter) % len(self._nodes)])
 
 
-class Readers:
+class PinnedReadGenerator:
     """Reads keys through one node, or through any that has said last that it has a role: of a
     leader that was cut off and of the new one each gets its share. Where nobody has it, any node
     is asked."""
 
-    def __init__(self, keys: Sequence[int], node: str, nodes: Sequence[NodeId], rng: Random):
-        self._keys, self._node, self._nodes, self._rng = keys, node, nodes, rng
+    def __init__(self, keys: Sequence[int], target: str, nodes: Sequence[NodeId], rng: Random):
+        self._keys, self._target, self._nodes, self._rng = keys, target, nodes, rng
         self._roles: dict[NodeId, str] = {}
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next read."""
-        key, node = self._keys[int(self._rng.random() * len(self._keys))], self._node
+        key, node = self._keys[int(self._rng.random() * len(self._keys))], self._target
         if node not in self._nodes:
-            holders = [name for name in self._nodes if self._roles.get(name) == node] or self._nodes
-            node = holders[int(self._rng.random() * len(holders))]
+            candidates = [
+                name for name in self._nodes if self._roles.get(name) == node
+            ] or self._nodes
+            node = candidates[int(self._rng.random() * len(candidates))]
         return invoke("read", key=key, node=node)
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Remember what a node says that it is."""
         if event.f == "role" and isinstance(event.node, str):
             self._roles[event.node] = event.value[0]
@@ -222,12 +244,12 @@ def route_reads(
 ) -> tuple[Any, frozenset[str]]:
     """Apply `options` to the generator `ops`, and return it with the roles that it reads from."""
     if options.round_robin_reads:
-        ops = gen.map(Spread(nodes), ops)
+        ops = gen.map(RoundRobinReadRouter(nodes), ops)
     if options.readers is UNSET:
         return ops, frozenset()
     threads, node = options.readers.threads, options.readers.node
-    readers = Readers(keys, node, nodes, rng)
-    reads = gen.lift(readers)
+    readers = PinnedReadGenerator(keys, node, nodes, rng)
+    reads = gen.to_generator(readers)
     if node in nodes:
         return gen.reserve(threads, reads, ops), frozenset()
-    return gen.reserve(threads, Listening(readers, reads), ops), frozenset({node})
+    return gen.reserve(threads, FeedbackGenerator(readers, reads), ops), frozenset({node})

@@ -1,4 +1,4 @@
-"""Jepsen's `sequential` and `causal`: what one client wrote is seen in the order of its writes."""
+"""Jepsen's `build_sequential_workload` and `build_causal_workload`: what one client wrote is seen in the order of its writes."""
 
 from __future__ import annotations
 
@@ -10,39 +10,44 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.workloads.isolation_anomalies import Causal, Sequential
+from weaklink.checker.workloads.isolation_anomalies import CausalChecker, SequentialChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import Count, Probability
-from weaklink.harness.client.composite_ops import Do, Running
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, info, invoke
-from weaklink.workloads.zookeeper_recipes.critical_section import Clients, Translator, done, ended
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    OpAdapter,
+    RecipeClientWrapper,
+    complete_ok,
+    propagate_failure,
+)
 
-RECENT = 3  # keys that are read while others write there
+RECENT_KEYS = 3  # keys that are read while others write there
 
 
-class Writer(Translator):
-    """A client of `sequential`: it writes the parts of a key (`rules`: how many) one after the
+class SequentialWorkloadClient(OpAdapter):
+    """A client of `build_sequential_workload`: it writes the parts of a key (`rules`: how many) one after the
     other, and reads them the other way round."""
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Write or read all parts. Where one cannot be written the others are left out."""
-        parts = [f"{op.value}-{place}" for place in range(self.rules)]
+        subkeys = [f"{op.value}-{i}" for i in range(self.settings)]
         is_write = op.f == "write"
-        answers: list[Op] = []
-        for part in parts if is_write else reversed(parts):
-            answer: Op = yield Do(op.f, part if is_write else None, key=part)
-            if answer.type != OK:
-                return info(op, answer.error) if is_write else ended(op, answer)
-            answers.append(answer)
+        responses: list[Op] = []
+        for subkey in subkeys if is_write else reversed(subkeys):
+            response: Op = yield SubOp(op.f, subkey if is_write else None, key=subkey)
+            if response.type != OK:
+                return info(op, response.error) if is_write else propagate_failure(op, response)
+            responses.append(response)
         if is_write:
-            return done(op, op.value, answer)
-        if len({answer.session for answer in answers}) > 1:  # ZooKeeper has an order for each
+            return complete_ok(op, op.value, response)
+        if len({response.session for response in responses}) > 1:  # ZooKeeper has an order for each
             return fail(op, ["unavailable", "the session ended while it read"])
-        return done(op, [op.value, [answer.value for answer in answers]], answer)
+        return complete_ok(op, [op.value, [response.value for response in responses]], response)
 
 
 class SequentialOptions(WorkloadOptions):
@@ -57,64 +62,74 @@ class SequentialOptions(WorkloadOptions):
     read_ratio: Probability = 0.6
 
 
-def sequential(options: SequentialOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_sequential_workload(
+    options: SequentialOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build the workload. Its first reads visit every node, since clients may all avoid one."""
-    parts, reads = options.parts, options.read_ratio
-    last, unread = 0, iter(nodes)
+    subkey_count, read_ratio = options.parts, options.read_ratio
+    last_key, unvisited_nodes = 0, iter(nodes)
 
     def next_op(ctx: gen.Context) -> Op:
-        nonlocal last
-        if last and rng.random() < reads:
-            return invoke("read", max(1, last - rng.randrange(RECENT)), node=next(unread, UNSET))
-        last += 1
-        return invoke("write", last)
+        nonlocal last_key
+        if last_key and rng.random() < read_ratio:
+            return invoke(
+                "read",
+                max(1, last_key - rng.randrange(RECENT_KEYS)),
+                node=next(unvisited_nodes, UNSET),
+            )
+        last_key += 1
+        return invoke("write", last_key)
 
     return Workload(
         name="sequential",
-        needs=frozenset({"read", "write"}),
-        generator=gen.lift(next_op),
-        final=None,
-        checkers={"sequential": Sequential()},
-        wrap=Clients(Writer, parts),
-        asks=frozenset({"read", "write"}),
+        required_operations=frozenset({"read", "write"}),
+        generator=gen.to_generator(next_op),
+        final_generator=None,
+        checkers={"sequential": SequentialChecker()},
+        wrap_client=RecipeClientWrapper(SequentialWorkloadClient, subkey_count),
+        workload_operations=frozenset({"read", "write"}),
     )
 
 
-class Linked(Translator):
-    """A client of `causal`, which says with each answer what it was told of the key before."""
+class CausalWorkloadClient(OpAdapter):
+    """A client of `build_causal_workload`, which says with each answer what it was told of the key before."""
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random, rules: Any = None) -> None:
-        super().__init__(inner, me, rng, rules)
-        self._last: dict[Any, Any] = {}  # by key: the position of the last answer
+    def __init__(
+        self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
+    ) -> None:
+        super().__init__(inner, client_id, rng, settings)
+        self._last_positions: dict[Any, Any] = {}  # by key: the position of the last answer
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Read or write a register."""
-        answer: Op = yield Do("write" if op.f == "write" else "read", op.value, key=op.key)
-        if answer.type != OK:
-            return ended(op, answer)
-        link = self._last.get(op.key, "init")
-        self._last[op.key] = answer.position
-        return replace(done(op, answer.value, answer), observed=link)
+        response: Op = yield SubOp("write" if op.f == "write" else "read", op.value, key=op.key)
+        if response.type != OK:
+            return propagate_failure(op, response)
+        link = self._last_positions.get(op.key, "init")
+        self._last_positions[op.key] = response.position
+        return replace(complete_ok(op, response.value, response), observed=link)
 
 
 class CausalOptions(WorkloadOptions):
     """Alternate reads and writes of a key from one client, to check causal consistency."""
 
 
-def causal(options: CausalOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_causal_workload(
+    options: CausalOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build the workload. Its first keys visit every node, since clients may all avoid one."""
     steps = ("read-init", None), ("write", 1), ("read", None), ("write", 2), ("read", None)
 
-    def turn(key: int) -> list[Op]:
+    def ops_for_key(key: int) -> list[Op]:
         node = nodes[key - 1] if key <= len(nodes) else UNSET
         return [invoke(f, value, node=node) for f, value in steps]
 
     return Workload(
         name="causal",
-        needs=frozenset({"read", "write"}),
-        generator=gen.concurrent(1, count(1), turn),
-        final=None,
-        checkers={"causal": Causal()},
-        wrap=Linked,
-        asks=frozenset({"read", "write"}),
+        required_operations=frozenset({"read", "write"}),
+        generator=gen.concurrent(1, count(1), ops_for_key),
+        final_generator=None,
+        checkers={"causal": CausalChecker()},
+        wrap_client=CausalWorkloadClient,
+        workload_operations=frozenset({"read", "write"}),
     )

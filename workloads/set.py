@@ -10,50 +10,56 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.run.lost_writes import Lost
+from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import Count, Probability
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.workloads.register import TRIES, TRY_AGAIN
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
 
-ROUNDS = 60  # of final reads, a second apart: so long may a replica take to catch up
+MAX_FINAL_READ_ROUNDS = 60  # of final reads, a second apart: so long may a replica take to catch up
 
 
-class UntilAlike(Struct, frozen=True):
-    """Reads of sets at every node, again and again until all nodes show the same. `shown` is what
+class ReadUntilConverged(Struct, frozen=True):
+    """Reads of sets at every node, again and again until all nodes show the same. `last_reads` is what
     each has shown last, by key and node."""
 
     reads: tuple[Op, ...]
-    round: gen.Generator
-    left: int = ROUNDS - 1
-    shown: Mapping[tuple[Any, Any], frozenset[Any]] = {}
+    current_round: gen.Generator
+    rounds_left: int = MAX_FINAL_READ_ROUNDS - 1
+    last_reads: Mapping[tuple[Any, Any], frozenset[Any]] = {}
 
-    hears = True
+    wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.Step:
         """The next read."""
-        step = self.round.op(ctx)
+        step = self.current_round.op(ctx)
         if step is not None:
-            return step[0], replace(self, round=step[1])
-        if not self.left or not self._differ():
+            return step[0], replace(self, current_round=step[1])
+        if not self.rounds_left or not self._has_divergence():
             return None
-        again = gen.then(gen.sleep(SECOND), gen.retry(self.reads, TRIES, TRY_AGAIN))
-        return replace(self, round=again, left=self.left - 1).op(ctx)
+        next_round = gen.then(
+            gen.sleep(SECOND), gen.retry(self.reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY)
+        )
+        return replace(self, current_round=next_round, rounds_left=self.rounds_left - 1).op(ctx)
 
-    def _differ(self) -> bool:
-        seen = {(key, elements) for (key, _), elements in self.shown.items()}
-        return len(seen) > len({key for key, _ in seen})
+    def _has_divergence(self) -> bool:
+        distinct = {(key, elements) for (key, _), elements in self.last_reads.items()}
+        return len(distinct) > len({key for key, _ in distinct})
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
         """Remember what a node has shown."""
-        shown = self.shown
+        last_reads = self.last_reads
         if event.type == OK and event.f == "elements":
-            shown = {**shown, (event.key, event.node): frozenset(event.value or ())}
-        round = self.round.update(ctx, event) if self.round.hears else self.round
-        return replace(self, round=round, shown=shown)
+            last_reads = {**last_reads, (event.key, event.node): frozenset(event.value or ())}
+        current_round = (
+            self.current_round.update(ctx, event)
+            if self.current_round.wants_events
+            else self.current_round
+        )
+        return replace(self, current_round=current_round, last_reads=last_reads)
 
 
 class SetOptions(WorkloadOptions):
@@ -70,24 +76,26 @@ class SetOptions(WorkloadOptions):
     duplicates: bool = False
 
 
-def set_(options: SetOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build the workload. Its final reads are repeated until all nodes agree."""
-    keys, share = numbered_keys(options.keys), options.read_ratio
+    keys, read_ratio = numbered_keys(options.keys), options.read_ratio
     elements = count(1)
 
     def next_op(ctx: gen.Context) -> Op:
         key = keys[int(rng.random() * len(keys))]
-        if rng.random() < share:
+        if rng.random() < read_ratio:
             return invoke("elements", key=key)
         return invoke("add", next(elements), key=key)
 
-    reads = [invoke("elements", key=key, node=node) for key in keys for node in nodes]
+    final_reads = [invoke("elements", key=key, node=node) for key in keys for node in nodes]
     return Workload(
         name="set",
         keys=len(keys),
-        needs=frozenset({"add", "elements"}),
-        generator=gen.lift(next_op),
-        movable=True,
-        final=UntilAlike(tuple(reads), gen.retry(reads, TRIES, TRY_AGAIN)),
-        checkers={"lost-writes": Lost(duplicates=options.duplicates)},
+        required_operations=frozenset({"add", "elements"}),
+        generator=gen.to_generator(next_op),
+        supports_pinned_clients=True,
+        final_generator=ReadUntilConverged(
+            tuple(final_reads), gen.retry(final_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY)
+        ),
+        checkers={"lost-writes": LostWritesChecker(allow_duplicates=options.duplicates)},
     )

@@ -1,4 +1,4 @@
-"""Jepsen's `bank`, `long-fork` and `adya`: transactions must see many keys at one moment."""
+"""Jepsen's `build_bank_workload`, `long-fork` and `build_adya_workload`: transactions must see many keys at one moment."""
 
 from __future__ import annotations
 
@@ -9,41 +9,48 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from weaklink.checker.workloads.bank import Bank
-from weaklink.checker.workloads.isolation_anomalies import LongFork, WriteSkew
+from weaklink.checker.workloads.bank import BankChecker
+from weaklink.checker.workloads.isolation_anomalies import LongForkChecker, WriteSkewChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import MAX_COUNT, Count, Probability
-from weaklink.harness.client.composite_ops import Do, Running
+from weaklink.harness.client.composite_ops import RecipeCoroutine, SubOp
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, fail, invoke
-from weaklink.workloads.register import TRIES, TRY_AGAIN
-from weaklink.workloads.zookeeper_recipes.critical_section import Clients, Translator, done, ended
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    OpAdapter,
+    RecipeClientWrapper,
+    complete_ok,
+    propagate_failure,
+)
 
-ROWS = ([1, None], [None, 2])  # that exclude one another: each is for another table
-RECENT = 3  # groups of keys that are read while others write there
+EXCLUSIVE_ROWS = ([1, None], [None, 2])  # that exclude one another: each is for another table
+RECENT_GROUPS = 3  # groups of keys that are read while others write there
 
 
-class Teller(Translator):
+class BankWorkloadClient(OpAdapter):
     """A client of a bank whose accounts (`rules`) are lists of what came in and went out."""
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """A transfer, or a read of all accounts, as one transaction."""
         if op.f == "transfer":
             amount = op.value["amount"]
-            parts = [
+            micro_ops = [
                 ["append", op.value["from"], -amount],
                 ["append", op.value["to"], amount],
             ]
         else:
-            parts = [["r", account, None] for account in self.rules]
-        answer: Op = yield Do("txn", parts)
-        if answer.type != OK:
-            return ended(op, answer)
+            micro_ops = [["r", account, None] for account in self.settings]
+        response: Op = yield SubOp("txn", micro_ops)
+        if response.type != OK:
+            return propagate_failure(op, response)
         if op.f == "transfer":
-            return done(op, op.value, answer)
-        return done(op, {account: sum(moved or ()) for _, account, moved in answer.value}, answer)
+            return complete_ok(op, op.value, response)
+        return complete_ok(
+            op, {account: sum(deltas or ()) for _, account, deltas in response.value}, response
+        )
 
 
 class BankOptions(WorkloadOptions):
@@ -60,26 +67,32 @@ class BankOptions(WorkloadOptions):
     max_transfer: Count = 5
 
 
-def bank(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build the workload. Accounts start empty, and may be overdrawn."""
     accounts = list(range(options.accounts))
-    reads, most = options.read_ratio, options.max_transfer
+    read_ratio, max_transfer = options.read_ratio, options.max_transfer
 
     def next_op(ctx: gen.Context) -> Op:
-        if rng.random() < reads:
+        if rng.random() < read_ratio:
             return invoke("read")
         source, target = rng.sample(accounts, 2)
-        return invoke("transfer", {"from": source, "to": target, "amount": rng.randint(1, most)})
+        return invoke(
+            "transfer", {"from": source, "to": target, "amount": rng.randint(1, max_transfer)}
+        )
 
     return Workload(
         name="bank",
-        needs=frozenset({"txn"}),
-        generator=gen.lift(next_op),
-        movable=True,
-        final=gen.retry([invoke("read", node=node) for node in nodes], TRIES, TRY_AGAIN),
-        checkers={"bank": Bank(0, accounts, negative=True)},
-        wrap=Clients(Teller, accounts),
-        asks=frozenset({"transfer", "read"}),
+        required_operations=frozenset({"txn"}),
+        generator=gen.to_generator(next_op),
+        supports_pinned_clients=True,
+        final_generator=gen.retry(
+            [invoke("read", node=node) for node in nodes],
+            FINAL_READ_ATTEMPTS,
+            FINAL_READ_RETRY_DELAY,
+        ),
+        checkers={"bank": BankChecker(0, accounts, negative=True)},
+        wrap_client=RecipeClientWrapper(BankWorkloadClient, accounts),
+        workload_operations=frozenset({"transfer", "read"}),
     )
 
 
@@ -95,67 +108,73 @@ class LongForkOptions(WorkloadOptions):
     read_ratio: Probability = 0.6
 
 
-class Groups:
+class LongForkOpGenerator:
     """Makes the operations of `long-fork`: writes of ever new keys, and reads of whole groups."""
 
     def __init__(self, options: LongForkOptions, rng: Random) -> None:
-        self._size = options.group
-        self._reads = options.read_ratio
+        self._group_size = options.group
+        self._read_ratio = options.read_ratio
         self._rng = rng
-        self._next = 0
+        self._next_key = 0
 
     def __call__(self, ctx: gen.Context) -> Op:
         """Write the next key, or read one of the groups that were written last."""
-        if self._next and self._rng.random() < self._reads:
-            last = (self._next - 1) // self._size
-            group = max(0, last - self._rng.randrange(RECENT))
-            keys = range(group * self._size, (group + 1) * self._size)
+        if self._next_key and self._rng.random() < self._read_ratio:
+            last_group = (self._next_key - 1) // self._group_size
+            group = max(0, last_group - self._rng.randrange(RECENT_GROUPS))
+            keys = range(group * self._group_size, (group + 1) * self._group_size)
             return invoke("txn", [["r", key, None] for key in self._rng.sample(keys, len(keys))])
-        self._next += 1
-        return invoke("txn", [["w", self._next - 1, 1]])
+        self._next_key += 1
+        return invoke("txn", [["w", self._next_key - 1, 1]])
 
 
-def long_fork(options: LongForkOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_long_fork_workload(
+    options: LongForkOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build a workload of single writes and group reads."""
     return Workload(
         name="long-fork",
-        needs=frozenset({"txn"}),
-        generator=gen.lift(Groups(options, rng)),
-        final=None,
-        checkers={"long-fork": LongFork()},
+        required_operations=frozenset({"txn"}),
+        generator=gen.to_generator(LongForkOpGenerator(options, rng)),
+        final_generator=None,
+        checkers={"long-fork": LongForkChecker()},
     )
 
 
-class Inserter(Translator):
-    """A client of `adya`. It adds its row and looks whether there was any, all at once: a row is in
+class AdyaInsertClient(OpAdapter):
+    """A client of `build_adya_workload`. It adds its row and looks whether there was any, all at once: a row is in
     a table only if it came before all others of its key."""
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """One insert. The other table comes first: where a system begins with a transaction's first
         key, the two inserts of a key meet half way."""
         key, rows = op.value
-        own, other = (f"a-{key}", f"b-{key}") if rows[1] is None else (f"b-{key}", f"a-{key}")
-        parts = [["r", other, None], ["r", own, None], ["append", own, op.process]]
-        answer: Op = yield Do("txn", parts)
-        if answer.type != OK:
-            return ended(op, answer)
-        if any(entries for f, _, entries in answer.value if f == "r"):
-            return fail(op, ["present", "the key has a row"], node=answer.node)
-        return done(op, op.value, answer)
+        table, other_table = (
+            (f"a-{key}", f"b-{key}") if rows[1] is None else (f"b-{key}", f"a-{key}")
+        )
+        micro_ops = [["r", other_table, None], ["r", table, None], ["append", table, op.process]]
+        response: Op = yield SubOp("txn", micro_ops)
+        if response.type != OK:
+            return propagate_failure(op, response)
+        if any(entries for f, _, entries in response.value if f == "r"):
+            return fail(op, ["present", "the key has a row"], node=response.node)
+        return complete_ok(op, op.value, response)
 
 
 class AdyaOptions(WorkloadOptions):
     """Insert two mutually exclusive rows for each key, to find write skew."""
 
 
-def adya(options: AdyaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_adya_workload(options: AdyaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of conditional inserts."""
     return Workload(
         name="adya",
-        needs=frozenset({"txn"}),
-        generator=gen.lift(invoke("insert", [k, row]) for k in count(1) for row in ROWS),
-        final=None,
-        checkers={"adya": WriteSkew()},
-        wrap=Inserter,
-        asks=frozenset({"insert"}),
+        required_operations=frozenset({"txn"}),
+        generator=gen.to_generator(
+            invoke("insert", [k, row]) for k in count(1) for row in EXCLUSIVE_ROWS
+        ),
+        final_generator=None,
+        checkers={"adya": WriteSkewChecker()},
+        wrap_client=AdyaInsertClient,
+        workload_operations=frozenset({"insert"}),
     )

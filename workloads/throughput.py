@@ -9,8 +9,8 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
 
-from weaklink.checker.linearizability.checker import Linearizable
-from weaklink.checker.models.register import Register
+from weaklink.checker.linearizability.checker import LinearizabilityChecker
+from weaklink.checker.models.register import RegisterModel
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import Count, OptionCode, OptionError, Probability
@@ -19,27 +19,27 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
 
 
-class _Client:
+class _LoadOpGenerator:
     """Makes operations on keys from 1 on, with values counted up."""
 
-    def __init__(self, keys: int, rng: Random) -> None:
-        self._keys, self._rng = keys, rng
+    def __init__(self, key_count: int, rng: Random) -> None:
+        self._key_count, self._rng = key_count, rng
         self._values = count(1)
 
     def read(self, ctx: gen.Context) -> Op:
         """Read any key."""
-        return invoke("read", key=self._key())
+        return invoke("read", key=self._random_key())
 
     def write(self, ctx: gen.Context) -> Op:
         """Write any key."""
-        return invoke("write", next(self._values), key=self._key())
+        return invoke("write", next(self._values), key=self._random_key())
 
-    def either(self, share: float) -> Callable[[gen.Context], Op]:
-        """A function that reads with probability `share`, and writes otherwise."""
-        return lambda ctx: self.read(ctx) if self._rng.random() < share else self.write(ctx)
+    def mix_ops(self, read_ratio: float) -> Callable[[gen.Context], Op]:
+        """A function that reads with probability `read_ratio`, and writes otherwise."""
+        return lambda ctx: self.read(ctx) if self._rng.random() < read_ratio else self.write(ctx)
 
-    def _key(self) -> int:
-        return 1 + int(self._rng.random() * self._keys)
+    def _random_key(self) -> int:
+        return 1 + int(self._rng.random() * self._key_count)
 
 
 class LoadOptions(WorkloadOptions):
@@ -66,23 +66,23 @@ class LoadOptions(WorkloadOptions):
             yield OptionError(("write_rate",), "requires `writers`", OptionCode.MISSING_KEY)
 
 
-def load(options: LoadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_load_workload(options: LoadOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload that puts registers under load."""
-    client = _Client(options.keys, rng)
+    source = _LoadOpGenerator(options.keys, rng)
     if options.read_ratio is not UNSET:
-        ops = gen.lift(client.either(options.read_ratio))
+        ops = gen.to_generator(source.mix_ops(options.read_ratio))
     elif options.writers:
-        writes = gen.lift(client.write)
+        writes = gen.to_generator(source.write)
         if options.write_rate:
             writes = gen.stagger(round(SECOND / options.write_rate), writes, rng)
-        ops = gen.reserve(options.writers, writes, gen.lift(client.read))
+        ops = gen.reserve(options.writers, writes, gen.to_generator(source.read))
     else:
-        ops = gen.lift(client.read)
+        ops = gen.to_generator(source.read)
     return Workload(
         name="load",
-        needs=frozenset({"read", "write"}),
+        required_operations=frozenset({"read", "write"}),
         generator=ops,
-        final=None,
-        checkers={"linearizable": Linearizable(Register())},
-        listable=True,
+        final_generator=None,
+        checkers={"linearizable": LinearizabilityChecker(RegisterModel())},
+        supports_op_list=True,
     )

@@ -1,4 +1,4 @@
-"""Transactions over lists (`append`) or registers (`rw-register`), for systems that take `txn`
+"""Transactions over lists (`build_append_workload`) or registers (`rw-register`), for systems that take `txn`
 themselves: reads and writes of several keys at once, each value written once, so that a read tells
 whose write it saw."""
 
@@ -9,30 +9,32 @@ from itertools import count
 from random import Random
 from typing import Annotated, Any
 
-from weaklink.checker.transactions import STRICTEST, Transactions
+from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
 from weaklink.harness import generator as gen
-from weaklink.harness.base.options import Count, OneOrMany, Probability, Scalar
+from weaklink.harness.base.options import Count, OneOrMany, Probability, ScalarType
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, invoke
-from weaklink.workloads.register import TRIES, TRY_AGAIN
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
 
 MAX_TXN_LENGTH = 4
 
 
 def _validate_levels(text: str) -> str:
-    Transactions(text)
+    TransactionChecker(text)
     return text
 
 
 def _validate_anomalies(text: str) -> str:
-    Transactions(allow=text)
+    TransactionChecker(allow=text)
     return text
 
 
-IsolationLevels = Annotated[str, Scalar("an isolation level", {"type": "string"}, _validate_levels)]
+IsolationLevels = Annotated[
+    str, ScalarType("an isolation level", {"type": "string"}, _validate_levels)
+]
 AllowedAnomalies = OneOrMany[
-    Annotated[str, Scalar("an anomaly such as G1a", {"type": "string"}, _validate_anomalies)]
+    Annotated[str, ScalarType("an anomaly such as G1a", {"type": "string"}, _validate_anomalies)]
 ]
 
 
@@ -50,58 +52,71 @@ class TransactionsOptions(WorkloadOptions):
     keys: Count = 8
     read_ratio: Probability = 0.5
     max_txn_length: Count = MAX_TXN_LENGTH
-    level: IsolationLevels = STRICTEST
+    level: IsolationLevels = DEFAULT_LEVEL
     allow: AllowedAnomalies = ()
 
 
-class Transacting:
+class TxnOpGenerator:
     """Generates transactions whose micro-operations are reads or `change` (append or w)."""
 
     def __init__(
-        self, keys: int, read_ratio: float, max_length: int, rng: Random, change: str = "append"
+        self,
+        key_count: int,
+        read_ratio: float,
+        max_length: int,
+        rng: Random,
+        write_f: str = "append",
     ) -> None:
-        self._change = change
-        self.keys = numbered_keys(keys)
-        self._reads = read_ratio
-        self._most = max_length
+        self._write_f = write_f
+        self.keys = numbered_keys(key_count)
+        self._read_ratio = read_ratio
+        self._max_length = max_length
         self._rng = rng
         self._values = count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next transaction."""
-        parts = 1 + int(self._rng.random() * self._most)
-        return invoke("txn", [self._part() for _ in range(parts)])
+        length = 1 + int(self._rng.random() * self._max_length)
+        return invoke("txn", [self._next_micro_op() for _ in range(length)])
 
-    def _part(self) -> list[Any]:
+    def _next_micro_op(self) -> list[Any]:
         rng = self._rng
         key = self.keys[int(rng.random() * len(self.keys))]
-        is_read = rng.random() < self._reads
-        return ["r", key, None] if is_read else [self._change, key, next(self._values)]
+        is_read = rng.random() < self._read_ratio
+        return ["r", key, None] if is_read else [self._write_f, key, next(self._values)]
 
-    def finals(self) -> gen.Generator:
+    def make_final_reads(self) -> gen.Generator:
         """Reads of every key, tried again until they are answered."""
-        return gen.retry([invoke("txn", [["r", key, None]]) for key in self.keys], TRIES, TRY_AGAIN)
+        return gen.retry(
+            [invoke("txn", [["r", key, None]]) for key in self.keys],
+            FINAL_READ_ATTEMPTS,
+            FINAL_READ_RETRY_DELAY,
+        )
 
 
-def append(options: TransactionsOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_append_workload(
+    options: TransactionsOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build a workload of transactions that read and append to lists."""
-    return _workload("append", "append", rng, options)
+    return _build_workload("append", "append", rng, options)
 
 
-def rw_register(options: TransactionsOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_rw_register_workload(
+    options: TransactionsOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
     """Build a workload of transactions that read and write registers."""
-    return _workload("rw-register", "w", rng, options)
+    return _build_workload("rw-register", "w", rng, options)
 
 
-def _workload(name: str, change: str, rng: Random, options: TransactionsOptions) -> Workload:
-    judge = Transactions(options.level, allow=",".join(options.allow))
-    client = Transacting(options.keys, options.read_ratio, options.max_txn_length, rng, change)
+def _build_workload(name: str, write_f: str, rng: Random, options: TransactionsOptions) -> Workload:
+    checker = TransactionChecker(options.level, allow=",".join(options.allow))
+    source = TxnOpGenerator(options.keys, options.read_ratio, options.max_txn_length, rng, write_f)
     return Workload(
         name=name,
-        needs=frozenset({"txn"}),
-        generator=gen.lift(client),
-        movable=True,
-        final=client.finals(),
-        checkers={"transactions": judge},
-        listable=True,
+        required_operations=frozenset({"txn"}),
+        generator=gen.to_generator(source),
+        supports_pinned_clients=True,
+        final_generator=source.make_final_reads(),
+        checkers={"transactions": checker},
+        supports_op_list=True,
     )

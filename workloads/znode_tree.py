@@ -21,14 +21,18 @@ from weaklink.harness.base.options import OptionCode, OptionError, Probability
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke
-from weaklink.workloads.register import TRIES, TRY_AGAIN, Listening
+from weaklink.workloads.register import (
+    FINAL_READ_ATTEMPTS,
+    FINAL_READ_RETRY_DELAY,
+    FeedbackGenerator,
+)
 
 PARENTS = ("/a", "/b", "/c")
-READS = ("exists", "getData", "getChildren")
-MOST_EXTRA = 9  # sequential znodes and such: where there are more, one is deleted
-READ_AT_THE_END = 60  # paths, through every node
+READ_OPS = ("exists", "getData", "getChildren")
+MAX_EXTRA_ZNODES = 9  # sequential znodes and such: where there are more, one is deleted
+MAX_FINAL_READ_PATHS = 60  # paths, through every node
 
-Op_ = list[Any]  # one operation within a multi
+MultiSubOp = list[Any]  # one operation within a multi
 
 
 class TreeOptions(WorkloadOptions):
@@ -60,205 +64,216 @@ class TreeOptions(WorkloadOptions):
             yield OptionError(("multis",), message, OptionCode.CONFLICT)
 
 
-class Client:
-    """Makes the clients' operations; `heard` takes how each ended."""
+class ZnodeOpGenerator:
+    """Makes the clients' operations; `on_event` takes how each ended."""
 
     def __init__(
-        self, names: Sequence[str], nodes: Sequence[NodeId], mix: TreeOptions, rng: Random
+        self, leaf_names: Sequence[str], nodes: Sequence[NodeId], options: TreeOptions, rng: Random
     ) -> None:
-        self.sketch = Sketch(PARENTS, names)
-        self._nodes, self._mix, self._rng = nodes, mix, rng
+        self.tree = ZnodeTreeEstimate(PARENTS, leaf_names)
+        self._nodes, self._options, self._rng = nodes, options, rng
         self._values = count(1)
-        self._asked: dict[Any, Op] = {}  # by process: its open operation
-        self._synced: dict[Any, Any] = {}  # by process: the node that its sync was asked of
+        self._pending: dict[Any, Op] = {}  # by process: its open operation
+        self._synced_nodes: dict[Any, Any] = {}  # by process: the node that its sync was asked of
 
     def __call__(self, ctx: gen.Context) -> Op:
         """The next operation."""
-        for process, node in self._synced.items():
-            bit = ctx.bit(process)
+        for process, node in self._synced_nodes.items():
+            bit = ctx.thread_bit(process)
             if ctx.free >> bit & 1 and ctx.processes[bit] == process:
-                del self._synced[process]
-                return self._read(process, node)
-        rng, mix = self._rng, self._mix
-        if rng.random() >= mix.read_ratio:
-            return self._update()
-        node = rng.choice(self._nodes) if rng.random() < mix.random_node_ratio else UNSET
-        if rng.random() < mix.syncs:
-            path = None if rng.random() < 0.3 else rng.choice(self.sketch.parents)
+                del self._synced_nodes[process]
+                return self._random_read(process, node)
+        rng, options = self._rng, self._options
+        if rng.random() >= options.read_ratio:
+            return self._random_update()
+        node = rng.choice(self._nodes) if rng.random() < options.random_node_ratio else UNSET
+        if rng.random() < options.syncs:
+            path = None if rng.random() < 0.3 else rng.choice(self.tree.parents)
             return invoke("sync", path, node=node)
-        return self._read(-1, node)
+        return self._random_read(-1, node)
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Remember the outcome of an operation."""
         if not isinstance(event.process, int):
             return
         if event.type == "invoke":
-            self._asked[event.process] = event
+            self._pending[event.process] = event
             return
-        invoked = self._asked.pop(event.process, None)
-        if invoked is None:
+        invocation = self._pending.pop(event.process, None)
+        if invocation is None:
             return
         if event.f == "sync" and event.type == OK:
-            self._synced[event.process] = invoked.node
+            self._synced_nodes[event.process] = invocation.node
         elif event.f not in ("sync", "close"):
-            self.sketch.heard(event, invoked.value)
+            self.tree.record_completion(event, invocation.value)
 
     # --- reads
 
-    def _read(self, process: Any, node: Any) -> Op:
-        rng, sketch = self._rng, self.sketch
-        f = rng.choice(READS)
+    def _random_read(self, process: Any, node: Any) -> Op:
+        rng, tree = self._rng, self.tree
+        f = rng.choice(READ_OPS)
         if f == "getChildren":
-            choices = (("/",), sketch.leaves, sketch.parents, sketch.parents, sketch.parents)
+            choices = (("/",), tree.leaves, tree.parents, tree.parents, tree.parents)
             path = rng.choice(rng.choice(choices))
         else:
-            path = self._one(there=rng.random() < 0.75)
-        watch = rng.random() < self._mix.watches
+            path = self._random_path(prefer_existing=rng.random() < 0.75)
+        watch = rng.random() < self._options.watches
         return invoke(f, [path, True] if watch else path, process=process, node=node)
 
-    def _one(self, there: bool) -> str:
+    def _random_path(self, prefer_existing: bool) -> str:
         """A path, rather one that is there (or is not)."""
-        sketch, rng = self.sketch, self._rng
-        draw = rng.random()
-        if draw < 0.1:
-            return sketch.some(sketch.parents, there, rng)
-        if there and draw < 0.3 and (extra := sketch.extra):
+        tree, rng = self.tree, self._rng
+        roll = rng.random()
+        if roll < 0.1:
+            return tree.choose_path(tree.parents, prefer_existing, rng)
+        if prefer_existing and roll < 0.3 and (extra := tree.extra_paths):
             return rng.choice(extra)
-        return sketch.some(sketch.leaves, there, rng)
+        return tree.choose_path(tree.leaves, prefer_existing, rng)
 
     # --- updates
 
-    def _update(self) -> Op:
-        rng, mix = self._rng, self._mix
-        draw = rng.random()
-        if not any(self.sketch.is_there(path) for path in self.sketch.parents):
-            return invoke(*self._create_of(rng.choice(self.sketch.parents), ""))
-        if draw < mix.closes:
+    def _random_update(self) -> Op:
+        rng, options = self._rng, self._options
+        roll = rng.random()
+        if not any(self.tree.exists(path) for path in self.tree.parents):
+            return invoke(*self._make_create(rng.choice(self.tree.parents), ""))
+        if roll < options.closes:
             return invoke("close")
-        if draw < mix.closes + mix.multis:
-            return invoke("multi", self._multi())
-        return invoke(*self._single())
+        if roll < options.closes + options.multis:
+            return invoke("multi", self._random_multi())
+        return invoke(*self._random_single_update())
 
-    def _single(self) -> tuple[str, list[Any]]:
-        draw = self._rng.random()
-        if len(self.sketch.extra) > MOST_EXTRA and draw < 0.6:
-            return "delete", [self._rng.choice(self.sketch.extra), ANY]
-        if draw < 0.42:
-            return self._create()
-        if draw < 0.74:
-            path = self._one(there=self._rng.random() < 0.9)
-            return "setData", [path, self._data(), self._version(path)]
-        path = self._one(there=self._rng.random() < 0.9)
-        return "delete", [path, self._version(path)]
+    def _random_single_update(self) -> tuple[str, list[Any]]:
+        roll = self._rng.random()
+        if len(self.tree.extra_paths) > MAX_EXTRA_ZNODES and roll < 0.6:
+            return "delete", [self._rng.choice(self.tree.extra_paths), ANY_VERSION]
+        if roll < 0.42:
+            return self._random_create()
+        if roll < 0.74:
+            path = self._random_path(prefer_existing=self._rng.random() < 0.9)
+            return "setData", [path, self._next_data(), self._random_version(path)]
+        path = self._random_path(prefer_existing=self._rng.random() < 0.9)
+        return "delete", [path, self._random_version(path)]
 
-    def _create(self) -> tuple[str, list[Any]]:
-        rng, sketch = self._rng, self.sketch
-        draw = rng.random()
-        if draw < 0.25:
-            parent = sketch.some(sketch.parents, True, rng)
-            return self._create_of(f"{parent}/q-", rng.choice(("s", "s", "es")))
-        if draw < 0.35:
-            return self._create_of(f"{sketch.some(sketch.leaves, True, rng)}/y", "")
-        if draw < 0.45:
-            return self._create_of(rng.choice(sketch.parents), "")
-        path = sketch.some(sketch.leaves, rng.random() < 0.15, rng)
-        return self._create_of(path, "e" if rng.random() < 0.4 else "")
+    def _random_create(self) -> tuple[str, list[Any]]:
+        rng, tree = self._rng, self.tree
+        roll = rng.random()
+        if roll < 0.25:
+            parent = tree.choose_path(tree.parents, True, rng)
+            return self._make_create(f"{parent}/q-", rng.choice(("s", "s", "es")))
+        if roll < 0.35:
+            return self._make_create(f"{tree.choose_path(tree.leaves, True, rng)}/y", "")
+        if roll < 0.45:
+            return self._make_create(rng.choice(tree.parents), "")
+        path = tree.choose_path(tree.leaves, rng.random() < 0.15, rng)
+        return self._make_create(path, "e" if rng.random() < 0.4 else "")
 
-    def _create_of(self, path: str, flags: str) -> tuple[str, list[Any]]:
-        return "create", [path, self._data(), flags] if flags else [path, self._data()]
+    def _make_create(self, path: str, flags: str) -> tuple[str, list[Any]]:
+        return "create", [path, self._next_data(), flags] if flags else [path, self._next_data()]
 
-    def _data(self) -> Any:
+    def _next_data(self) -> Any:
         """A value that nobody has written: a number, or a text that has more bytes than letters."""
         value = next(self._values)
         return f"\u00fc{value}" if value % 5 == 0 else value
 
-    def _version(self, path: str) -> int:
+    def _random_version(self, path: str) -> int:
         """Any version, the one last heard of, or now and then another."""
-        rng, version = self._rng, self.sketch.versions.get(path, 0)
-        draw = rng.random()
-        return ANY if draw < 0.5 else version if draw < 0.9 else version + rng.choice((-1, 1))
+        rng, version = self._rng, self.tree.versions.get(path, 0)
+        roll = rng.random()
+        return (
+            ANY_VERSION if roll < 0.5 else version if roll < 0.9 else version + rng.choice((-1, 1))
+        )
 
-    def _multi(self) -> list[Op_]:
+    def _random_multi(self) -> list[MultiSubOp]:
         """Two to four operations; every third multi holds one that should be refused."""
         rng = self._rng
-        parts: list[Op_] = []
+        sub_ops: list[MultiSubOp] = []
         for _ in range(rng.choice((2, 2, 3, 4))):
-            parts += self._part()
+            sub_ops += self._random_sub_ops()
         if rng.random() < 1 / 3:
-            parts.insert(rng.randrange(len(parts) + 1), self._doomed())
-        return parts[:4]
+            sub_ops.insert(rng.randrange(len(sub_ops) + 1), self._make_failing_sub_op())
+        return sub_ops[:4]
 
-    def _part(self) -> list[Op_]:
-        rng, sketch = self._rng, self.sketch
-        draw = rng.random()
-        if draw < 0.2:
-            path = self._one(there=True)
-            return [["check", path, sketch.versions.get(path, ANY)]]
-        if draw < 0.35:  # a znode that is made and changed, or gone and made again, at one zxid
-            path = self._one(there=False)
-            if sketch.is_there(path):
-                return [["delete", path, ANY], ["create", path, self._data(), "e"]]
-            return [["create", path, self._data(), ""], ["setData", path, self._data(), 0]]
-        f, value = self._single()
+    def _random_sub_ops(self) -> list[MultiSubOp]:
+        rng, tree = self._rng, self.tree
+        roll = rng.random()
+        if roll < 0.2:
+            path = self._random_path(prefer_existing=True)
+            return [["check", path, tree.versions.get(path, ANY_VERSION)]]
+        if roll < 0.35:  # a znode that is made and changed, or gone and made again, at one zxid
+            path = self._random_path(prefer_existing=False)
+            if tree.exists(path):
+                return [["delete", path, ANY_VERSION], ["create", path, self._next_data(), "e"]]
+            return [
+                ["create", path, self._next_data(), ""],
+                ["setData", path, self._next_data(), 0],
+            ]
+        f, value = self._random_single_update()
         if f == "create":
             path, data, *flags = value
             return [[f, path, data, flags[0] if flags else ""]]
         return [[f, *value]]
 
-    def _doomed(self) -> Op_:
-        path = self._one(there=True)
+    def _make_failing_sub_op(self) -> MultiSubOp:
+        path = self._random_path(prefer_existing=True)
         if self._rng.random() < 0.5:
-            return ["check", path, self.sketch.versions.get(path, 0) + 7]
-        return ["create", path, self._data(), ""]
+            return ["check", path, self.tree.versions.get(path, 0) + 7]
+        return ["create", path, self._next_data(), ""]
 
 
-def tree(options: TreeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+def build_tree_workload(options: TreeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of random operations on znodes."""
-    from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
+    from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 
-    client = Client([f"x{key}" for key in numbered_keys(options.keys)], nodes, options, rng)
-    needs = {"create", "delete", "setData", *READS, "sync"}
-    needs |= {f for f, part in (("multi", options.multis), ("close", options.closes)) if part}
+    source = ZnodeOpGenerator(
+        [f"x{key}" for key in numbered_keys(options.keys)], nodes, options, rng
+    )
+    required_ops = {"create", "delete", "setData", *READ_OPS, "sync"}
+    required_ops |= {
+        f for f, ratio in (("multi", options.multis), ("close", options.closes)) if ratio
+    }
     return Workload(
         name="tree",
-        needs=frozenset(needs),
-        generator=Listening(client, gen.lift(client)),
-        final=gen.lift(_AtTheEnd(client.sketch, nodes)),
-        checkers={"zookeeper": ZooKeeperGuarantee()},
+        required_operations=frozenset(required_ops),
+        generator=FeedbackGenerator(source, gen.to_generator(source)),
+        final_generator=gen.to_generator(_FinalTreeReads(source.tree, nodes)),
+        checkers={"zookeeper": ZooKeeperChecker()},
         pipeline=options.pipeline,
-        listable=True,
+        supports_op_list=True,
     )
 
 
-class _AtTheEnd:
+class _FinalTreeReads:
     """The final reads, made when they are first asked for: every path through every node, whether
     it is there until that is answered, and then what it holds."""
 
-    def __init__(self, sketch: Sketch, nodes: Sequence[NodeId]) -> None:
-        self._sketch, self._nodes = sketch, nodes
+    def __init__(self, tree: ZnodeTreeEstimate, nodes: Sequence[NodeId]) -> None:
+        self._tree, self._nodes = tree, nodes
         self._done = False
 
     def __call__(self, ctx: gen.Context) -> Any:
         if self._done:
             return None
         self._done = True
-        sketch = self._sketch
-        paths = ["/", *sketch.parents, *sketch.leaves, *sketch.extra][:READ_AT_THE_END]
-        there = [path for path in paths if path == "/" or sketch.is_there(path)]
-        first = [invoke("exists", path, node=node) for path in paths for node in self._nodes]
-        then = [
+        tree = self._tree
+        paths = ["/", *tree.parents, *tree.leaves, *tree.extra_paths][:MAX_FINAL_READ_PATHS]
+        existing = [path for path in paths if path == "/" or tree.exists(path)]
+        exists_reads = [invoke("exists", path, node=node) for path in paths for node in self._nodes]
+        content_reads = [
             invoke(f, path, node=node)
-            for path in there
+            for path in existing
             for node in self._nodes
             for f in ("getData", "getChildren")
         ]
-        return gen.concat(gen.retry(first, TRIES, TRY_AGAIN), then)
+        return gen.concat(
+            gen.retry(exists_reads, FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY), content_reads
+        )
 
 
-ANY = -1  # the version that is not compared
+ANY_VERSION = -1  # the version that is not compared
 
 
-class Sketch:
+class ZnodeTreeEstimate:
     """Which znodes there are and at which version, by the answers so far.
 
     It is a guess: answers are old, sessions end, others work on the same paths. It serves to make
@@ -266,41 +281,47 @@ class Sketch:
     each of them.
     """
 
-    def __init__(self, parents: Sequence[str], names: Sequence[str]) -> None:
+    def __init__(self, parents: Sequence[str], leaf_names: Sequence[str]) -> None:
         self.parents = tuple(parents)
-        self.leaves = tuple(f"{parent}/{name}" for parent in parents for name in names)
+        self.leaves = tuple(f"{parent}/{name}" for parent in parents for name in leaf_names)
         self.versions: dict[str, int] = {}
 
-    def is_there(self, path: str) -> bool:
+    def exists(self, path: str) -> bool:
         """Whether a znode existed when last heard of."""
         return path in self.versions
 
-    def some(self, paths: Sequence[str], there: bool, rng: Random) -> str:
-        """One of `paths` that exists (or does not, by `there`); any of them where there is none
+    def choose_path(self, paths: Sequence[str], prefer_existing: bool, rng: Random) -> str:
+        """One of `paths` that exists (or does not, by `prefer_existing`); any of them where there is none
         such."""
-        fit = [path for path in paths if (path in self.versions) == there]
-        return rng.choice(fit or paths)
+        matching = [path for path in paths if (path in self.versions) == prefer_existing]
+        return rng.choice(matching or paths)
 
     @property
-    def extra(self) -> list[str]:
+    def extra_paths(self) -> list[str]:
         """The znodes with a number or below a leaf that were there when last heard of."""
         fixed = {"/", *self.parents, *self.leaves}
         return [path for path in self.versions if path not in fixed]
 
-    def heard(self, event: Op, value: Any) -> None:
-        """Take in the completion of an operation that was invoked with `value`."""
-        if event.type == OK:
-            if event.f == "multi":
-                for part, result in zip(value, event.value, strict=True):
-                    self._done(part[0], part[1], result)
+    def record_completion(self, completion: Op, request: Any) -> None:
+        """Take in the completion of an operation that was invoked with `request`."""
+        if completion.type == OK:
+            if completion.f == "multi":
+                for sub_op, result in zip(request, completion.value, strict=True):
+                    self._record_success(sub_op[0], sub_op[1], result)
             else:
-                path = value[0] if isinstance(value, (list, tuple)) else value
-                self._done(event.f, path, event.value)
-        elif event.type == FAIL and event.f != "multi" and isinstance(value, (str, list, tuple)):
-            path = value if isinstance(value, str) else value[0]
-            self._refused(path, event.error if isinstance(event.error, str) else event.error[0])
+                path = request[0] if isinstance(request, (list, tuple)) else request
+                self._record_success(completion.f, path, completion.value)
+        elif (
+            completion.type == FAIL
+            and completion.f != "multi"
+            and isinstance(request, (str, list, tuple))
+        ):
+            path = request if isinstance(request, str) else request[0]
+            self._record_failure(
+                path, completion.error if isinstance(completion.error, str) else completion.error[0]
+            )
 
-    def _done(self, f: str, path: str, result: Any) -> None:
+    def _record_success(self, f: str, path: str, result: Any) -> None:
         if f == "create":
             self.versions[result[0]] = 0
         elif f == "delete" or (f == "exists" and result is None):
@@ -310,7 +331,7 @@ class Sketch:
         elif f in ("getData", "getChildren"):
             self.versions[path] = result[1]["version"]
 
-    def _refused(self, path: str, code: str) -> None:
+    def _record_failure(self, path: str, code: str) -> None:
         if code == "no-node":
             self.versions.pop(path, None)
         elif code == "node-exists":

@@ -13,252 +13,285 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs import craq_parts
-from weaklink.bugs.plant import INSIDE, Make, bug, harmless, node, slow
+from weaklink.bugs import craq_features
+from weaklink.bugs.inject import (
+    INVARIANTS,
+    SystemPatch,
+    harmless_variant,
+    liveness_bug,
+    patch_node,
+    safety_bug,
+)
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.state_machine import Effect, Persist, Send
-from weaklink.harness.contracts.workload import Variant, changed
+from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op
-from weaklink.systems.craq.catch_up import Joining
-from weaklink.systems.craq.chain import Link
-from weaklink.systems.craq.cluster_config import Config
-from weaklink.systems.craq.coordination import CONFIG, ElectedManager
-from weaklink.systems.craq.manager import Manager
+from weaklink.systems.craq.catch_up import ReplicaCatchUp
+from weaklink.systems.craq.chain_replica import SuccessorLink
+from weaklink.systems.craq.cluster_config import ChainConfig
+from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import (
     Ack,
-    Entry,
-    Grant,
-    Hello,
-    Query,
+    ChainEntry,
+    LeaseGrant,
+    LogSyncReply,
+    LogSyncRequest,
     Reply,
     Request,
-    Sync,
     Update,
-    Version,
-    Write,
+    VersionedWrite,
+    VersionQuery,
+    VersionReply,
 )
-from weaklink.systems.craq.node import Node
-from weaklink.systems.craq.read_path import Freshness, Reading
-from weaklink.systems.craq.store import Cell, Store
+from weaklink.systems.craq.node import CraqNode
+from weaklink.systems.craq.read_path import CraqReadPath, StalenessTracker
+from weaklink.systems.craq.versioned_store import KeyVersions, VersionedStore
+from weaklink.systems.craq.zookeeper_coordination import CONFIG_PATH, ElectedManager
 
 
-def _cell(cell: type[Cell], *nodes: type[Any], **parts: type[Any]) -> Make:
+def _patch_cell(
+    cell_class: type[KeyVersions], *mixins: type[Any], **component_types: type[Any]
+) -> SystemPatch:
     """Replicas with such cells."""
-    return node(*nodes, store_type=type("PlantedStore", (Store,), {"cell_type": cell}), **parts)
+    return patch_node(
+        *mixins,
+        store_type=type("PlantedStore", (VersionedStore,), {"cell_type": cell_class}),
+        **component_types,
+    )
 
 
-def manager(of: type[Any]) -> Make:
-    """Managers that are also `of` this type. Raises UserError where only one that is elected can
+def patch_manager(mixin: type[Any]) -> SystemPatch:
+    """Managers that are also `mixin` this type. Raises UserError where only one that is elected can
     be, and they are not."""
 
-    def make(built: Any) -> Any:
-        if issubclass(of, ElectedManager) and not built.servers:
+    def patch(system: Any) -> Any:
+        if issubclass(mixin, ElectedManager) and not system.zookeeper_servers:
             raise UserError("system 'craq': bug: this one needs an `ensemble` that elects managers")
-        return changed(built, manager_type=type("Planted", (of, built.manager_type), {}))
+        return copy_with(system, manager_type=type("Planted", (mixin, system.manager_type), {}))
 
-    return make
+    return patch
 
 
 # --- bugs: who answers a read
 
 
-class ReadsHere(Reading):
+class ReadsLocally(CraqReadPath):
     """Answers a read itself, with the newest value it was told."""
 
-    def _is_here(self) -> bool:
+    def _should_read_locally(self) -> bool:
         raise NotImplementedError
 
-    def read(self, request: Request, now: Nanos) -> list[Effect]:
+    def on_read(self, request: Request, now: Nanos) -> list[Effect]:
         """Answer here."""
-        if not self._is_here() or not self.node.is_serving(now):
-            return super().read(request, now)
-        cell = self.node.store.cell(request.key)
-        value = cell.dirty[cell.latest] if cell.dirty else cell.value
-        return [self._answer(request, value, cell.latest)]
+        if not self._should_read_locally() or not self.node.is_serving(now):
+            return super().on_read(request, now)
+        cell = self.node.store.versions_for(request.key)
+        value = cell.dirty[cell.latest_version] if cell.dirty else cell.value
+        return [self._make_reply(request, value, cell.latest_version)]
 
 
-class HeadReads(ReadsHere):
+class HeadReads(ReadsLocally):
     """At the head."""
 
-    def _is_here(self) -> bool:
-        return self.node.place.is_head
+    def _should_read_locally(self) -> bool:
+        return self.node.position.is_head
 
 
-class MidReads(ReadsHere):
+class MiddleReads(ReadsLocally):
     """In the middle."""
 
-    def _is_here(self) -> bool:
-        place = self.node.place
-        return bool(place.pred and place.succ)
+    def _should_read_locally(self) -> bool:
+        position = self.node.position
+        return bool(position.predecessor and position.successor)
 
 
-class OldTailServes(Node):
+class OldTailServes(CraqNode):
     """The tail looks at no lease: it takes itself for the tail until it is told otherwise."""
 
     def is_serving(self, now: Nanos) -> bool:
-        return self.synced and (self.place.is_tail or super().is_serving(now))
+        return self.is_synced and (self.position.is_tail or super().is_serving(now))
 
 
-class NoLease(Node):
+class NoLease(CraqNode):
     """Serves whether it has a lease or not."""
 
     def is_serving(self, now: Nanos) -> bool:
-        return self.synced
+        return self.is_synced
 
 
-class LeaseFromReceipt(Node):
+class LeaseFromReceipt(CraqNode):
     """Counts a lease from when the grant came."""
 
-    def _grant(self, grant: Grant, now: Nanos) -> list[Effect]:
-        before = self.answered
-        effects = super()._grant(grant, now)
-        if self.answered > before and grant.lease and grant.layout.version == self.layout.version:
-            self.lease_until = max(self.lease_until, now + grant.lease)
+    def _on_lease_grant(self, grant: LeaseGrant, now: Nanos) -> list[Effect]:
+        previous = self.last_acked_at
+        effects = super()._on_lease_grant(grant, now)
+        if (
+            self.last_acked_at > previous
+            and grant.duration
+            and grant.layout.version == self.layout.version
+        ):
+            self.lease_expiry = max(self.lease_expiry, now + grant.duration)
         return effects
 
 
 # --- bugs: when an update is answered
 
 
-class AcksEarly(Node):
+class AcksEarly(CraqNode):
     """The head answers as soon as it has written an update down itself."""
 
-    def _write(self, request: Request, now: Nanos) -> list[Effect]:
-        last = self.store.last
-        effects = super()._write(request, now)
-        if self.store.last > last:
-            effects.append(self._reply(self.store.log[-1]))
+    def _on_write(self, request: Request, now: Nanos) -> list[Effect]:
+        last = self.store.last_seq
+        effects = super()._on_write(request, now)
+        if self.store.last_seq > last:
+            effects.append(self._make_reply(self.store.log[-1]))
         return effects
 
 
-class TailAppliesLater(Node):
+class TailAppliesLater(CraqNode):
     """The tail answers and acknowledges updates as they come, and applies them at its next tick."""
 
-    reading_type = craq_parts.AnswersUndecided
-    answered_to = 0  # the last seq that was answered
+    read_path_type = craq_features.ReadsDuringPrepare
+    last_replied_seq = 0  # the last seq that was answered
 
-    def commit_all(self, now: Nanos) -> list[Effect]:
+    def commit_at_tail(self, now: Nanos) -> list[Effect]:
         store = self.store
-        if not self.place.is_tail or not self.is_serving(now):
+        if not self.position.is_tail or not self.is_serving(now):
             return []
-        fresh = store.log[max(self.answered_to, store.committed) :]
-        if not fresh:
+        new_entries = store.log[max(self.last_replied_seq, store.committed_seq) :]
+        if not new_entries:
             return []
-        self.answered_to = store.last
-        effects: list[Effect] = [self._reply(entry) for entry in fresh]
-        if self.place.pred:
-            effects.append(Send(self.place.pred, Ack(self.epoch, self.answered_to, store.last)))
+        self.last_replied_seq = store.last_seq
+        effects: list[Effect] = [self._make_reply(entry) for entry in new_entries]
+        if self.position.predecessor:
+            effects.append(
+                Send(
+                    self.position.predecessor,
+                    Ack(self.epoch, self.last_replied_seq, store.last_seq),
+                )
+            )
         return effects
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Apply what was answered."""
         if name == "tick":
-            self.store.commit(min(self.answered_to, self.store.last))
-        return super().timer(name, now)
+            self.store.commit(min(self.last_replied_seq, self.store.last_seq))
+        return super().on_timer(name, now)
 
 
-class AcksBeforeFsync(Node):
+class AcksBeforeFsync(CraqNode):
     """Says what it has written down before it has."""
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Records last."""
-        return _written_last(super().receive(source, message, now))
+        return _move_persists_last(super().receive(source, message, now))
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Records last."""
-        return _written_last(super().timer(name, now))
+        return _move_persists_last(super().on_timer(name, now))
 
 
-def _written_last(effects: Iterable[Effect]) -> list[Effect]:
+def _move_persists_last(effects: Iterable[Effect]) -> list[Effect]:
     return sorted(effects, key=lambda effect: isinstance(effect, Persist))
 
 
 # --- bugs: what goes down the chain
 
-MISSING = "missing"
+GAP_MARKER = "missing"
 
 
-class TakesAnything(Node):
+class AcceptsGaps(CraqNode):
     """Takes updates as they come, as if links lost nothing and kept the order: what is missing
     before one stays out, a place in the log that changes nothing."""
 
-    def _accept(self, entries: Sequence[Entry]) -> tuple[tuple[Entry, ...], bool]:
-        fresh: list[Entry] = []
+    def _accept_entries(self, entries: Sequence[ChainEntry]) -> tuple[tuple[ChainEntry, ...], bool]:
+        appended: list[ChainEntry] = []
         for entry in entries:
-            if entry.seq > self.store.last:
-                for seq in range(self.store.last + 1, entry.seq):
-                    fresh.append(Entry(seq, entry.epoch, "", 0, (), error=MISSING))
-                    self.store.append(fresh[-1])
-                fresh.append(entry)
+            if entry.seq > self.store.last_seq:
+                for seq in range(self.store.last_seq + 1, entry.seq):
+                    appended.append(ChainEntry(seq, entry.epoch, "", 0, (), error=GAP_MARKER))
+                    self.store.append(appended[-1])
+                appended.append(entry)
                 self.store.append(entry)
-        return tuple(fresh), False
+        return tuple(appended), False
 
-    def commit_all(self, now: Nanos) -> list[Effect]:
-        return [e for e in super().commit_all(now) if not (isinstance(e, Send) and not e.to)]
+    def commit_at_tail(self, now: Nanos) -> list[Effect]:
+        return [e for e in super().commit_at_tail(now) if not (isinstance(e, Send) and not e.to)]
 
 
-class OpensAtEnd(Joining):
+class SkipsResend(ReplicaCatchUp):
     """Takes a new successor to have all there is. A joining tail is given what it lacks."""
 
     node: SendsOnlyNew
 
-    def hello(self, source: NodeId, hello: Hello, now: Nanos) -> list[Effect]:
+    def on_log_sync_request(
+        self, source: NodeId, request: LogSyncRequest, now: Nanos
+    ) -> list[Effect]:
         """Send nothing of what is here already."""
         node = self.node
-        if source != node.place.succ or source == node.place.config.joining:
-            return super().hello(source, hello, now)
+        if source != node.position.successor or source == node.position.config.joining:
+            return super().on_log_sync_request(source, request, now)
         assert node.link is not None
         store = node.store
-        base = store.common(hello.stretches)
-        node.link.open(store.last, now)
-        node.owe(base)
-        have = hello.stretches[-1][1] if hello.stretches else 0
-        return [Send(source, Sync(node.epoch, hello.life, have, base, store.last))]
+        common_seq = store.common_prefix_length(request.epoch_ends)
+        node.link.open(store.last_seq, now)
+        node.defer_resend(common_seq)
+        successor_last_seq = request.epoch_ends[-1][1] if request.epoch_ends else 0
+        return [
+            Send(
+                source,
+                LogSyncReply(
+                    node.epoch, request.incarnation, successor_last_seq, common_seq, store.last_seq
+                ),
+            )
+        ]
 
 
-class SendsOnlyNew(TakesAnything):
+class SendsOnlyNew(AcceptsGaps):
     """The replica to OpensAtEnd."""
 
-    joining_type = OpensAtEnd
+    catch_up_type = SkipsResend
 
-    def owe(self, base: int) -> None:
-        """What the successor lacks begins after `base`."""
+    def defer_resend(self, common_seq: int) -> None:
+        """What the successor lacks begins after `common_seq`."""
 
 
-class SendsOldLater(SendsOnlyNew):
+class ResendsAfterNew(SendsOnlyNew):
     """Sends a new successor what it lacks at the next tick, after what is new. Who gets an update
     late applies it then, over the newer one."""
 
-    owed: tuple[Entry, ...] = ()
+    deferred_entries: tuple[ChainEntry, ...] = ()
 
-    def owe(self, base: int) -> None:
+    def defer_resend(self, common_seq: int) -> None:
         """Remember it until the next tick."""
-        self.owed = tuple(self.store.log[base:])
+        self.deferred_entries = tuple(self.store.log[common_seq:])
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Send what is owed."""
-        effects = list(super().timer(name, now))
-        if name == "tick" and self.owed:
-            if self.place.succ:
-                effects.append(Send(self.place.succ, Update(self.epoch, self.owed)))
-            self.owed = ()
+        effects = list(super().on_timer(name, now))
+        if name == "tick" and self.deferred_entries:
+            if self.position.successor:
+                effects.append(
+                    Send(self.position.successor, Update(self.epoch, self.deferred_entries))
+                )
+            self.deferred_entries = ()
         return effects
 
-    def _accept(self, entries: Sequence[Entry]) -> tuple[tuple[Entry, ...], bool]:
+    def _accept_entries(self, entries: Sequence[ChainEntry]) -> tuple[tuple[ChainEntry, ...], bool]:
         for entry in entries:
-            here = self.store.log[entry.seq - 1] if entry.seq <= self.store.last else None
-            if here is not None and here.error == MISSING:
-                self._late(entry)
-        return super()._accept(entries)
+            existing = self.store.log[entry.seq - 1] if entry.seq <= self.store.last_seq else None
+            if existing is not None and existing.error == GAP_MARKER:
+                self._apply_late_entry(entry)
+        return super()._accept_entries(entries)
 
-    def _late(self, entry: Entry) -> None:
+    def _apply_late_entry(self, entry: ChainEntry) -> None:
         self.store.log[entry.seq - 1] = entry
-        self.store.done[entry.client] = entry
+        self.store.last_requests[entry.client] = entry
         for write in entry.writes:
-            cell = self.store.cell(write.key)
-            if entry.seq <= self.store.committed:
+            cell = self.store.versions_for(write.key)
+            if entry.seq <= self.store.committed_seq:
                 cell.value, cell.version = write.value, write.version
             else:
                 cell.dirty[write.version] = write.value
@@ -267,22 +300,22 @@ class SendsOldLater(SendsOnlyNew):
 # --- bugs: requests that come again
 
 
-class NoDedup(Node):
+class NoDedup(CraqNode):
     """Does a request as often as it comes."""
 
-    def _write(self, request: Request, now: Nanos) -> list[Effect]:
-        if self.place.is_head and self._is_new(request):
-            self.store.done.pop(request.client, None)
-        return super()._write(request, now)
+    def _on_write(self, request: Request, now: Nanos) -> list[Effect]:
+        if self.position.is_head and self._treats_as_new(request):
+            self.store.last_requests.pop(request.client, None)
+        return super()._on_write(request, now)
 
-    def _is_new(self, request: Request) -> bool:
+    def _treats_as_new(self, request: Request) -> bool:
         return True
 
 
 class CasNoDedup(NoDedup):
     """Does a compare-and-set as often as it comes."""
 
-    def _is_new(self, request: Request) -> bool:
+    def _treats_as_new(self, request: Request) -> bool:
         return request.f == "cas"
 
 
@@ -291,179 +324,181 @@ class DedupAtHead(NoDedup):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self._taken: dict[str, int] = {}
+        self._last_request_ids: dict[str, int] = {}
 
-    def _is_new(self, request: Request) -> bool:
-        is_new = request.id > self._taken.get(request.client, 0)
-        self._taken[request.client] = max(request.id, self._taken.get(request.client, 0))
+    def _treats_as_new(self, request: Request) -> bool:
+        is_new = request.id > self._last_request_ids.get(request.client, 0)
+        self._last_request_ids[request.client] = max(
+            request.id, self._last_request_ids.get(request.client, 0)
+        )
         return is_new
 
 
 # --- bugs: configurations
 
 
-class OldTailReads(Reading):
+class OldTailReads(CraqReadPath):
     """A tail that gets a successor goes on answering reads as the tail."""
 
     node: OldTailCommits
 
-    def read(self, request: Request, now: Nanos) -> list[Effect]:
+    def on_read(self, request: Request, now: Nanos) -> list[Effect]:
         """Answer what is clean here."""
         if not self.node.was_tail or not self.node.is_serving(now):
-            return super().read(request, now)
-        return [self.answer_clean(request)]
+            return super().on_read(request, now)
+        return [self.reply_with_clean_version(request)]
 
 
-class OldTailCommits(Node):
+class OldTailCommits(CraqNode):
     """The replica to OldTailReads: it answers updates, too, when it has them."""
 
-    reading_type = OldTailReads
+    read_path_type = OldTailReads
     was_tail = False
 
-    def _follow(self, config: Config, now: Nanos) -> list[Effect]:
-        before, was_tail = self.epoch, self.synced and self.place.is_tail
-        effects = super()._follow(config, now)
-        if self.epoch > before:
-            self.was_tail = was_tail and bool(self.place.succ)
+    def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
+        old_epoch, was_tail = self.epoch, self.is_synced and self.position.is_tail
+        effects = super()._enter_epoch(config, now)
+        if self.epoch > old_epoch:
+            self.was_tail = was_tail and bool(self.position.successor)
         return effects
 
-    def _pass_on(self, entries: Sequence[Entry], now: Nanos) -> list[Effect]:
-        effects = super()._pass_on(entries, now)
+    def _propagate(self, entries: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
+        effects = super()._propagate(entries, now)
         if not self.was_tail or not self.is_serving(now):
             return effects
-        replies = [self._reply(entry) for entry in self.store.commit(self.store.last)]
-        return [*effects, *replies, *([self._acknowledge()] if self.place.pred else [])]
+        replies = [self._make_reply(entry) for entry in self.store.commit(self.store.last_seq)]
+        return [*effects, *replies, *([self._make_ack()] if self.position.predecessor else [])]
 
 
-class JoinsAtOnce(Node):
+class ServesBeforeCatchUp(CraqNode):
     """A joining tail takes itself to lack nothing, though the old one may still commit."""
 
-    def _follow(self, config: Config, now: Nanos) -> list[Effect]:
-        before = self.epoch
-        effects = super()._follow(config, now)
-        if self.epoch == before or self.synced or not self.place.inside:
+    def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
+        old_epoch = self.epoch
+        effects = super()._enter_epoch(config, now)
+        if self.epoch == old_epoch or self.is_synced or not self.position.is_member:
             return effects
-        self.synced = True
-        return [*effects, *self.commit_all(now)]
+        self.is_synced = True
+        return [*effects, *self.commit_at_tail(now)]
 
 
-class Promoted(Node):
+class TracksPromotion(CraqNode):
     """Remembers what it held when it became the tail in another's place."""
 
-    kept = 0  # the last seq that it had then
+    last_seq_at_promotion = 0  # the last seq that it had then
 
-    def _follow(self, config: Config, now: Nanos) -> list[Effect]:
-        is_tail = config.chain[-1:] == (self.me,) and config.joining != self.me
-        if config.epoch > self.epoch and is_tail and not self.place.is_tail:
-            self.kept = self.store.last
-        return super()._follow(config, now)
+    def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
+        is_tail = config.nodes[-1:] == (self.node_id,) and config.joining != self.node_id
+        if config.epoch > self.epoch and is_tail and not self.position.is_tail:
+            self.last_seq_at_promotion = self.store.last_seq
+        return super()._enter_epoch(config, now)
 
 
-class PromotedSilently(Promoted):
+class PromotedSilently(TracksPromotion):
     """A promoted tail answers nobody for what it had before."""
 
-    def commit_all(self, now: Nanos) -> list[Effect]:
-        unsaid = max(0, self.kept - self.store.committed)
-        return super().commit_all(now)[unsaid:]
+    def commit_at_tail(self, now: Nanos) -> list[Effect]:
+        suppressed_replies = max(0, self.last_seq_at_promotion - self.store.committed_seq)
+        return super().commit_at_tail(now)[suppressed_replies:]
 
 
-class PromotedDirty(Promoted):
+class PromotedDirty(TracksPromotion):
     """A promoted tail acknowledges what it had before, and leaves its own versions dirty: it
     answers with the older one."""
 
-    reading_type = craq_parts.AnswersUndecided
+    read_path_type = craq_features.ReadsDuringPrepare
 
-    def commit_all(self, now: Nanos) -> list[Effect]:
+    def commit_at_tail(self, now: Nanos) -> list[Effect]:
         effects: list[Effect] = []
-        serving = self.place.is_tail and self.is_serving(now)
-        if serving and self.store.committed < self.kept:
-            self.store.committed = self.kept
-            effects = [self._acknowledge()] if self.place.pred else []
-        return effects + super().commit_all(now)
+        serving = self.position.is_tail and self.is_serving(now)
+        if serving and self.store.committed_seq < self.last_seq_at_promotion:
+            self.store.committed_seq = self.last_seq_at_promotion
+            effects = [self._make_ack()] if self.position.predecessor else []
+        return effects + super().commit_at_tail(now)
 
 
-class TwoLead(ElectedManager):
+class IgnoresElection(ElectedManager):
     """Leads though another does, and writes the configuration whatever its version is: each starts
     the next epoch as it sees the chain."""
 
-    def _waits(self, op: Op, now: Nanos) -> list[Effect]:
+    def _on_leader_exists(self, op: Op, now: Nanos) -> list[Effect]:
         if op.type != OK:
-            return super()._waits(op, now)
-        return self._ensemble.do("getData", CONFIG, self._read, now)
+            return super()._on_leader_exists(op, now)
+        return self._zookeeper.submit("getData", CONFIG_PATH, self._on_config_read, now)
 
     @property
-    def _version(self) -> int:
+    def _config_znode_version(self) -> int:
         return -1
 
-    @_version.setter
-    def _version(self, version: int) -> None:
+    @_config_znode_version.setter
+    def _config_znode_version(self, version: int) -> None:
         """Ignore the version that was read."""
 
 
-class DeposedGoesOn(ElectedManager):
+class DeposedKeepsLeading(ElectedManager):
     """Never stops leading, and looks at no lease of its own when it grants one."""
 
-    def _stop(self) -> list[Effect]:
+    def _become_standby(self) -> list[Effect]:
         return []
 
-    def lease_for(self, node: NodeId, now: Nanos) -> Nanos:
+    def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
         """As if it could not be deposed."""
-        return Manager.lease_for(self, node, now)
+        return ChainManager.lease_duration_for(self, node, now)
 
 
-class NoFence(Manager):
+class NoFence(ChainManager):
     """Starts an epoch without a node while that may still have its lease."""
 
-    def _review(self, now: Nanos) -> list[Effect]:
-        self.granted = dict.fromkeys(self.nodes, -self.times.fence)
-        return super()._review(now)
+    def _reconfigure(self, now: Nanos) -> list[Effect]:
+        self.last_granted_at = dict.fromkeys(self.nodes, -self.timeouts.lease_expiry_wait)
+        return super()._reconfigure(now)
 
 
 # --- bugs: versions clean and dirty
 
 
-class NewestDirty(Reading):
+class ReadsNewestDirty(CraqReadPath):
     """Answers the newest version, committed or not."""
 
-    def _ask_tail(self, request: Request) -> list[Effect]:
-        cell = self.node.store.cell(request.key)
-        return [self._answer(request, cell.dirty[cell.latest], cell.latest)]
+    def _query_tail(self, request: Request) -> list[Effect]:
+        cell = self.node.store.versions_for(request.key)
+        return [self._make_reply(request, cell.dirty[cell.latest_version], cell.latest_version)]
 
 
-class CleanWithoutQuery(Reading):
+class CleanWithoutQuery(CraqReadPath):
     """Answers what it knows to be committed, without asking whether there is more."""
 
-    def _ask_tail(self, request: Request) -> list[Effect]:
-        return [self.answer_clean(request)]
+    def _query_tail(self, request: Request) -> list[Effect]:
+        return [self.reply_with_clean_version(request)]
 
 
-class AsksNeighbour(Reading):
+class QueriesSuccessor(CraqReadPath):
     """Asks its successor which version is committed; that says what it knows of."""
 
-    def _ask_tail(self, request: Request) -> list[Effect]:
+    def _query_tail(self, request: Request) -> list[Effect]:
         node = self.node
-        self.waiting[request.client] = request
-        query = Query(node.epoch, request.client, request.id, request.key)
-        return [Send(node.place.succ or node.me, query)]
+        self.pending_reads[request.client] = request
+        query = VersionQuery(node.epoch, request.client, request.id, request.key)
+        return [Send(node.position.successor or node.node_id, query)]
 
-    def query(self, source: NodeId, query: Query, now: Nanos) -> list[Effect]:
+    def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
         """Answer, be this the tail or not."""
         node = self.node
         if not node.is_serving(now):
             return []
-        version = node.store.cell(query.key).version
-        return [Send(source, Version(node.epoch, query.client, query.id, version))]
+        version = node.store.versions_for(query.key).version
+        return [Send(source, VersionReply(node.epoch, query.client, query.id, version))]
 
 
-class AckMarksAll(Cell):
+class AckMarksAll(KeyVersions):
     """An acknowledged version makes all of its key clean, the newer ones too."""
 
     def mark_clean(self, version: int) -> None:
         """The newest is clean."""
-        super().mark_clean(self.latest if version > self.version else version)
+        super().mark_clean(self.latest_version if version > self.version else version)
 
 
-class AckDeletesNewer(Cell):
+class AckDeletesNewer(KeyVersions):
     """An acknowledged version is the only one that stays of its key; one that was deleted is not
     there to be marked when it is acknowledged itself."""
 
@@ -474,84 +509,94 @@ class AckDeletesNewer(Cell):
             self.dirty.clear()
 
 
-class OverwritesEarly(Store):
+class OverwritesEarly(VersionedStore):
     """Keeps one value a key: the clean one is gone when a newer one comes, and a read that is to
     have it gets that."""
 
-    def append(self, entry: Entry) -> None:
+    def append(self, entry: ChainEntry) -> None:
         """The value is overwritten."""
         super().append(entry)
         for write in entry.writes:
-            self.cell(write.key).value = write.value
+            self.versions_for(write.key).value = write.value
 
 
-class NumbersAfresh(Node):
+class ResetsVersions(CraqNode):
     """A head counts a key's versions from 1, as of its own start; of an older version everybody
     takes it that it is done."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self._numbers: dict[Any, int] = {}
+        self._local_versions: dict[Any, int] = {}
 
-    def _entry(self, request: Request) -> Entry:
-        entry = super()._entry(request)
-        writes = tuple(replace(write, version=self._number(write.key)) for write in entry.writes)
+    def _request_to_entry(self, request: Request) -> ChainEntry:
+        entry = super()._request_to_entry(request)
+        writes = tuple(
+            replace(write, version=self._next_local_version(write.key)) for write in entry.writes
+        )
         version = writes[0].version if writes else entry.version
         return replace(entry, writes=writes, version=version)
 
-    def _number(self, key: Any) -> int:
-        number = self._numbers[key] = self._numbers.get(key, 0) + 1
-        return number
+    def _next_local_version(self, key: Any) -> int:
+        version = self._local_versions[key] = self._local_versions.get(key, 0) + 1
+        return version
 
 
-class CasOnDirty(Node):
+class CasOnDirty(CraqNode):
     """Compares with the committed value, whatever is outstanding. (To compare with the newest one
     would be right here, since the outcome follows it in the log: see CasOnNewest.)"""
 
-    def _refusal(self, cell: Cell, old: Any) -> tuple[Any, int, str] | None:
-        return None if cell.value == old else (cell.value, cell.version, "precondition-failed")
+    def _check_cas(self, versions: KeyVersions, expected: Any) -> tuple[Any, int, str] | None:
+        return (
+            None
+            if versions.value == expected
+            else (versions.value, versions.version, "precondition-failed")
+        )
 
 
 # --- bugs: operations and read modes
 
 
-class StartsFromClean(Node):
+class StartsFromClean(CraqNode):
     """Appends to, and adds to, the committed value, whatever is outstanding."""
 
-    def newest(self, key: Any) -> tuple[int, Any]:
-        cell = self.store.cell(key)
-        return cell.latest, cell.value
+    def latest_version(self, key: Any) -> tuple[int, Any]:
+        cell = self.store.versions_for(key)
+        return cell.latest_version, cell.value
 
 
-class OneKeyAtATime(Node):
+class OneKeyAtATime(CraqNode):
     """Gives each key that a transaction writes an entry of its own: the first at once, the others
     at the next tick."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self._rest: list[Write] = []
+        self._deferred_writes: list[VersionedWrite] = []
 
-    def _entry(self, request: Request) -> Entry:
-        entry = super()._entry(request)
-        self._rest += entry.writes[1:]
+    def _request_to_entry(self, request: Request) -> ChainEntry:
+        entry = super()._request_to_entry(request)
+        self._deferred_writes += entry.writes[1:]
         return replace(entry, writes=entry.writes[:1])
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Write the rest."""
-        effects = list(super().timer(name, now))
-        rest, self._rest = self._rest, []
-        for write in rest if self.place.is_head else ():
-            version = self.store.cell(write.key).latest + 1
-            last = Entry(self.store.last + 1, self.epoch, "", 0, (replace(write, version=version),))
-            self.store.append(last)
-            effects += [*self.persist((last,), now), *self._pass_on((last,), now)]
+        effects = list(super().on_timer(name, now))
+        deferred, self._deferred_writes = self._deferred_writes, []
+        for write in deferred if self.position.is_head else ():
+            version = self.store.versions_for(write.key).latest_version + 1
+            entry = ChainEntry(
+                self.store.last_seq + 1, self.epoch, "", 0, (replace(write, version=version),)
+            )
+            self.store.append(entry)
+            effects += [*self.persist((entry,), now), *self._propagate((entry,), now)]
         return effects
 
 
-class AlwaysFresh(Freshness):
+class AlwaysFresh(StalenessTracker):
     """Takes whatever is clean to be fresh enough."""
 
-    def allows(self, cell: Cell | None, committed: int, known_until: Nanos, now: Nanos) -> bool:
+    def is_within_bound(
+        self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
+    ) -> bool:
         """Always."""
         return True
 
@@ -559,521 +604,569 @@ class AlwaysFresh(Freshness):
 # --- bugs that only slow
 
 
-class OneAckOneVersion(Store):
+class MarksOnlyAckedVersion(VersionedStore):
     """An acknowledgement marks only the version it is for: where it is lost, or one is for several,
     versions stay dirty until their key is written again."""
 
-    single = False  # while an acknowledgement is being heard
+    is_handling_ack = False  # while an acknowledgement is being heard
 
-    def mark_clean(self, entries: Iterable[Entry]) -> None:
+    def mark_clean(self, entries: Iterable[ChainEntry]) -> None:
         """The last one only."""
         entries = tuple(entries)
-        super().mark_clean(entries[-1:] if self.single else entries)
+        super().mark_clean(entries[-1:] if self.is_handling_ack else entries)
 
 
-class MarksOne(Node):
+class SingleAckNode(CraqNode):
     """The replica to OneAckOneVersion. A tail that is promoted marks all that is committed."""
 
-    store: OneAckOneVersion
+    store: MarksOnlyAckedVersion
 
-    def _ack(self, source: NodeId, ack: Ack, now: Nanos) -> list[Effect]:
-        self.store.single = True
-        effects = super()._ack(source, ack, now)
-        self.store.single = False
+    def _on_ack(self, source: NodeId, ack: Ack, now: Nanos) -> list[Effect]:
+        self.store.is_handling_ack = True
+        effects = super()._on_ack(source, ack, now)
+        self.store.is_handling_ack = False
         return effects
 
-    def _follow(self, config: Config, now: Nanos) -> list[Effect]:
-        if config.chain[-1:] == (self.me,):
-            self.store.mark_clean(self.store.log[: self.store.committed])
-        return super()._follow(config, now)
+    def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
+        if config.nodes[-1:] == (self.node_id,):
+            self.store.mark_clean(self.store.log[: self.store.committed_seq])
+        return super()._enter_epoch(config, now)
 
 
-class AsksWhereDirty(Freshness):
+class DirtyIsNeverFresh(StalenessTracker):
     """A key that is dirty may have been so for any time."""
 
-    def allows(self, cell: Cell | None, committed: int, known_until: Nanos, now: Nanos) -> bool:
+    def is_within_bound(
+        self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
+    ) -> bool:
         """Clean keys alone."""
-        is_dirty = cell is not None and bool(cell.dirty)
-        return not is_dirty and super().allows(cell, committed, known_until, now)
+        is_dirty = versions is not None and bool(versions.dirty)
+        return not is_dirty and super().is_within_bound(versions, committed_seq, known_until, now)
 
 
 # --- harmless differences
 
 
-class SaysTwice(Node):
+class DuplicatesChainMessages(CraqNode):
     """Sends every message of the chain twice."""
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Updates, acknowledgements, queries and their answers."""
         return [
-            again
+            copy
             for effect in super().receive(source, message, now)
-            for again in ((effect, effect) if _is_of_chain(effect) else (effect,))
+            for copy in ((effect, effect) if _is_chain_message(effect) else (effect,))
         ]
 
 
-def _is_of_chain(effect: Effect) -> bool:
-    return isinstance(effect, Send) and isinstance(effect.message, Update | Ack | Query | Version)
+def _is_chain_message(effect: Effect) -> bool:
+    return isinstance(effect, Send) and isinstance(
+        effect.message, Update | Ack | VersionQuery | VersionReply
+    )
 
 
-class OneByOne(Link):
+class UnbatchedLink(SuccessorLink):
     """Sends entries one by one."""
 
-    batch = 1
+    max_batch_entries = 1
 
 
-class ResendsSoon(Link):
+class ResendsSoon(SuccessorLink):
     """Sends again after a fifth of the time."""
 
-    resend = 30 * MS
+    resend_timeout = 30 * MS
 
 
-class AlwaysAsks(Reading):
+class AlwaysQueriesTail(CraqReadPath):
     """Asks the tail of every read, also of a clean key."""
 
-    def read(self, request: Request, now: Nanos) -> list[Effect]:
+    def on_read(self, request: Request, now: Nanos) -> list[Effect]:
         """Ask, where there is an answer."""
-        effects = super().read(request, now)
-        answer = effects[0].message if effects and isinstance(effects[0], Send) else None
-        asks = self.apportioned and not self.node.place.is_tail
-        if asks and isinstance(answer, Reply) and request.key in self.node.store.cells:
-            return self._ask_tail(request)
+        effects = super().on_read(request, now)
+        reply = effects[0].message if effects and isinstance(effects[0], Send) else None
+        can_query_tail = self.apportioned and not self.node.position.is_tail
+        if (
+            can_query_tail
+            and isinstance(reply, Reply)
+            and request.key in self.node.store.versions_by_key
+        ):
+            return self._query_tail(request)
         return effects
 
 
-class CasOnNewest(Node):
+class CasOnNewest(CraqNode):
     """Compares with the newest version, be it dirty: the outcome follows that one in the log, and
     is committed after it or not at all."""
 
-    def _refusal(self, cell: Cell, old: Any) -> tuple[Any, int, str] | None:
-        value = cell.dirty[cell.latest] if cell.dirty else cell.value
-        return None if value == old else (value, cell.latest, "precondition-failed")
+    def _check_cas(self, versions: KeyVersions, expected: Any) -> tuple[Any, int, str] | None:
+        value = versions.dirty[versions.latest_version] if versions.dirty else versions.value
+        return (
+            None if value == expected else (value, versions.latest_version, "precondition-failed")
+        )
 
 
-class HeadAnswersToo(Node):
+class HeadAlsoReplies(CraqNode):
     """The head answers a client, too, once the acknowledgement has come."""
 
-    def _ack(self, source: NodeId, ack: Ack, now: Nanos) -> list[Effect]:
-        before = self.store.committed
-        effects = super()._ack(source, ack, now)
-        if not self.place.is_head:
+    def _on_ack(self, source: NodeId, ack: Ack, now: Nanos) -> list[Effect]:
+        old_committed = self.store.committed_seq
+        effects = super()._on_ack(source, ack, now)
+        if not self.position.is_head:
             return effects
-        fresh = self.store.log[before : self.store.committed]
-        return [*effects, *(self._reply(entry) for entry in fresh if self._is_told(entry))]
+        newly_committed = self.store.log[old_committed : self.store.committed_seq]
+        return [
+            *effects,
+            *(self._make_reply(entry) for entry in newly_committed if self._needs_reply(entry)),
+        ]
 
 
-class ShyOfLease(Node):
+class EndsLeaseEarly(CraqNode):
     """Believes in its lease for three quarters of the time only."""
 
     def is_serving(self, now: Nanos) -> bool:
-        return super().is_serving(now + self.times.lease // 4)
+        return super().is_serving(now + self.timeouts.lease // 4)
 
 
-def slow_timers(built: Any) -> Any:
+def double_timeouts(system: Any) -> Any:
     """Pings, leases and the manager's patience at half the pace."""
-    times = built.times
-    twice = replace(times, ping=2 * times.ping, lease=2 * times.lease, detect=2 * times.detect)
-    return changed(built, times=twice)
+    timeouts = system.timeouts
+    doubled = replace(
+        timeouts,
+        heartbeat=2 * timeouts.heartbeat,
+        lease=2 * timeouts.lease,
+        failure_timeout=2 * timeouts.failure_timeout,
+    )
+    return copy_with(system, times=doubled)
 
 
-CHAIN: dict[str, Any] = {"apportioned": False}
+PLAIN_CHAIN_OPTIONS: dict[str, Any] = {"apportioned": False}
 
 
-VARIANTS: dict[str, Variant] = {
-    "head-read": bug(
+VARIANTS: dict[str, SeededVariant] = {
+    "head-read": safety_bug(
         "the head answers reads, with what is not committed yet",
-        node(reading_type=HeadReads),
+        patch_node(reading_type=HeadReads),
         "chain-spread",
-        **CHAIN,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "mid-read": bug(
+    "mid-read": safety_bug(
         "the middle answers reads, with what is not committed yet",
-        node(reading_type=MidReads),
+        patch_node(reading_type=MiddleReads),
         "chain-spread",
-        **CHAIN,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "ack-early": bug(
+    "ack-early": safety_bug(
         "the head answers an update before the tail has it",
-        node(AcksEarly),
+        patch_node(AcksEarly),
         "chain-spread",
-        **CHAIN,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "tail-ack-before-apply": bug(
+    "tail-ack-before-apply": safety_bug(
         "the tail answers an update before it has applied it",
-        node(TailAppliesLater),
+        patch_node(TailAppliesLater),
         "chain-spread",
-        **CHAIN,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "ack-before-fsync": bug(
+    "ack-before-fsync": safety_bug(
         "updates are passed on and answered before they are durable",
-        node(AcksBeforeFsync),
+        patch_node(AcksBeforeFsync),
         "craq-restart",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "no-resend": bug(
+    "no-resend": safety_bug(
         "a new successor is not sent what the dead one was not known to have passed on",
-        node(SendsOnlyNew),
+        patch_node(SendsOnlyNew),
         "craq-kill-slow",
-        by=INSIDE,
-        **CHAIN,
+        caught_by=INVARIANTS,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "resend-after-new": bug(
+    "resend-after-new": safety_bug(
         "a new successor is sent what it lacks after what is new",
-        node(SendsOldLater),
+        patch_node(ResendsAfterNew),
         "craq-kill-slow",
-        by=INSIDE,
-        **CHAIN,
+        caught_by=INVARIANTS,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "no-dedup": bug(
-        "the head does a request as often as it comes", node(NoDedup), "craq-packet", **CHAIN
+    "no-dedup": safety_bug(
+        "the head does a request as often as it comes",
+        patch_node(NoDedup),
+        "craq-packet",
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "dedup-not-replicated": bug(
+    "dedup-not-replicated": safety_bug(
         "a new head does not know which requests were done",
-        node(DedupAtHead),
+        patch_node(DedupAtHead),
         "craq-kill-slow",
-        **CHAIN,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "old-tail-serves": bug(
+    "old-tail-serves": safety_bug(
         "a tail that was left out goes on answering, without a lease",
-        node(OldTailServes),
+        patch_node(OldTailServes),
         "chain-partition",
         "craq-old-tail",
-        **CHAIN,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "no-lease": bug("replicas answer without a lease", node(NoLease), "craq-partition"),
-    "lease-from-receipt": bug(
+    "no-lease": safety_bug(
+        "replicas answer without a lease", patch_node(NoLease), "craq-partition"
+    ),
+    "lease-from-receipt": safety_bug(
         "a lease is counted from when it came, not from when it was asked for",
-        node(LeaseFromReceipt),
+        patch_node(LeaseFromReceipt),
         "craq-leases",
     ),
-    "no-fence": bug(
+    "no-fence": safety_bug(
         "the manager starts an epoch while who is left out may have its lease",
-        manager(NoFence),
+        patch_manager(NoFence),
         "craq-partition",
     ),
-    "deposed-goes-on": bug(
+    "deposed-goes-on": safety_bug(
         "a manager that was deposed goes on granting leases",
-        manager(DeposedGoesOn),
+        patch_manager(DeposedKeepsLeading),
         "craq-deposed",
     ),
-    "oldtail-not-stopped": bug(
+    "oldtail-not-stopped": safety_bug(
         "the old tail goes on as the tail when another has joined",
-        node(OldTailCommits),
+        patch_node(OldTailCommits),
         "craq-kill-slow",
-        by=INSIDE,
-        **CHAIN,
+        caught_by=INVARIANTS,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "joining-tail-serves": bug(
+    "joining-tail-serves": safety_bug(
         "a joining tail serves while the old one may still commit",
-        node(JoinsAtOnce),
+        patch_node(ServesBeforeCatchUp),
         "craq-kill-slow",
-        by=INSIDE,
-        **CHAIN,
+        caught_by=INVARIANTS,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "backprop-latest-only": bug(
+    "backprop-latest-only": safety_bug(
         "a head that joins is carried only the newest version of each key",
-        node(reading_type=craq_parts.AnswersWhatIsLeft, joining_type=craq_parts.CarriesNewest),
+        patch_node(
+            reading_type=craq_features.FallsBackToClean,
+            joining_type=craq_features.TransfersOnlyNewest,
+        ),
         "craq-join-head",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "joining-head-orders": bug(
+    "joining-head-orders": safety_bug(
         "a head that joins orders updates before it has what its successor has",
-        node(craq_parts.OrdersAtOnce),
+        patch_node(craq_features.OrdersBeforeCatchUp),
         "craq-join-head",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "joining-head-answers": bug(
+    "joining-head-answers": safety_bug(
         "a node that joins answers reads before it has what its neighbour has",
-        node(craq_parts.AnswersWhileJoining),
+        patch_node(craq_features.ServesWhileJoining),
         "craq-join-head",
     ),
-    "joining-middle-greets": bug(
+    "joining-middle-greets": safety_bug(
         "a node that joins in the middle has its successor drop what it lacks itself",
-        node(joining_type=craq_parts.GreetsEarly),
+        patch_node(joining_type=craq_features.SyncsSuccessorEarly),
         "craq-join-middle",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "ack-skips": bug(
+    "ack-skips": safety_bug(
         "an update is taken and acknowledged though one before it is missing",
-        node(TakesAnything),
+        patch_node(AcceptsGaps),
         "craq-packet",
-        by=INSIDE,
-        **CHAIN,
+        caught_by=INVARIANTS,
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "two-configs-one-epoch": bug(
+    "two-configs-one-epoch": safety_bug(
         "both managers lead, and write the configuration without regard to its version",
-        manager(TwoLead),
+        patch_manager(IgnoresElection),
         "craq-managers",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "dirty-newest": bug(
+    "dirty-newest": safety_bug(
         "the newest version is answered, committed or not",
-        node(reading_type=NewestDirty),
+        patch_node(reading_type=ReadsNewestDirty),
         "craq-kill-middle",
     ),
-    "clean-without-query": bug(
+    "clean-without-query": safety_bug(
         "a dirty key is answered without asking the tail",
-        node(reading_type=CleanWithoutQuery),
+        patch_node(reading_type=CleanWithoutQuery),
         "craq-slow-replica",
     ),
-    "query-neighbour": bug(
+    "query-neighbour": safety_bug(
         "a replica asks its successor, not the tail, which version is committed",
-        node(reading_type=AsksNeighbour),
+        patch_node(reading_type=QueriesSuccessor),
         "craq-slow-replica",
     ),
-    "ack-marks-all": bug(
+    "ack-marks-all": safety_bug(
         "an acknowledged version makes the newer ones clean, too",
-        _cell(AckMarksAll),
+        _patch_cell(AckMarksAll),
         "craq-hot-keys",
     ),
-    "ack-deletes-newer": bug(
+    "ack-deletes-newer": safety_bug(
         "an acknowledged version has the newer ones deleted",
-        _cell(AckDeletesNewer, reading_type=craq_parts.AnswersWhatIsLeft),
+        _patch_cell(AckDeletesNewer, reading_type=craq_features.FallsBackToClean),
         "craq-slow-replica",
     ),
-    "gc-early": bug(
+    "gc-early": safety_bug(
         "a clean version goes when a newer one comes, not when that is committed",
-        node(store_type=OverwritesEarly),
+        patch_node(store_type=OverwritesEarly),
         "craq-slow-replica",
     ),
-    "head-version-reset": bug(
-        "a new head counts versions from 1 again", node(NumbersAfresh), "craq-kill-head"
+    "head-version-reset": safety_bug(
+        "a new head counts versions from 1 again", patch_node(ResetsVersions), "craq-kill-head"
     ),
-    "cas-on-dirty": bug(
+    "cas-on-dirty": safety_bug(
         "a compare-and-set is compared with the committed value while another is outstanding",
-        node(CasOnDirty),
+        patch_node(CasOnDirty),
         "craq-packet",
     ),
-    "cas-no-dedup": bug(
-        "a compare-and-set is done as often as it comes", node(CasNoDedup), "craq-packet"
+    "cas-no-dedup": safety_bug(
+        "a compare-and-set is done as often as it comes", patch_node(CasNoDedup), "craq-packet"
     ),
-    "append-on-clean": bug(
+    "append-on-clean": safety_bug(
         "appends and increments start from the committed value while another is outstanding",
-        node(StartsFromClean),
+        patch_node(StartsFromClean),
         "craq-operations",
     ),
-    "torn-multi-key": bug(
+    "torn-multi-key": safety_bug(
         "a transaction's keys are written one after another",
-        node(OneKeyAtATime),
+        patch_node(OneKeyAtATime),
         "craq-txn",
-        by="transactions",
+        caught_by="transactions",
     ),
-    "bound-ignored": bug(
+    "bound-ignored": safety_bug(
         "a replica answers what it has, however long it may be behind",
-        node(freshness_type=AlwaysFresh),
+        patch_node(freshness_type=AlwaysFresh),
         "craq-bounded",
         "craq-bounded-versions",
-        by="bounded-staleness",
+        caught_by="bounded-staleness",
     ),
-    "bound-without-lease": bug(
+    "bound-without-lease": safety_bug(
         "how old a clean value may be is not counted from the lease's end",
-        node(freshness_type=craq_parts.IgnoresLease),
+        patch_node(freshness_type=craq_features.IgnoresLease),
         "craq-bounded",
-        by="bounded-staleness",
+        caught_by="bounded-staleness",
     ),
-    "bound-from-newest": bug(
+    "bound-from-newest": safety_bug(
         "how old a dirty key's value may be is counted from its newest version, not its oldest",
-        node(freshness_type=craq_parts.CountsFromNewest),
+        patch_node(freshness_type=craq_features.CountsFromNewest),
         "craq-bounded-joining",
-        by="bounded-staleness",
+        caught_by="bounded-staleness",
     ),
-    "joining-counts-as-new": bug(
+    "joining-counts-as-new": safety_bug(
         "what a joining node lacked counts as new when it comes, however long ago it was committed",
-        node(craq_parts.JoinsFresh),
+        patch_node(craq_features.TreatsCatchUpAsFresh),
         "craq-bounded-joining",
-        by="bounded-staleness",
+        caught_by="bounded-staleness",
     ),
-    "restart-goes-back": bug(
+    "restart-goes-back": safety_bug(
         "a replica that was started again answers older versions than before",
-        node(freshness_type=craq_parts.ForgetsRestart),
+        patch_node(freshness_type=craq_features.ForgetsRestart),
         "craq-eventual-steady",
-        by="bounded-staleness",
+        caught_by="bounded-staleness",
     ),
-    "told-goes-back": bug(
+    "told-goes-back": safety_bug(
         "a replica answers an older version than the one that the tail told it of",
-        node(freshness_type=craq_parts.ForgetsTold),
+        patch_node(freshness_type=craq_features.ForgetsReturnedVersions),
         "craq-eventual-steady",
-        by="bounded-staleness",
+        caught_by="bounded-staleness",
     ),
-    "manager-forgets-grants": bug(
+    "manager-forgets-grants": safety_bug(
         "a manager that was started again does not wait for the leases that it granted before",
-        manager(craq_parts.ForgetsGrants),
+        patch_manager(craq_features.ForgetsGrants),
         "craq-lone-manager",
     ),
-    "leaving-is-renewed": bug(
+    "leaving-is-renewed": safety_bug(
         "who is to be left out gets leases while the layout without it is being written",
-        manager(craq_parts.RenewsLeaving),
+        patch_manager(craq_features.RenewsLeaving),
         "craq-left-out",
     ),
-    "commit-before-all-voted": bug(
+    "commit-before-all-voted": safety_bug(
         "a transaction is committed without the votes of the chains that it only writes to",
-        node(across_type=craq_parts.AwaitsReadsOnly),
+        patch_node(across_type=craq_features.SkipsWriteOnlyVotes),
         "shard-txn",
-        by="transactions",
+        caught_by="transactions",
     ),
-    "abort-forgotten": bug(
+    "abort-forgotten": safety_bug(
         "a chain that votes after an abort is told to commit",
-        node(across_type=craq_parts.ForgetsAborts),
+        patch_node(across_type=craq_features.ForgetsAborts),
         "shard-txn",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "coordinator-forgets": bug(
+    "coordinator-forgets": safety_bug(
         "the other chains are told a decision that may yet be lost",
-        node(across_type=craq_parts.TellsBeforeLogged),
+        patch_node(across_type=craq_features.AnnouncesBeforeLogged),
         "shard-txn-heads",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "vote-before-commit": bug(
+    "vote-before-commit": safety_bug(
         "a chain votes yes with a Prepare that may yet be lost",
-        node(across_type=craq_parts.VotesBeforeLogged),
+        patch_node(across_type=craq_features.VotesBeforeLogged),
         "shard-txn-heads",
-        by="transactions",
+        caught_by="transactions",
     ),
-    "keys-not-locked": bug(
+    "keys-not-locked": safety_bug(
         "updates are let through while a transaction over several chains has their key",
-        _cell(craq_parts.MarksWhatIsLeft, across_type=craq_parts.LocksNothing),
+        _patch_cell(craq_features.IgnoresMissingVersion, across_type=craq_features.LocksNothing),
         "shard-txn",
-        by="transactions",
+        caught_by="transactions",
     ),
-    "reads-not-locked": bug(
+    "reads-not-locked": safety_bug(
         "a transaction over several chains does not lock the keys that it only reads: long fork",
-        node(store_type=craq_parts.LocksWrites),
+        patch_node(store_type=craq_features.LocksOnlyWrites),
         "shard-txn-slow",
-        by="transactions",
+        caught_by="transactions",
     ),
-    "voter-gives-up": bug(
+    "voter-gives-up": safety_bug(
         "a chain that has voted aborts by itself when it hears nothing for two seconds",
-        node(across_type=craq_parts.GivesUp),
+        patch_node(across_type=craq_features.AbortsUnilaterally),
         "shard-txn-storm",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "read-under-prepare": bug(
+    "read-under-prepare": safety_bug(
         "the older version is answered while a transaction over several chains is not decided",
-        node(reading_type=craq_parts.AnswersUndecided),
+        patch_node(reading_type=craq_features.ReadsDuringPrepare),
         "shard-txn-slow",
-        by="transactions",
+        caught_by="transactions",
     ),
-    "spare-keeps-log": bug(
+    "spare-keeps-log": safety_bug(
         "a spare takes the log of the chain it was in for a part of that of its new one",
-        node(craq_parts.KeepsOtherLog),
+        patch_node(craq_features.KeepsOldChainLog),
         "craq-spare",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "removed-at-once": bug(
+    "removed-at-once": safety_bug(
         "who is taken out of a chain is out before its lease is over",
-        manager(craq_parts.RemovesAtOnce),
+        patch_manager(craq_features.RemovesBeforeLeaseEnds),
         "craq-taken-out",
     ),
-    "handover-early": bug(
+    "handover-early": safety_bug(
         "keys are delivered to the other chain before their own has ended with them",
-        node(moving_type=craq_parts.DeliversEarly),
+        patch_node(moving_type=craq_features.DeliversEarly),
         "shard-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "move-by-layout": bug(
+    "move-by-layout": safety_bug(
         "a replica answers for what the layout it knows says is its chain's",
-        node(moving_type=craq_parts.BelievesLayout),
+        patch_node(moving_type=craq_features.TrustsLayout),
         "shard-spread",
     ),
-    "source-keeps-serving": bug(
+    "source-keeps-serving": safety_bug(
         "replicas go on answering reads of keys that have moved to another chain",
-        node(moving_type=craq_parts.KeepsServing, store_type=craq_parts.KeepsCells),
+        patch_node(
+            moving_type=craq_features.ServesMovedKeys, store_type=craq_features.KeepsMovedKeys
+        ),
         "shard-spread",
     ),
-    "source-takes-behind": bug(
+    "source-takes-behind": safety_bug(
         "updates are taken behind the handover of their keys",
-        node(moving_type=craq_parts.TakesWhileGoing, store_type=craq_parts.KeepsCells),
+        patch_node(
+            moving_type=craq_features.AcceptsDuringHandover, store_type=craq_features.KeepsMovedKeys
+        ),
         "shard-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "move-forgets-requests": bug(
+    "move-forgets-requests": safety_bug(
         "the requests that were done do not move with their keys",
-        node(store_type=craq_parts.ForgetsRequests),
+        patch_node(store_type=craq_features.ForgetsRequests),
         "shard-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "move-keeps-old-requests": bug(
+    "move-keeps-old-requests": safety_bug(
         "of a client that the target knows the newer requests do not move with their keys",
-        node(store_type=craq_parts.KeepsOwnRequests),
+        patch_node(store_type=craq_features.KeepsOwnRequests),
         "shard-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "moved-said-early": bug(
+    "moved-said-early": safety_bug(
         "the manager is told that a range has moved before that is committed",
-        node(moving_type=craq_parts.SaysMovedEarly),
+        patch_node(moving_type=craq_features.ReportsMoveEarly),
         "shard-storm",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "move-forgets-dirty": bug(
+    "move-forgets-dirty": safety_bug(
         "what is not known to be committed does not move with its key",
-        node(store_type=craq_parts.HandsOverClean),
+        patch_node(store_type=craq_features.HandsOverClean),
         "shard-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "move-resets-versions": bug(
+    "move-resets-versions": safety_bug(
         "versions of keys that have moved are counted from 1 again",
-        node(moving_type=craq_parts.VersionsAfresh),
+        patch_node(moving_type=craq_features.ResetsMovedVersions),
         "shard-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "move-twice": bug(
+    "move-twice": safety_bug(
         "what is delivered twice is taken twice, over what was written since",
-        node(moving_type=craq_parts.TakesAgain),
+        patch_node(moving_type=craq_features.ReappliesDelivery),
         "shard-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "move-under-lock": bug(
+    "move-under-lock": safety_bug(
         "keys move though a transaction that is not decided has them",
-        node(moving_type=craq_parts.MovesLocked, store_type=craq_parts.KeepsCells),
+        patch_node(
+            moving_type=craq_features.MovesLockedKeys, store_type=craq_features.KeepsMovedKeys
+        ),
         "shard-txn-move",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "promote-keeps-dirty": bug(
+    "promote-keeps-dirty": safety_bug(
         "a promoted tail leaves what it had dirty, and answers the older version",
-        node(PromotedDirty),
+        patch_node(PromotedDirty),
         "craq-kill-tail",
     ),
-    "tail-promote-silent": slow(
+    "tail-promote-silent": liveness_bug(
         "a promoted tail does not answer clients for the dead one",
-        node(PromotedSilently),
+        patch_node(PromotedSilently),
         "craq-kill-tail",
-        by="availability",
-        **CHAIN,
+        caught_by="availability",
+        **PLAIN_CHAIN_OPTIONS,
     ),
-    "ack-lost-never-clean": slow(
+    "ack-lost-never-clean": liveness_bug(
         "a version whose acknowledgement is lost stays dirty until its key is written again",
-        node(MarksOne, store_type=OneAckOneVersion, freshness_type=AsksWhereDirty),
+        patch_node(
+            SingleAckNode, store_type=MarksOnlyAckedVersion, freshness_type=DirtyIsNeverFresh
+        ),
         "craq-packet",
-        by="convergence",
+        caught_by="convergence",
     ),
-    "slow-timers": harmless(
-        "pings, leases and the manager's patience at half the pace", slow_timers
+    "slow-timers": harmless_variant(
+        "pings, leases and the manager's patience at half the pace", double_timeouts
     ),
-    "says-twice": harmless("every message of the chain is sent twice", node(SaysTwice)),
-    "one-by-one": harmless("one entry a message", node(link_type=OneByOne)),
-    "resends-soon": harmless("entries are sent again after 30 ms", node(link_type=ResendsSoon)),
-    "always-asks": harmless("the tail is asked of every read", node(reading_type=AlwaysAsks)),
-    "cas-on-newest": harmless("a compare-and-set is compared with the newest", node(CasOnNewest)),
-    "head-answers-too": harmless(
-        "the head answers updates, too, when acknowledged", node(HeadAnswersToo)
+    "says-twice": harmless_variant(
+        "every message of the chain is sent twice", patch_node(DuplicatesChainMessages)
     ),
-    "impatient-home": harmless(
-        "a transaction waits 200 ms for its votes", node(across_type=craq_parts.Impatient)
+    "one-by-one": harmless_variant("one entry a message", patch_node(link_type=UnbatchedLink)),
+    "resends-soon": harmless_variant(
+        "entries are sent again after 30 ms", patch_node(link_type=ResendsSoon)
     ),
-    "heads-say-twice": harmless(
-        "heads say everything twice to one another", node(across_type=craq_parts.SaysAgain)
+    "always-asks": harmless_variant(
+        "the tail is asked of every read", patch_node(reading_type=AlwaysQueriesTail)
     ),
-    "new-head-aborts": harmless(
+    "cas-on-newest": harmless_variant(
+        "a compare-and-set is compared with the newest", patch_node(CasOnNewest)
+    ),
+    "head-answers-too": harmless_variant(
+        "the head answers updates, too, when acknowledged", patch_node(HeadAlsoReplies)
+    ),
+    "impatient-home": harmless_variant(
+        "a transaction waits 200 ms for its votes",
+        patch_node(across_type=craq_features.ShortVoteTimeout),
+    ),
+    "heads-say-twice": harmless_variant(
+        "heads say everything twice to one another",
+        patch_node(across_type=craq_features.DuplicatesTxnMessages),
+    ),
+    "new-head-aborts": harmless_variant(
         "a head aborts the transactions that another has begun",
-        node(across_type=craq_parts.NewHeadAborts),
+        patch_node(across_type=craq_features.NewHeadAborts),
     ),
-    "moves-by-ones": harmless("keys move one by one", node(moving_type=craq_parts.SmallParts)),
-    "delivers-twice": harmless(
-        "all that moves is sent twice", node(moving_type=craq_parts.DeliversTwice)
+    "moves-by-ones": harmless_variant(
+        "keys move one by one", patch_node(moving_type=craq_features.MovesOneKeyPerChunk)
     ),
-    "asks-at-every-move": harmless(
+    "delivers-twice": harmless_variant(
+        "all that moves is sent twice", patch_node(moving_type=craq_features.DeliversTwice)
+    ),
+    "asks-at-every-move": harmless_variant(
         "the tail is asked of every read of a key that is to move",
-        node(moving_type=craq_parts.AsksAtEveryMove),
+        patch_node(moving_type=craq_features.QueriesTailDuringMove),
     ),
-    "shy-of-lease": harmless("replicas believe in three quarters of a lease", node(ShyOfLease)),
+    "shy-of-lease": harmless_variant(
+        "replicas believe in three quarters of a lease", patch_node(EndsLeaseEarly)
+    ),
 }

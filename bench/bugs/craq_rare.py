@@ -8,186 +8,194 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs.craq import manager
-from weaklink.bugs.plant import node, rare
+from weaklink.bugs.craq import patch_manager
+from weaklink.bugs.inject import patch_node, rare_bug
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import Effect
-from weaklink.harness.contracts.workload import Variant
+from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.catch_up import Joining
-from weaklink.systems.craq.cluster_config import Layout
-from weaklink.systems.craq.manager import Manager
+from weaklink.systems.craq.catch_up import ReplicaCatchUp
+from weaklink.systems.craq.cluster_config import ClusterLayout
+from weaklink.systems.craq.manager import ChainManager
 from weaklink.systems.craq.message import (
     PREPARE,
-    Entry,
-    Ping,
-    Prepare,
-    Query,
-    Stage,
-    Sync,
-    Version,
+    ChainEntry,
+    LeaseRequest,
+    LogSyncReply,
+    TxnPhase,
+    TxnPrepare,
+    VersionQuery,
+    VersionReply,
 )
-from weaklink.systems.craq.node import Node
-from weaklink.systems.craq.operation import transacted
-from weaklink.systems.craq.read_path import Freshness, Reading, Tolerance
-from weaklink.systems.craq.store import Cell
-from weaklink.systems.craq.two_phase_commit import Across
+from weaklink.systems.craq.node import CraqNode
+from weaklink.systems.craq.read_path import CraqReadPath, StalenessBound, StalenessTracker
+from weaklink.systems.craq.two_phase_commit import TwoPhaseCommit
+from weaklink.systems.craq.update_evaluation import evaluate_txn
+from weaklink.systems.craq.versioned_store import KeyVersions
 
-GRACE: Nanos = 200 * MS
+LEASE_GRACE_PERIOD: Nanos = 200 * MS
 
 
-class AnyVersion(Reading):
+class AcceptsAnyVersionReply(CraqReadPath):
     """Takes what the tail says for the answer to whatever read its client waits for."""
 
-    def version(self, source: NodeId, version: Version, now: Nanos) -> list[Effect]:
-        waiting = self.waiting.get(version.client)
-        if waiting is not None:
-            version = replace(version, id=waiting.id)
-        return super().version(source, version, now)
+    def on_version_reply(self, source: NodeId, reply: VersionReply, now: Nanos) -> list[Effect]:
+        pending_read = self.pending_reads.get(reply.client)
+        if pending_read is not None:
+            reply = replace(reply, id=pending_read.id)
+        return super().on_version_reply(source, reply, now)
 
-    def _dirty(self, cell: Cell, version: int) -> Any:
-        return cell.dirty.get(version, cell.value)
+    def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
+        return versions.dirty.get(version, versions.value)
 
 
-class AnswersInGrace(Reading):
+class RepliesAfterLease(CraqReadPath):
     """The tail says for 200 ms more which version is committed when its lease is over."""
 
-    def query(self, source: NodeId, query: Query, now: Nanos) -> list[Effect]:
-        return super().query(source, query, now - GRACE)
+    def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
+        return super().on_version_query(source, query, now - LEASE_GRACE_PERIOD)
 
 
-class NoMargin(Manager):
+class FenceWithoutMargin(ChainManager):
     """Waits for a lease as long as that lasts on its own clock."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.times = replace(self.times, drift=0.0, margin=0)
+        self.timeouts = replace(self.timeouts, drift=0.0, lease_margin=0)
 
 
-class PreparesAgain(Across):
+class PreparesAgain(TwoPhaseCommit):
     """Does not know a transaction again that is over."""
 
-    def _prepare(self, prepare: Prepare, now: Nanos) -> list[Effect]:
+    def _on_prepare(self, prepare: TxnPrepare, now: Nanos) -> list[Effect]:
         store = self.node.store
         txn = (prepare.client, prepare.id)
-        if txn in store.ended:
-            outcome = transacted(prepare.parts, self.node.newest)
-            if not outcome.error and not any(key in store.locks for _, key, _ in prepare.parts):
-                return self.node.enter(*txn, outcome, now, Stage(PREPARE, prepare.home))
-        return super()._prepare(prepare, now)
+        if txn in store.finished_txns:
+            outcome = evaluate_txn(prepare.micro_ops, self.node.latest_version)
+            if not outcome.error and not any(key in store.locks for _, key, _ in prepare.micro_ops):
+                return self.node.append_txn_entry(
+                    *txn, outcome, now, TxnPhase(PREPARE, prepare.coordinator)
+                )
+        return super()._on_prepare(prepare, now)
 
 
-class AnySync(Joining):
+class AcceptsAnySync(ReplicaCatchUp):
     """Takes what its predecessor says of any log that it had for what it says of this."""
 
-    def sync(self, source: NodeId, sync: Sync, now: Nanos) -> list[Effect]:
-        own = replace(sync, life=self.node.life, have=self.node.store.last)
-        return super().sync(source, own, now)
+    def on_log_sync_reply(self, source: NodeId, reply: LogSyncReply, now: Nanos) -> list[Effect]:
+        rewritten = replace(
+            reply, incarnation=self.node.incarnation, successor_last_seq=self.node.store.last_seq
+        )
+        return super().on_log_sync_reply(source, rewritten, now)
 
 
-class NoDrift(Freshness):
+class IgnoresClockDrift(StalenessTracker):
     """Counts how old a value is as if all clocks went at one speed."""
 
-    def __init__(self, tolerance: Tolerance, drift: float) -> None:
+    def __init__(self, tolerance: StalenessBound, drift: float) -> None:
         super().__init__(tolerance, 0.0)
 
 
-class LeaseEndsAtTick(Node):
+class LeaseEndsAtTick(CraqNode):
     """Compares its lease with the time of its last tick, so the lease lasts until the first tick
     after its end."""
 
-    _ticked: Nanos = 0
+    _last_tick_time: Nanos = 0
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         if name == "tick":
-            self._ticked = now
-        return super().timer(name, now)
+            self._last_tick_time = now
+        return super().on_timer(name, now)
 
     def is_serving(self, now: Nanos) -> bool:
-        return super().is_serving(self._ticked)
+        return super().is_serving(self._last_tick_time)
 
 
-class RefusesAtHead(Node):
+class RejectsCasAtHead(CraqNode):
     """The head answers a compare-and-set that does not match at once, since it changes nothing. A
     head that has been replaced compares with an old value."""
 
-    def add(self, entry: Entry, now: Nanos) -> list[Effect]:
-        if entry.error == "precondition-failed" and entry.stage is None:
-            return [self._reply(entry)]
-        return super().add(entry, now)
+    def append_entry(self, entry: ChainEntry, now: Nanos) -> list[Effect]:
+        if entry.error == "precondition-failed" and entry.txn_phase is None:
+            return [self._make_reply(entry)]
+        return super().append_entry(entry, now)
 
 
-class CutsInMemory(Joining):
+class TruncatesOnlyInMemory(ReplicaCatchUp):
     """Drops the entries that its chain never got, but does not write that down. They are back in
     its log after the next restart."""
 
-    def _cut_back(self, base: int) -> list[Effect]:
-        super()._cut_back(base)
+    def _truncate_log(self, common_seq: int) -> list[Effect]:
+        super()._truncate_log(common_seq)
         return []
 
 
-class ForgetsJoining(Manager):
+class ForgetsJoining(ChainManager):
     """When it takes a lost node out of a chain, it forgets that another is still joining. That one
     then counts as a full member, whatever it lacks."""
 
-    def _next(self, number: int, stay: tuple[NodeId, ...], now: Nanos) -> Layout | None:
-        layout = super()._next(number, stay, now)
-        if layout is None or stay == self.layout.chains[number].chain:
+    def _next_layout(
+        self, chain_id: int, survivors: tuple[NodeId, ...], now: Nanos
+    ) -> ClusterLayout | None:
+        layout = super()._next_layout(chain_id, survivors, now)
+        if layout is None or survivors == self.layout.chains[chain_id].nodes:
             return layout
-        return self.layout.changed(number, stay)
+        return self.layout.with_new_epoch(chain_id, survivors)
 
 
-class TrustsNodeClock(Manager):
+class TrustsNodeClock(ChainManager):
     """Counts a lease from the time in the ping, as the node does. But that is a time on the node's
     clock, which may be behind the manager's."""
 
-    def _ping(self, node: NodeId, ping: Ping, now: Nanos) -> list[Effect]:
-        effects = super()._ping(node, ping, now)
-        if self.lease_for(node, now):
-            self.granted[node] = ping.sent
+    def _on_lease_request(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
+        effects = super()._on_lease_request(node, request, now)
+        if self.lease_duration_for(node, now):
+            self.last_granted_at[node] = request.sent_at
         return effects
 
 
-VARIANTS: dict[str, Variant] = {
-    "any-sync": rare(
+VARIANTS: dict[str, SeededVariant] = {
+    "any-sync": rare_bug(
         "what a predecessor said of an earlier log is taken for this one's",
-        node(joining_type=AnySync),
+        patch_node(joining_type=AcceptsAnySync),
     ),
-    "prepares-again": rare(
+    "prepares-again": rare_bug(
         "a transaction that is over is prepared again by a late copy",
-        node(across_type=PreparesAgain),
+        patch_node(across_type=PreparesAgain),
     ),
-    "bound-without-margin": rare(
+    "bound-without-margin": rare_bug(
         "how old a value may be is counted as if all clocks went at one speed",
-        node(freshness_type=NoDrift),
+        patch_node(freshness_type=IgnoresClockDrift),
     ),
-    "query-grace": rare(
+    "query-grace": rare_bug(
         "a tail says which version is committed for 200 ms after its lease",
-        node(reading_type=AnswersInGrace),
+        patch_node(reading_type=RepliesAfterLease),
     ),
-    "any-version": rare(
+    "any-version": rare_bug(
         "the tail's answer about one read is taken for one about the next",
-        node(reading_type=AnyVersion),
+        patch_node(reading_type=AcceptsAnyVersionReply),
     ),
-    "fence-without-margin": rare(
-        "the manager waits for a lease as if all clocks went at one speed", manager(NoMargin)
+    "fence-without-margin": rare_bug(
+        "the manager waits for a lease as if all clocks went at one speed",
+        patch_manager(FenceWithoutMargin),
     ),
-    "lease-ends-at-tick": rare(
-        "a replica notices the end of its lease only at its next tick", node(LeaseEndsAtTick)
+    "lease-ends-at-tick": rare_bug(
+        "a replica notices the end of its lease only at its next tick", patch_node(LeaseEndsAtTick)
     ),
-    "refusal-at-head": rare(
+    "refusal-at-head": rare_bug(
         "a head refuses a compare-and-set by itself, even after it has been replaced",
-        node(RefusesAtHead),
+        patch_node(RejectsCasAtHead),
     ),
-    "cut-not-written": rare(
+    "cut-not-written": rare_bug(
         "entries that a returning node dropped are back in its log after a restart",
-        node(joining_type=CutsInMemory),
+        patch_node(joining_type=TruncatesOnlyInMemory),
     ),
-    "joining-forgotten": rare(
+    "joining-forgotten": rare_bug(
         "a node that is still joining counts as a member once another node is lost",
-        manager(ForgetsJoining),
+        patch_manager(ForgetsJoining),
     ),
-    "fence-by-node-clock": rare(
-        "the manager counts a lease from a time on the replica's clock", manager(TrustsNodeClock)
+    "fence-by-node-clock": rare_bug(
+        "the manager counts a lease from a time on the replica's clock",
+        patch_manager(TrustsNodeClock),
     ),
 }

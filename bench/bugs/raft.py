@@ -10,299 +10,313 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs.plant import INSIDE, Make, bug, harmless, slow
+from weaklink.bugs.inject import INVARIANTS, SystemPatch, harmless_variant, liveness_bug, safety_bug
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist
-from weaklink.harness.contracts.workload import Variant, changed
+from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.message import Append, Ask, Ballot, Entry, Image
+from weaklink.systems.raft.message import (
+    AppendEntries,
+    HardState,
+    RaftEntry,
+    RequestVote,
+    SnapshotRecord,
+)
 from weaklink.systems.raft.raft import (
-    FIRST,
-    Changes,
-    Election,
-    Follower,
-    Identity,
-    Leader,
-    Raft,
-    Timing,
+    FOUNDER,
+    RaftElection,
+    RaftFollower,
+    RaftIdentity,
+    RaftLeader,
+    RaftNode,
+    RaftReconfigurator,
+    RaftTimeouts,
 )
 
 
-def planted(raft: type[Any] | None = None, **parts: type[Any]) -> Make:
-    """Replaces the Raft of a system's nodes by one that is also a `raft`, made of these parts
+def patch_raft(mixin: type[Any] | None = None, **component_types: type[Any]) -> SystemPatch:
+    """Replaces the Raft of a system's nodes by one that is also a `mixin`, made of these parts
     (`leader_type`, ...)."""
 
-    def make(built: Any) -> Any:
-        node: type[Any] = built.node_type
-        bases = (node.raft_type,) if raft is None else (raft, node.raft_type)
-        planted_raft = type("PlantedRaft", bases, dict(parts))
-        return changed(built, node_type=type("PlantedNode", (node,), {"raft_type": planted_raft}))
+    def patch(system: Any) -> Any:
+        node_class: type[Any] = system.node_type
+        bases = (node_class.raft_type,) if mixin is None else (mixin, node_class.raft_type)
+        raft_class = type("PlantedRaft", bases, dict(component_types))
+        return copy_with(
+            system, node_type=type("PlantedNode", (node_class,), {"raft_type": raft_class})
+        )
 
-    return make
+    return patch
 
 
 # --- bugs
 
 
-class AckBeforeFsync(Raft[Any]):
+class AckBeforeFsync(RaftNode[Any]):
     """Says what it has written down before it has."""
 
-    def take(self) -> list[Effect]:
-        effects = super().take()
-        written = [e for e in effects if isinstance(e, Persist)]
-        return [*(e for e in effects if not isinstance(e, Persist)), *written]
+    def take_effects(self) -> list[Effect]:
+        effects = super().take_effects()
+        persists = [e for e in effects if isinstance(e, Persist)]
+        return [*(e for e in effects if not isinstance(e, Persist)), *persists]
 
 
-class MinorityQuorum(Leader[Any]):
+class MinorityQuorum(RaftLeader[Any]):
     """Counts one less than a majority as a quorum."""
 
-    def quorum(self) -> int:
-        return max(1, super().quorum() - 1)
+    def quorum_size(self) -> int:
+        return max(1, super().quorum_size() - 1)
 
 
-class NoTermCheck(Follower[Any]):
+class NoTermCheck(RaftFollower[Any]):
     """Takes entries of any leader, be its term long over, and answers it in that term."""
 
-    def on_append(self, source: NodeId, message: Append[Any], now: Nanos) -> None:
+    def on_append_entries(self, source: NodeId, message: AppendEntries[Any], now: Nanos) -> None:
         raft = self._raft
-        own = raft.term
-        if raft.leads or message.term >= own:
-            super().on_append(source, message, now)
+        current_term = raft.term
+        if raft.has_leader_role or message.term >= current_term:
+            super().on_append_entries(source, message, now)
             return
         raft.term = message.term
-        super().on_append(source, message, now)
-        raft.term = own
+        super().on_append_entries(source, message, now)
+        raft.term = current_term
 
 
-class ElectShorterLog(Election):
+class ElectShorterLog(RaftElection):
     """Votes for the first candidate that asks, whatever its log."""
 
-    def is_up_to_date(self, ask: Ask) -> bool:
+    def is_log_up_to_date(self, request: RequestVote) -> bool:
         return True
 
 
-class ConflictKeepsTail(Follower[Any]):
+class ConflictKeepsTail(RaftFollower[Any]):
     """Replaces its own entries that differ from the leader's, and keeps the entries after those."""
 
-    def merge(self, prev: int, entries: tuple[Entry[Any], ...]) -> None:
+    def merge_entries(self, prev_index: int, entries: tuple[RaftEntry[Any], ...]) -> None:
         log = self._raft.log
-        end = prev + len(entries)
-        tail = log.entries[end - log.base :]
-        super().merge(prev, entries)
-        if log.last == end:
+        end = prev_index + len(entries)
+        tail = log.entries[end - log.snapshot_index :]
+        super().merge_entries(prev_index, entries)
+        if log.last_index == end:
             log.entries.extend(tail)
 
 
-class VoteNotPersisted(Raft[Any]):
+class VoteNotPersisted(RaftNode[Any]):
     """Writes down its term, and not whom it voted for."""
 
-    def take(self) -> list[Effect]:
-        return [_without_vote(effect) for effect in super().take()]
+    def take_effects(self) -> list[Effect]:
+        return [_strip_vote(effect) for effect in super().take_effects()]
 
 
-class VoteBeforeFsync(Raft[Any]):
+class VoteBeforeFsync(RaftNode[Any]):
     """Says whom it votes for before that is written down; all else it writes down first."""
 
-    def take(self) -> list[Effect]:
-        effects = super().take()
-        late = [e for e in effects if isinstance(e, Persist) and isinstance(e.record, Ballot)]
-        return [*(e for e in effects if e not in late), *late]
+    def take_effects(self) -> list[Effect]:
+        effects = super().take_effects()
+        vote_persists = [
+            e for e in effects if isinstance(e, Persist) and isinstance(e.record, HardState)
+        ]
+        return [*(e for e in effects if e not in vote_persists), *vote_persists]
 
 
-class ImageForgetsVote(Raft[Any]):
+class SnapshotForgetsVote(RaftNode[Any]):
     """Writes a snapshot down in place of all there is, but without its vote."""
 
-    def _image(self, parts: tuple[bytes, ...]) -> Image[Any]:
-        return replace(super()._image(parts), vote=None)
+    def _make_snapshot_record(self, chunks: tuple[bytes, ...]) -> SnapshotRecord[Any]:
+        return replace(super()._make_snapshot_record(chunks), voted_for=None)
 
 
-def _without_vote(effect: Effect) -> Effect:
-    if isinstance(effect, Persist) and isinstance(effect.record, Ballot):
-        return Persist(Ballot(effect.record.term, None))
+def _strip_vote(effect: Effect) -> Effect:
+    if isinstance(effect, Persist) and isinstance(effect.record, HardState):
+        return Persist(HardState(effect.record.term, None))
     return effect
 
 
-class ServesEarly(Leader[Any]):
+class ServesEarly(RaftLeader[Any]):
     """Confirms reads before it knows all that earlier leaders committed."""
 
-    def has_begun(self) -> bool:
+    def has_committed_in_term(self) -> bool:
         return True
 
 
-class CountsOldTerms(Leader[Any]):
+class CountsOldTerms(RaftLeader[Any]):
     """Commits by counting what an earlier term left (paper, figure 8). It sends entries one by one,
     as otherwise its own first entry comes along with those and saves it nearly always."""
 
-    batch = 1
+    max_batch_entries = 1
 
-    def may_commit(self, index: int) -> bool:
+    def can_commit(self, index: int) -> bool:
         return True
 
 
-class SnapshotLosesTail(Raft[Any]):
+class SnapshotLosesTail(RaftNode[Any]):
     """Writes a snapshot in place of the whole log, also of what came after it."""
 
-    def tail(self) -> tuple[Entry[Any], ...]:
+    def uncompacted_entries(self) -> tuple[RaftEntry[Any], ...]:
         return ()
 
 
-class BlankVotes(Identity):
+class VotesAfterDiskLoss(RaftIdentity):
     """Takes itself for one of the first members whenever nothing is stored."""
 
-    def _at_birth(self) -> str:
-        return FIRST
+    def _initial_kind(self) -> str:
+        return FOUNDER
 
 
-class ReadsWithoutRound(Leader[Any]):
+class ReadsWithoutRound(RaftLeader[Any]):
     """Confirms reads at once, without asking whether it still leads."""
 
-    def confirmed(self) -> int:
+    def quorum_round(self) -> int:
         return self._reads.round
 
-    def _begin_round(self) -> None:
-        super()._begin_round()
-        self._finish_reads()
+    def _broadcast_round(self) -> None:
+        super()._broadcast_round()
+        self._confirm_ready_reads()
 
 
-class HastyChanges(Changes):
+class OverlappingConfigChanges(RaftReconfigurator):
     """Begins a change while the one before is not committed, or nothing of its own term is."""
 
-    def _is_settled(self) -> bool:
+    def _is_config_committed(self) -> bool:
         return True
 
 
 # --- bugs that only slow
 
 
-class NoCommitted(Leader[Any]):
+class NoCommitNotification(RaftLeader[Any]):
     """Never says that it has committed, so that followers hear of it by the next heartbeat."""
 
-    def tell_commit(self) -> None:
+    def broadcast_commit(self) -> None:
         """Tell nobody."""
 
 
 # --- correct ones
 
 
-class SmallBatches(Leader[Any]):
+class SmallBatches(RaftLeader[Any]):
     """Sends entries one by one."""
 
-    batch = 1
+    max_batch_entries = 1
 
 
-class NoHints(Follower[Any]):
+class NoConflictHints(RaftFollower[Any]):
     """Lets its leader find out where its log differs entry by entry."""
 
-    def _hint(self, prev: int) -> int:
-        return prev
+    def _find_conflict_index(self, prev_index: int) -> int:
+        return prev_index
 
 
-class OneMore(Leader[Any]):
+class OversizedQuorum(RaftLeader[Any]):
     """Waits for one more than a majority, where there are enough."""
 
-    def quorum(self) -> int:
-        return min(len(self.raft.members.voters), super().quorum() + 1)
+    def quorum_size(self) -> int:
+        return min(len(self.raft.config.voters), super().quorum_size() + 1)
 
 
-def slow_timers(built: Any) -> Any:
+def double_timeouts(system: Any) -> Any:
     """Elections and heartbeats at half the pace."""
-    timing: Timing = built.timing
-    twice = replace(timing, election=2 * timing.election, heartbeat=2 * timing.heartbeat)
-    return changed(built, timing=twice)
+    timing: RaftTimeouts = system.timeouts
+    doubled = replace(timing, election=2 * timing.election, heartbeat=2 * timing.heartbeat)
+    return copy_with(system, timing=doubled)
 
 
-VARIANTS: dict[str, Variant] = {
-    "ack-before-fsync": bug(
+VARIANTS: dict[str, SeededVariant] = {
+    "ack-before-fsync": safety_bug(
         "entries and votes are answered before they are durable",
-        planted(AckBeforeFsync),
+        patch_raft(AckBeforeFsync),
         "raft-kill-all",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "minority-quorum": bug(
+    "minority-quorum": safety_bug(
         "the leader commits, and confirms reads, with one less than a majority",
-        planted(leader_type=MinorityQuorum),
+        patch_raft(leader_type=MinorityQuorum),
         "raft-partition",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "no-term-check": bug(
+    "no-term-check": safety_bug(
         "followers take entries from, and answer, a leader of an older term",
-        planted(follower_type=NoTermCheck),
+        patch_raft(follower_type=NoTermCheck),
         "raft-pause",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "elect-shorter-log": bug(
+    "elect-shorter-log": safety_bug(
         "nodes vote for a candidate whose log is behind theirs",
-        planted(election_type=ElectShorterLog),
+        patch_raft(election_type=ElectShorterLog),
         "raft-votes",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "conflict-keeps-tail": bug(
+    "conflict-keeps-tail": safety_bug(
         "a follower whose log differs keeps what comes after the entries that it is sent",
-        planted(follower_type=ConflictKeepsTail),
+        patch_raft(follower_type=ConflictKeepsTail),
         "raft-votes",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "vote-not-persisted": bug(
+    "vote-not-persisted": safety_bug(
         "a node that restarts may vote again in the same term",
-        planted(VoteNotPersisted),
+        patch_raft(VoteNotPersisted),
         "raft-restart",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "vote-before-fsync": bug(
+    "vote-before-fsync": safety_bug(
         "votes are answered before they are durable",
-        planted(VoteBeforeFsync),
+        patch_raft(VoteBeforeFsync),
         "raft-restart",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "image-forgets-vote": bug(
+    "image-forgets-vote": safety_bug(
         "a snapshot takes the place of what was written down, and leaves the vote out",
-        planted(ImageForgetsVote),
+        patch_raft(SnapshotForgetsVote),
         "raft-snapshot",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "leader-serves-early": bug(
+    "leader-serves-early": safety_bug(
         "a new leader answers reads before it has committed in its own term",
-        planted(leader_type=ServesEarly),
+        patch_raft(leader_type=ServesEarly),
         "raft-kill-all",
     ),
-    "commit-old-term-by-count": bug(
+    "commit-old-term-by-count": safety_bug(
         "a leader commits entries of earlier terms by counting",
-        planted(leader_type=CountsOldTerms),
+        patch_raft(leader_type=CountsOldTerms),
         "raft-votes",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "snapshot-loses-tail": bug(
+    "snapshot-loses-tail": safety_bug(
         "what follows a snapshot in the log is lost when it is written",
-        planted(SnapshotLosesTail),
+        patch_raft(SnapshotLosesTail),
         "raft-snapshot",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "blank-votes": bug(
+    "blank-votes": safety_bug(
         "a node that lost its disk votes and acknowledges as if it had not",
-        planted(identity_type=BlankVotes),
+        patch_raft(identity_type=VotesAfterDiskLoss),
         "raft-lost-disk",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "reads-without-round": bug(
+    "reads-without-round": safety_bug(
         "a leader answers reads without asking whether it still leads",
-        planted(leader_type=ReadsWithoutRound),
+        patch_raft(leader_type=ReadsWithoutRound),
         "raft-partition",
     ),
-    "hasty-changes": bug(
+    "hasty-changes": safety_bug(
         "members change before the change before is committed",
-        planted(leader_type=type("Hasty", (Leader,), {"changes_type": HastyChanges})),
+        patch_raft(
+            leader_type=type("Hasty", (RaftLeader,), {"changes_type": OverlappingConfigChanges})
+        ),
         "raft-member",
-        by=INSIDE,
+        caught_by=INVARIANTS,
     ),
-    "late-commit": slow(
+    "late-commit": liveness_bug(
         "followers hear of a commit only with the next heartbeat or entry",
-        planted(leader_type=NoCommitted),
+        patch_raft(leader_type=NoCommitNotification),
         "raft-packet",
     ),
-    "slow-timers": harmless("elections and heartbeats at half the pace", slow_timers),
-    "small-batches": harmless("one entry a message", planted(leader_type=SmallBatches)),
-    "no-hints": harmless("logs are repaired entry by entry", planted(follower_type=NoHints)),
-    "one-more": harmless(
-        "the leader waits for one more than a majority", planted(leader_type=OneMore)
+    "slow-timers": harmless_variant("elections and heartbeats at half the pace", double_timeouts),
+    "small-batches": harmless_variant("one entry a message", patch_raft(leader_type=SmallBatches)),
+    "no-hints": harmless_variant(
+        "logs are repaired entry by entry", patch_raft(follower_type=NoConflictHints)
+    ),
+    "one-more": harmless_variant(
+        "the leader waits for one more than a majority", patch_raft(leader_type=OversizedQuorum)
     ),
 }

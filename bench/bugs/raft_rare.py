@@ -10,225 +10,244 @@ from typing import Any
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from weaklink.bugs.plant import INSIDE, machine, node, rare
-from weaklink.bugs.raft import planted
-from weaklink.bugs.raft_store import leasing
+from weaklink.bugs.inject import INVARIANTS, patch_node, patch_state_machine, rare_bug
+from weaklink.bugs.raft import patch_raft
+from weaklink.bugs.raft_kv_store import patch_lease
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Record
-from weaklink.harness.contracts.workload import Variant
+from weaklink.harness.contracts.state_machine import WalRecord
+from weaklink.harness.contracts.workload import SeededVariant
 from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.kv_state_machine import (
+    AppliedRequest,
+    KvCommand,
+    KvResult,
+    KvStateMachine,
+    Put,
+)
+from weaklink.systems.raft.kv_store import KvReplica
 from weaklink.systems.raft.message import (
-    Appended,
-    Entry,
-    Image,
-    Install,
-    Installed,
-    Members,
-    Rejected,
-    Suffix,
-    Voted,
+    AppendAccepted,
+    AppendRejected,
+    InstallSnapshot,
+    InstallSnapshotReply,
+    LogSuffix,
+    RaftConfiguration,
+    RaftEntry,
+    RequestVoteReply,
+    SnapshotRecord,
 )
 from weaklink.systems.raft.raft import (
     CANDIDATE,
-    Election,
-    Follower,
-    Leader,
-    Lease,
-    Peer,
-    Raft,
-    Read,
-    ReadRounds,
+    FollowerProgress,
+    LeaderLease,
+    PendingReadIndex,
+    RaftElection,
+    RaftFollower,
+    RaftLeader,
+    RaftNode,
+    ReadIndexQueue,
 )
-from weaklink.systems.raft.replicated_service import Host
-from weaklink.systems.raft.state_machine import Command, Done, Put, Value, Values
-from weaklink.systems.raft.store import Replica
+from weaklink.systems.raft.replicated_service import ReplicatedService
 
 
-class NoMargin(Lease):
+class LeaseWithoutMargin(LeaderLease):
     """Is as long as voters wait, as if all clocks went at one speed."""
 
-    def holds(self, since: Nanos, now: Nanos) -> bool:
-        return bool(self.length) and now < since + self.length * 11 // 10
+    def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
+        return bool(self.duration) and now < sent_at + self.duration * 11 // 10
 
 
-class QuickAnswers(Lease):
+class AssumesFastLinks(LeaderLease):
     """Takes it that what is answered was sent no more than 50 ms ago."""
 
-    def sent(self, round_: int, now: Nanos) -> Nanos:
-        return max(super().sent(round_, now), now - 50 * MS) if self.length else 0
+    def round_start_time(self, round_: int, now: Nanos) -> Nanos:
+        return max(super().round_start_time(round_, now), now - 50 * MS) if self.duration else 0
 
 
-class CountsOldAnswers(Raft[Any]):
+class CountsStaleResponses(RaftNode[Any]):
     """Takes an answer from an earlier term that it led for one from this."""
 
-    def _on_answer(
-        self, source: NodeId, message: Appended | Rejected | Installed, now: Nanos
+    def _on_follower_reply(
+        self,
+        source: NodeId,
+        message: AppendAccepted | AppendRejected | InstallSnapshotReply,
+        now: Nanos,
     ) -> None:
         if message.term < self.term:
             message = replace(message, term=self.term)
-        super()._on_answer(source, message, now)
+        super()._on_follower_reply(source, message, now)
 
 
-class MixesSnapshots(Follower[Any]):
+class MixesSnapshots(RaftFollower[Any]):
     """Does not ask which snapshot a part is of."""
 
-    def _take(self, message: Install) -> int:
-        self._incoming = ((message.term, message.last), self._incoming[1])
-        return super()._take(message)
+    def _store_chunk(self, message: InstallSnapshot) -> int:
+        self._incoming_snapshot = (
+            (message.term, message.last_included_index),
+            self._incoming_snapshot[1],
+        )
+        return super()._store_chunk(message)
 
 
-class TakesOldSnapshots(Follower[Any]):
+class InstallsOldSnapshots(RaftFollower[Any]):
     """Installs a snapshot though its own state is newer."""
 
-    def on_install(self, source: NodeId, message: Install, now: Nanos) -> None:
-        if message.last <= self._raft.commit and message.term == self._raft.term:
-            self._take(message)
-        super().on_install(source, message, now)
+    def on_install_snapshot(self, source: NodeId, message: InstallSnapshot, now: Nanos) -> None:
+        if (
+            message.last_included_index <= self._raft.commit_index
+            and message.term == self._raft.term
+        ):
+            self._store_chunk(message)
+        super().on_install_snapshot(source, message, now)
 
 
-class SameTokens(Host):
+class ReusesTokens(ReplicatedService):
     """Numbers its questions from 1 at each start: an answer to its last life may pass for one to
     this."""
 
-    def start(self, stored: Any, now: Nanos) -> Any:
-        self._token = -now
-        return super().start(stored, now)
+    def start(self, records: Any, now: Nanos) -> Any:
+        self._read_token = -now
+        return super().start(records, now)
 
 
-class JoinsRound(ReadRounds):
+class ReadJoinsRunningRound(ReadIndexQueue):
     """Lets a read join the round that is under way, which may have begun before it came."""
 
-    def add(self, read: Read, position: int) -> bool:
-        if self._running:
-            self._running.append((self._running[-1][0], read, position))
+    def enqueue(self, read: PendingReadIndex, position: int) -> bool:
+        if self._in_flight:
+            self._in_flight.append((self._in_flight[-1][0], read, position))
             return False
-        return super().add(read, position)
+        return super().enqueue(read, position)
 
 
-class JoinsRounds(Leader[Any]):
+class RoundJoiningLeader(RaftLeader[Any]):
     """The leader to JoinsRound."""
 
-    def __init__(self, raft: Raft[Any], now: Nanos) -> None:
+    def __init__(self, raft: RaftNode[Any], now: Nanos) -> None:
         super().__init__(raft, now)
-        self._reads = JoinsRound()
+        self._reads = ReadJoinsRunningRound()
 
 
-class KnowsFewClients(Values):
+class EvictsClientSessions(KvStateMachine):
     """Remembers what it did for the 32 clients that wrote last, and for nobody else."""
 
-    def apply(self, entry: Entry[Command], position: int) -> Done | None:
-        done = super().apply(entry, position)
-        window = self.window
-        if entry.client in window.done:
-            window.done[entry.client] = window.done.pop(entry.client)  # the last one
-        while len(window.done) > 32:
-            oldest = next(iter(window.done))
-            del window.done[oldest]
-            window.floor.pop(oldest, None)
-        return done
+    def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
+        applied = super().apply(entry, position)
+        window = self.dedup
+        if entry.client in window.results:
+            window.results[entry.client] = window.results.pop(entry.client)  # the last one
+        while len(window.results) > 32:
+            oldest = next(iter(window.results))
+            del window.results[oldest]
+            window.evicted_seq.pop(oldest, None)
+        return applied
 
 
-class KeepsOwnMembers(Follower[Any]):
+class KeepsOwnMembers(RaftFollower[Any]):
     """Installs a snapshot's state, but takes the members from its own log (async-raft #133). It
     misses the changes that the snapshot stands for."""
 
-    def install(
-        self, last: int, last_term: int, members: Members, parts: tuple[bytes, ...]
+    def install_snapshot(
+        self, last_index: int, last_term: int, config: RaftConfiguration, chunks: tuple[bytes, ...]
     ) -> None:
-        super().install(last, last_term, self._raft.membership.at(last), parts)
+        super().install_snapshot(
+            last_index, last_term, self._raft.config_log.config_at(last_index), chunks
+        )
 
 
-class SharesWindow(Values):
+class SharesDedupWindow(KvStateMachine):
     """Copies the values for a snapshot, but not the window. A write that is applied while the
     snapshot is made counts as done in it, though its value is missing."""
 
-    def save(self) -> Iterator[bytes]:
-        return (msgpack.encode(part) for part in (list(self.values.items()), self.window))
+    def snapshot(self) -> Iterator[bytes]:
+        return (msgpack.encode(part) for part in (list(self.values.items()), self.dedup))
 
 
-class CutsLogFirst(Raft[Any]):
+class TruncatesLogFirst(RaftNode[Any]):
     """Installs a snapshot in two writes: the log's new beginning, then the state. After a crash
     between them it has the old state and takes it for the new one."""
 
-    def write_image(self, parts: tuple[bytes, ...]) -> None:
-        super().write_image(self.parts)
-        super().write_image(parts)
+    def persist_snapshot(self, chunks: tuple[bytes, ...]) -> None:
+        super().persist_snapshot(self.snapshot_chunks)
+        super().persist_snapshot(chunks)
 
 
-class SkipsKnownIndices(Raft[Any]):
+class SkipsKnownIndices(RaftNode[Any]):
     """Reads its log from disk, and takes a second entry for an index to be a copy of the first.
     Entries that a later leader had replaced come back."""
 
-    def start(self, stored: Sequence[Record], now: Nanos) -> None:
-        last, records = 0, []
-        for record in stored:
-            if isinstance(record, Image):
-                last = record.base + len(record.entries)
-            elif isinstance(record, Suffix):
-                record = Suffix(last + 1, record.entries[last + 1 - record.first :])
+    def start(self, records: Sequence[WalRecord], now: Nanos) -> None:
+        last, kept_records = 0, []
+        for record in records:
+            if isinstance(record, SnapshotRecord):
+                last = record.snapshot_index + len(record.entries)
+            elif isinstance(record, LogSuffix):
+                record = LogSuffix(last + 1, record.entries[last + 1 - record.first_index :])
                 last += len(record.entries)
-            records.append(record)
-        super().start(records, now)
+            kept_records.append(record)
+        super().start(kept_records, now)
 
 
-class CountsLearners(Leader[Any]):
+class CountsLearners(RaftLeader[Any]):
     """Commits what enough members hold, whether they vote or not."""
 
-    def held(self) -> int:
-        learners = [self.peers[n] for n in self.raft.members.learners if n in self.peers]
-        accounts = [*self._voters(), *learners]
-        matches = sorted(self.raft.log.last if p is None else p.match for p in accounts)
-        return matches[-self.quorum()]
+    def quorum_match_index(self) -> int:
+        learners = [self.progress[n] for n in self.raft.config.learners if n in self.progress]
+        replicas = [*self._voter_progress(), *learners]
+        matches = sorted(self.raft.log.last_index if p is None else p.match_index for p in replicas)
+        return matches[-self.quorum_size()]
 
 
-class AlwaysCountsItself(Leader[Any]):
+class AlwaysCountsItself(RaftLeader[Any]):
     """Counts itself toward a majority while it is being removed (thesis, 4.2.2). That does no harm
     where the cluster was of odd size: the others that it needs still meet every majority."""
 
-    def _voters(self) -> list[Peer | None]:
-        return [None, *(peer for peer in super()._voters() if peer is not None)]
+    def _voter_progress(self) -> list[FollowerProgress | None]:
+        return [None, *(peer for peer in super()._voter_progress() if peer is not None)]
 
 
-class KeepsChecked(Follower[Any]):
+class KeepsOldMatchIndex(RaftFollower[Any]):
     """Remembers in a new term how far its log equalled the last leader's, and commits that far."""
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         self._leader_commit = 0
 
 
-class AnswersByIndex(Replica):
+class AcksByIndex(KvReplica):
     """Acknowledges a put, which has no result to wait for, once the index that it was proposed at
     is applied. Another leader's entry may be there by then."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self._puts: dict[int, tuple[str, int]] = {}
+        self._puts_by_index: dict[int, tuple[str, int]] = {}
 
     def propose(self, client: str, seq: int, command: Any) -> int:
         index = super().propose(client, seq, command)
         if isinstance(command, Put):
-            self._puts[index] = (client, seq)
+            self._puts_by_index[index] = (client, seq)
         return index
 
-    def _apply(self, entry: Entry[Any]) -> None:
-        super()._apply(entry)
-        key = self._puts.pop(self.applied, None)
-        if key is not None and key in self._writes:
-            source, write, _ = self._writes.pop(key)
-            self._answer(source, write.seq, Done(self.position, Value(None)))
+    def _apply_entry(self, entry: RaftEntry[Any]) -> None:
+        super()._apply_entry(entry)
+        key = self._puts_by_index.pop(self.last_applied, None)
+        if key is not None and key in self._pending_writes:
+            source, write, _ = self._pending_writes.pop(key)
+            self._send_reply(
+                source, write.seq, AppliedRequest(self.applied_position, KvResult(None))
+            )
 
 
-class CountsTrialVotes(Election):
+class CountsPreVotes(RaftElection):
     """Tells answers apart by their term alone: a trial vote that comes when the node already
     stands counts as a vote."""
 
-    def on_voted(self, source: NodeId, voted: Voted, now: Nanos) -> None:
-        if self.raft.role == CANDIDATE and voted.term == self.raft.term:
-            voted = replace(voted, trial=False)
-        super().on_voted(source, voted, now)
+    def on_request_vote_reply(self, source: NodeId, reply: RequestVoteReply, now: Nanos) -> None:
+        if self.raft.role == CANDIDATE and reply.term == self.raft.term:
+            reply = replace(reply, pre_vote=False)
+        super().on_request_vote_reply(source, reply, now)
 
 
-class CachesTime(Leader[Any]):
+class CachesTime(RaftLeader[Any]):
     """Checks its lease against the time of the last heartbeat or answer, not that of the read. So
     the lease ends only at a heartbeat."""
 
@@ -236,75 +255,76 @@ class CachesTime(Leader[Any]):
         return super()._has_lease(self._now)
 
 
-VARIANTS: dict[str, Variant] = {
-    "read-joins-round": rare(
-        "a read is confirmed by a round that began before it came", planted(leader_type=JoinsRounds)
+VARIANTS: dict[str, SeededVariant] = {
+    "read-joins-round": rare_bug(
+        "a read is confirmed by a round that began before it came",
+        patch_raft(leader_type=RoundJoiningLeader),
     ),
-    "few-clients-known": rare(
-        "what was done is remembered for 32 clients only", machine(KnowsFewClients)
+    "few-clients-known": rare_bug(
+        "what was done is remembered for 32 clients only", patch_state_machine(EvictsClientSessions)
     ),
-    "lease-without-margin": rare(
+    "lease-without-margin": rare_bug(
         "a leader's lease is as long as voters wait, as if all clocks went at one speed",
-        leasing(NoMargin),
+        patch_lease(LeaseWithoutMargin),
     ),
-    "lease-of-quick-links": rare(
+    "lease-of-quick-links": rare_bug(
         "a leader's lease counts from 50 ms before the answers came, whenever it asked",
-        leasing(QuickAnswers),
+        patch_lease(AssumesFastLinks),
     ),
-    "old-answers-count": rare(
+    "old-answers-count": rare_bug(
         "a leader counts late answers from a term that it led before",
-        planted(CountsOldAnswers),
+        patch_raft(CountsStaleResponses),
     ),
-    "snapshots-mixed": rare(
-        "a snapshot is put together from parts of two", planted(follower_type=MixesSnapshots)
+    "snapshots-mixed": rare_bug(
+        "a snapshot is put together from parts of two", patch_raft(follower_type=MixesSnapshots)
     ),
-    "old-snapshot-taken": rare(
+    "old-snapshot-taken": rare_bug(
         "a late copy of a snapshot takes the place of a newer state",
-        planted(follower_type=TakesOldSnapshots),
+        patch_raft(follower_type=InstallsOldSnapshots),
     ),
-    "same-tokens": rare(
+    "same-tokens": rare_bug(
         "a node that was started again takes answers to its last life for new ones",
-        node(SameTokens),
+        patch_node(ReusesTokens),
     ),
-    "snapshot-without-members": rare(
+    "snapshot-without-members": rare_bug(
         "a node that is sent a snapshot keeps the members that it knew",
-        planted(follower_type=KeepsOwnMembers),
+        patch_raft(follower_type=KeepsOwnMembers),
     ),
-    "snapshot-shares-window": rare(
+    "snapshot-shares-window": rare_bug(
         "a write that is applied while a snapshot is made is lost when that is loaded",
-        machine(SharesWindow),
+        patch_state_machine(SharesDedupWindow),
     ),
-    "log-cut-before-snapshot": rare(
+    "log-cut-before-snapshot": rare_bug(
         "a node that is sent a snapshot cuts its log on disk before it writes the snapshot",
-        planted(CutsLogFirst),
+        patch_raft(TruncatesLogFirst),
     ),
-    "replaced-entries-return": rare(
+    "replaced-entries-return": rare_bug(
         "a restart brings back entries that a later leader had replaced",
-        planted(SkipsKnownIndices),
+        patch_raft(SkipsKnownIndices),
     ),
-    "learners-count": rare(
+    "learners-count": rare_bug(
         "a member that does not vote yet counts toward a commit",
-        planted(leader_type=CountsLearners),
+        patch_raft(leader_type=CountsLearners),
     ),
-    "removed-leader-counts": rare(
+    "removed-leader-counts": rare_bug(
         "a leader that is being removed still counts itself toward a majority",
-        planted(leader_type=AlwaysCountsItself),
+        patch_raft(leader_type=AlwaysCountsItself),
     ),
-    "match-outlives-term": rare(
+    "match-outlives-term": rare_bug(
         "a follower commits an old leader's entries when a new leader commits their indices",
-        planted(follower_type=KeepsChecked),
+        patch_raft(follower_type=KeepsOldMatchIndex),
     ),
-    "put-answered-by-index": rare(
+    "put-answered-by-index": rare_bug(
         "a put is acknowledged when its index is applied, whichever entry is there",
-        node(AnswersByIndex),
+        patch_node(AcksByIndex),
     ),
-    "trial-votes-count": rare(
+    "trial-votes-count": rare_bug(
         "a candidate counts a late trial vote as a vote",
-        planted(election_type=CountsTrialVotes),
-        by=INSIDE,
+        patch_raft(election_type=CountsPreVotes),
+        caught_by=INVARIANTS,
     ),
-    "lease-ends-at-heartbeat": rare(
+    "lease-ends-at-heartbeat": rare_bug(
         "a leader notices only at a heartbeat that its lease has ended",
-        planted(leader_type=CachesTime),
+        patch_raft(leader_type=CachesTime),
     ),
 }

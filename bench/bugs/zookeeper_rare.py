@@ -6,198 +6,218 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from weaklink.bugs.plant import machine, node, rare
-from weaklink.bugs.raft import planted
-from weaklink.bugs.raft_rare import SameTokens
-from weaklink.bugs.zookeeper import links
+from weaklink.bugs.inject import patch_node, patch_state_machine, rare_bug
+from weaklink.bugs.raft import patch_raft
+from weaklink.bugs.raft_rare import ReusesTokens
+from weaklink.bugs.zookeeper import patch_client_link
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.workload import Variant, changed
+from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.op import fail
-from weaklink.systems.raft.message import index_of
-from weaklink.systems.raft.raft import Election, Leader
-from weaklink.systems.zookeeper.client import Link, ZooKeeperClient
-from weaklink.systems.zookeeper.message import Forward, Hello, Txn
-from weaklink.systems.zookeeper.server import Leading, Server
-from weaklink.systems.zookeeper.state_machine import Answered, Machine, Session, _parts
+from weaklink.systems.raft.message import position_to_index
+from weaklink.systems.raft.raft import RaftElection, RaftLeader
+from weaklink.systems.zookeeper.client import SessionLink, ZkSessionClient
+from weaklink.systems.zookeeper.message import ConnectRequest, ForwardedWrite, SessionTxn
+from weaklink.systems.zookeeper.server import LeaderSessionTracker, ZooKeeperServer
+from weaklink.systems.zookeeper.state_machine import (
+    AppliedWrite,
+    ReplicatedSession,
+    ZooKeeperStateMachine,
+    _encode_snapshot_chunks,
+)
 
 
-class NearlyThere(Server):
+class AcceptsSessionWhileBehind(ZooKeeperServer):
     """Takes a session in if it lacks no more than ten entries of what its client has seen."""
 
-    def _refusal(self, hello: Hello) -> str | None:
-        why = super()._refusal(hello)
-        lacks = index_of(max(hello.seen, hello.floor)) - index_of(self.position)
-        return None if why == "behind" and lacks <= 10 else why
+    def _rejection_reason(self, request: ConnectRequest) -> str | None:
+        reason = super()._rejection_reason(request)
+        lag = position_to_index(max(request.last_seen_zxid, request.min_zxid)) - position_to_index(
+            self.applied_position
+        )
+        return None if reason == "behind" and lag <= 10 else reason
 
 
-class LateCopies(Machine):
+class AppliesLateDuplicates(ZooKeeperStateMachine):
     """Does a write again that its session has long gone on from."""
 
-    def _txn(self, name: str, seq: int, txn: Txn, zxid: int, time: int) -> Answered:
-        session = self.sessions.get(name)
-        if session is not None and seq < session.last and txn.attach == session.attach:
-            return Answered(seq, zxid, self.write(txn.op, zxid, time, name))
-        return super()._txn(name, seq, txn, zxid, time)
+    def _apply_txn(
+        self, session_id: str, seq: int, txn: SessionTxn, zxid: int, time_ms: int
+    ) -> AppliedWrite:
+        session = self.sessions.get(session_id)
+        if (
+            session is not None
+            and seq < session.last_write_seq
+            and txn.connection_id == session.connection_id
+        ):
+            return AppliedWrite(seq, zxid, self.apply_write(txn.op, zxid, time_ms, session_id))
+        return super()._apply_txn(session_id, seq, txn, zxid, time_ms)
 
 
-class ProposesCopies(Leading):
+class ProposesDuplicates(LeaderSessionTracker):
     """Proposes what it has proposed before, unless that was the last."""
 
-    def write(self, forward: Forward, now: Nanos) -> None:
-        attach, last = self._last.get(forward.session, (0, 0))
-        if attach == forward.attach and forward.seq < last:
-            txn = Txn(forward.attach, forward.prev, forward.op)
-            self._propose(forward.session, forward.seq, txn)
+    def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
+        attach, last_seq = self._last_proposed.get(write.session, (0, 0))
+        if attach == write.connection_id and write.seq < last_seq:
+            txn = SessionTxn(write.connection_id, write.prev_write_seq, write.op)
+            self._propose(write.session, write.seq, txn)
         else:
-            super().write(forward, now)
+            super().propose_write(write, now)
 
 
-def late_copies(built: Any) -> Any:
+def allow_late_duplicates(system: Any) -> Any:
     """Leaders propose late copies, and servers do them."""
-    return machine(LateCopies)(node(leading_type=ProposesCopies)(built))
+    return patch_state_machine(AppliesLateDuplicates)(
+        patch_node(leading_type=ProposesDuplicates)(system)
+    )
 
 
-class KeepsOneAnswer(Machine):
+class KeepsOneResult(ZooKeeperStateMachine):
     """Remembers the last answer of a session alone: who asks again for one before is told that the
     write was refused."""
 
-    def _put(self, name: str, session: Session | None) -> None:
+    def _put_session(self, session_id: str, session: ReplicatedSession | None) -> None:
         if session is not None:
-            kept = (session.timeout_ms, session.server, session.attach, session.last)
-            session = Session(*kept, session.answered[-1:])
-        super()._put(name, session)
+            fields = (
+                session.timeout_ms,
+                session.server,
+                session.connection_id,
+                session.last_write_seq,
+            )
+            session = ReplicatedSession(*fields, session.recent_writes[-1:])
+        super()._put_session(session_id, session)
 
 
-class HalfElects(Election):
+class HalfElects(RaftElection):
     """Leads with the votes of half of the voters."""
 
     def _has_majority(self) -> bool:
-        return 2 * len(self._votes & self.raft.members.voters.keys()) >= len(
-            self.raft.members.voters
-        )
+        return 2 * len(self._votes & self.raft.config.voters.keys()) >= len(self.raft.config.voters)
 
 
-class HalfCommits(Leader[Any]):
+class HalfCommits(RaftLeader[Any]):
     """Commits what half of the voters have."""
 
-    def quorum(self) -> int:
-        return (len(self.raft.members.voters) + 1) // 2
+    def quorum_size(self) -> int:
+        return (len(self.raft.config.voters) + 1) // 2
 
 
-class StaysAttached(Server):
+class StaysAttached(ZooKeeperServer):
     """Keeps its sessions when a snapshot takes the place of its state."""
 
-    def on_restored(self) -> None:
+    def on_snapshot_restored(self) -> None:
         return
 
 
-class FuzzySnapshot(Machine):
+class FuzzySnapshot(ZooKeeperStateMachine):
     """Saves the tree without copying it first. A write that is applied while the snapshot is being
     made gets into it, and is applied again by whoever loads it."""
 
-    def save(self) -> Iterator[bytes]:
-        owned = {name: tuple(paths) for name, paths in self.znodes.ephemerals.items() if paths}
-        return _parts(self.znodes.nodes, owned, dict(self.sessions))
+    def snapshot(self) -> Iterator[bytes]:
+        owned = {name: tuple(paths) for name, paths in self.tree.ephemerals.items() if paths}
+        return _encode_snapshot_chunks(self.tree.znodes, owned, dict(self.sessions))
 
 
-class KeepsOldChildren(Machine):
+class KeepsOldChildren(ZooKeeperStateMachine):
     """Does not clear the lists of children when it loads a snapshot. A server that was running
     still lists the znodes that were deleted while it was behind."""
 
-    def load(self, parts: Iterable[bytes]) -> None:
-        old = self.znodes.children
-        super().load(parts)
-        for parent, names in old.items():
-            self.znodes.children.setdefault(parent, {}).update(names)
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        old_children = self.tree.children
+        super().restore(chunks)
+        for parent, names in old_children.items():
+            self.tree.children.setdefault(parent, {}).update(names)
 
 
-class RemembersSilence(Server):
+class KeepsOldHeartbeatTimes(ZooKeeperServer):
     """Keeps the times at which it last heard each session when it stops leading. If it leads again,
     it takes the time in between for silence."""
 
-    _last_heard: dict[str, Nanos] | None = None
+    _saved_heartbeat_times: dict[str, Nanos] | None = None
 
-    def on_settled(self) -> None:
-        was_leading = self.leading is not None
-        super().on_settled()
-        if self.leading is not None and not was_leading:
-            self._last_heard = self.leading._heard = (self._last_heard or {}) | self.leading._heard
+    def on_caught_up(self) -> None:
+        was_leading = self.session_tracker is not None
+        super().on_caught_up()
+        if self.session_tracker is not None and not was_leading:
+            self._saved_heartbeat_times = self.session_tracker._last_heard_at = (
+                self._saved_heartbeat_times or {}
+            ) | self.session_tracker._last_heard_at
 
 
-class ExpiredMeansFailed(ZooKeeperClient):
+class ExpiredMeansFailed(ZkSessionClient):
     """Reports the open writes of an expired session as refused. They may have been done before it
     expired."""
 
-    def lost(self, link: Link, token: int, seq: int, code: str) -> None:
-        if code != "session-expired" or not seq:
-            super().lost(link, token, seq, code)
+    def on_request_lost(self, link: SessionLink, token: int, seq: int, error_code: str) -> None:
+        if error_code != "session-expired" or not seq:
+            super().on_request_lost(link, token, seq, error_code)
             return
-        op = self._open[token].op
-        self._complete(token, fail(op, ["refused", code], session=link.session, seq=seq))
+        op = self._pending_ops[token].op
+        self._complete(token, fail(op, ["refused", error_code], session=link.session, seq=seq))
 
 
-class RepeatsReads(Link):
+class RepeatsReads(SessionLink):
     """Sends all open reads again to its next server. A later write of the session may be done by
     then, and the read sees it."""
 
-    def _give_up_reads(self) -> None:
+    def _fail_unretryable_reads(self) -> None:
         return
 
 
-VARIANTS: dict[str, Variant] = {
-    "half-is-enough": rare(
+VARIANTS: dict[str, SeededVariant] = {
+    "half-is-enough": rare_bug(
         "half of the servers count as a majority",
-        planted(election_type=HalfElects, leader_type=HalfCommits),
-        by="zookeeper",
+        patch_raft(election_type=HalfElects, leader_type=HalfCommits),
+        caught_by="zookeeper",
     ),
-    "sync-tokens-again": rare(
+    "sync-tokens-again": rare_bug(
         "a server that was started again takes answers to its last life for new ones",
-        node(SameTokens),
-        by="zookeeper",
+        patch_node(ReusesTokens),
+        caught_by="zookeeper",
     ),
-    "stays-after-snapshot": rare(
+    "stays-after-snapshot": rare_bug(
         "sessions stay at a server whose state a snapshot replaces, and miss what changed",
-        node(StaysAttached),
-        by="zookeeper",
+        patch_node(StaysAttached),
+        caught_by="zookeeper",
     ),
-    "nearly-there": rare(
+    "nearly-there": rare_bug(
         "a server takes a session in though it lacks some of what its client has seen",
-        node(NearlyThere),
-        by="zookeeper",
+        patch_node(AcceptsSessionWhileBehind),
+        caught_by="zookeeper",
     ),
-    "write-copied-late": rare(
+    "write-copied-late": rare_bug(
         "a late copy of a write is done again when its session has gone on",
-        late_copies,
-        by="zookeeper",
+        allow_late_duplicates,
+        caught_by="zookeeper",
     ),
-    "one-answer-kept": rare(
+    "one-answer-kept": rare_bug(
         "a write before a session's last is said to have failed when it is asked for again",
-        machine(KeepsOneAnswer),
-        by="zookeeper",
+        patch_state_machine(KeepsOneResult),
+        caught_by="zookeeper",
     ),
-    "fuzzy-snapshot": rare(
+    "fuzzy-snapshot": rare_bug(
         "a write that is applied while a snapshot is made gets into it, and is applied twice",
-        machine(FuzzySnapshot),
-        by="zookeeper",
+        patch_state_machine(FuzzySnapshot),
+        caught_by="zookeeper",
     ),
-    "children-survive-snapshot": rare(
+    "children-survive-snapshot": rare_bug(
         "a running server that is sent a snapshot still lists children that were deleted",
-        machine(KeepsOldChildren),
-        by="zookeeper",
+        patch_state_machine(KeepsOldChildren),
+        caught_by="zookeeper",
     ),
-    "silent-between-terms": rare(
+    "silent-between-terms": rare_bug(
         "a server that leads again expires the sessions that it has not heard since it last led",
-        node(RemembersSilence),
-        by="zookeeper",
+        patch_node(KeepsOldHeartbeatTimes),
+        caught_by="zookeeper",
     ),
-    "expired-means-failed": rare(
+    "expired-means-failed": rare_bug(
         "a write that is open when its session expires is reported as failed, though it was done",
-        lambda built: changed(built, client_type=ExpiredMeansFailed),
-        by="zookeeper",
+        lambda system: copy_with(system, client_type=ExpiredMeansFailed),
+        caught_by="zookeeper",
     ),
-    "read-repeated-after-move": rare(
+    "read-repeated-after-move": rare_bug(
         "a read is sent again to the session's next server, and sees a later write of the session",
-        links(RepeatsReads),
-        by="zookeeper",
+        patch_client_link(RepeatsReads),
+        caught_by="zookeeper",
     ),
 }

@@ -32,21 +32,21 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.cli.execution import attempt
-from weaklink.harness.drivers.live.hosts.bootstrap import cache
-from weaklink.harness.fuzz import drawn
+from weaklink.harness.cli.execution import run_catching_errors
+from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
+from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.runner.build import load_built_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 
 ROOT = Path(__file__).resolve().parents[2]
-RECORD = Path(__file__).with_suffix(".tsv")
-PAGE = ROOT / "docs" / "why" / "mended.md"
-HEAD = "| library | what goes wrong | found | mended in | drawn runs that pass there |\n"
-WRONG, MENDED = "wrong", "mended"
-ADOPT_ORPHANS = 36  # PR_SET_CHILD_SUBREAPER
+RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
+PAGE_PATH = ROOT / "docs" / "why" / "mended.md"
+TABLE_HEADER = "| library | what goes wrong | found | mended in | drawn runs that pass there |\n"
+BUGGY, FIXED = "wrong", "mended"
+PR_SET_CHILD_SUBREAPER = 36  # PR_SET_CHILD_SUBREAPER
 
 
-class Bug(Struct, frozen=True, forbid_unknown_fields=True):
+class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
     """An entry of bench/findings/fixed_upstream.yaml, which says what its keys mean."""
 
     library: str
@@ -61,22 +61,22 @@ class Bug(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def name(self) -> str:
-        return f"{self.library}-{version(self.wrong)}"
+        return f"{self.library}-{parse_version(self.wrong)}"
 
 
-class Tried(Struct, frozen=True):
+class FuzzBatch(Struct, frozen=True):
     """Runs with seeds that follow one another, a line of the record. Of those that neither passed
     nor are unknown, `failures` has the first seeds and what went wrong."""
 
-    day: str
+    date: str
     bug: str
-    version: str  # WRONG or MENDED
-    first: int
+    release: str  # WRONG or MENDED
+    first_seed: int
     runs: int
     passed: int
     unknown: int
-    seconds: int  # of the processor
-    found: int  # runs that showed the bug
+    cpu_s: int  # of the processor
+    reproductions: int  # runs that showed the bug
     failures: str
 
 
@@ -88,134 +88,177 @@ def main() -> int:
     parser.add_argument("--mended", type=int, default=0, metavar="RUNS")
     parser.add_argument("--minutes", type=float, default=10, help="of the processor, for each")
     parser.add_argument("--results", type=Path, default=ROOT / "results" / "mended")
-    asked = parser.parse_args()
-    bugs = [bug for section in listed().values() for bug in section]
-    if unknown := set(asked.bugs) - {name for bug in bugs for name in (bug.name, bug.library)}:
+    args = parser.parse_args()
+    bugs = [bug for section in load_bugs().values() for bug in section]
+    if unknown := set(args.bugs) - {name for bug in bugs for name in (bug.name, bug.library)}:
         parser.error(f"not in bench/findings/fixed_upstream.yaml: {', '.join(sorted(unknown))}")
-    ctypes.CDLL(None).prctl(ADOPT_ORPHANS, 1, 0, 0, 0)  # so that their time is counted
-    new = []
-    for bug in (bug for bug in bugs if not asked.bugs or {bug.name, bug.library} & {*asked.bugs}):
-        done = sum(one.runs for one in read() if (one.bug, one.version) == (bug.name, MENDED))
-        seeds = {WRONG: range(10**6 * asked.wrong), MENDED: range(done, done + asked.mended)}
-        for which in filter(seeds.get, seeds):
-            new.append(hunt(bug, which, seeds[which], 60 * asked.minutes, asked.results))
-            with RECORD.open("a") as file:
-                print(*astuple(new[-1]), sep="\t", file=file)
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)  # so that their time is counted
+    new_batches = []
+    for bug in (bug for bug in bugs if not args.bugs or {bug.name, bug.library} & {*args.bugs}):
+        previous_runs = sum(
+            batch.runs
+            for batch in load_batches()
+            if (batch.bug, batch.release) == (bug.name, FIXED)
+        )
+        seeds = {
+            BUGGY: range(10**6 * args.wrong),
+            FIXED: range(previous_runs, previous_runs + args.mended),
+        }
+        for release in filter(seeds.get, seeds):
+            new_batches.append(
+                fuzz_version(bug, release, seeds[release], 60 * args.minutes, args.results)
+            )
+            with RUN_LOG_PATH.open("a") as file:
+                print(*astuple(new_batches[-1]), sep="\t", file=file)
     write_tables()
-    return int(any(one.failures if one.version == MENDED else not one.found for one in new))
+    return int(
+        any(
+            batch.failures if batch.release == FIXED else not batch.reproductions
+            for batch in new_batches
+        )
+    )
 
 
-def listed() -> dict[str, list[Bug]]:
+def load_bugs() -> dict[str, list[UpstreamBug]]:
     """The bugs, by the headings of their tables."""
     text = Path(__file__).with_suffix(".yaml").read_bytes()
-    return msgspec.yaml.decode(text, type=dict[str, list[Bug]])
+    return msgspec.yaml.decode(text, type=dict[str, list[UpstreamBug]])
 
 
-def read() -> list[Tried]:
+def load_batches() -> list[FuzzBatch]:
     """All runs so far."""
-    lines = RECORD.read_text().splitlines() if RECORD.exists() else []
+    lines = RUN_LOG_PATH.read_text().splitlines() if RUN_LOG_PATH.exists() else []
     return [
-        Tried(day, bug, which, *map(int, numbers), failures)
-        for day, bug, which, *numbers, failures in (line.split("\t") for line in lines)
+        FuzzBatch(run_date, bug, release, *map(int, numbers), failures)
+        for run_date, bug, release, *numbers, failures in (line.split("\t") for line in lines)
     ]
 
 
-def version(requirements: Sequence[str]) -> str:
+def parse_version(requirements: Sequence[str]) -> str:
     return requirements[0].partition("==")[2]
 
 
-def environment(bug: Bug, which: str) -> Path:
+def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
     """The folder with the commands of a virtual environment that has this version. Raises
     FileNotFoundError without that Python, and CalledProcessError where pip fails."""
-    requirements = getattr(bug, which)
-    mark = hashlib.sha256(repr((bug.python, requirements, bug.prepare)).encode()).hexdigest()[:8]
-    folder = Path(cache("mended")) / f"{bug.library}-{version(requirements)}-{mark}"
-    if not (folder / "ready").exists():
-        of_pyenv = Path.home().glob(f".pyenv/versions/{bug.python}.*/bin/python")
-        python = next(of_pyenv, f"python{bug.python}")
-        shutil.rmtree(folder, ignore_errors=True)
-        subprocess.run([python, "-m", "venv", folder], check=True)
-        pip = [folder / "bin/pip", "install", "-q", "--disable-pip-version-check"]
+    requirements = getattr(bug, release)
+    digest = hashlib.sha256(repr((bug.python, requirements, bug.prepare)).encode()).hexdigest()[:8]
+    directory = (
+        Path(cache_directory("mended")) / f"{bug.library}-{parse_version(requirements)}-{digest}"
+    )
+    if not (directory / "ready").exists():
+        pyenv_pythons = Path.home().glob(f".pyenv/versions/{bug.python}.*/bin/python")
+        python = next(pyenv_pythons, f"python{bug.python}")
+        shutil.rmtree(directory, ignore_errors=True)
+        subprocess.run([python, "-m", "venv", directory], check=True)
+        pip = [directory / "bin/pip", "install", "-q", "--disable-pip-version-check"]
         subprocess.run([*pip, *requirements], check=True)
-        subprocess.run(bug.prepare, shell=True, cwd=folder, check=True)
-        (folder / "ready").touch()
-    return folder / "bin"
+        subprocess.run(bug.prepare, shell=True, cwd=directory, check=True)
+        (directory / "ready").touch()
+    return directory / "bin"
 
 
-def hunt(bug: Bug, which: str, seeds: range, seconds: float, results: Path) -> Tried:
+def fuzz_version(
+    bug: UpstreamBug, release: str, seeds: range, max_cpu_s: float, results: Path
+) -> FuzzBatch:
     """Drawn runs of a version, until its seeds or seconds are spent; of a wrong one, until its bug
     shows. Ctrl-C ends them, too."""
-    path, commands = os.environ["PATH"], environment(bug, which)
-    os.environ["PATH"] = f"{commands}{os.pathsep}{path}"
-    exits, failures, found, begun = Counter[int](), dict[str, int](), 0, spent()
+    saved_path, bin_dir = os.environ["PATH"], ensure_virtualenv(bug, release)
+    os.environ["PATH"] = f"{bin_dir}{os.pathsep}{saved_path}"
+    exit_codes, failures, reproductions, start_cpu_s = (
+        Counter[int](),
+        dict[str, int](),
+        0,
+        read_cpu_seconds(),
+    )
     try:
         plans = [load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan]
         for seed in seeds:
-            again = f"weaklink explore {bug.plan} --driver sim --budget 0s --seed {seed}"
-            came = attempt(
-                drawn(plans, seed),
+            repro_command = f"weaklink explore {bug.plan} --driver sim --budget 0s --seed {seed}"
+            result = run_catching_errors(
+                generate_plan(plans, seed),
                 RunOptions(
-                    results=results / f"{bug.name}-{which}",
-                    command=f"PATH={commands}:$PATH {again}",
+                    results_dir=results / f"{bug.name}-{release}",
+                    command=f"PATH={bin_dir}:$PATH {repro_command}",
                     retention=Retention.FAILURES,
                     known_failures=failures,
                 ),
             )
-            exits[came.exit] += 1
-            if came.exit not in (EXIT_OK, EXIT_UNKNOWN):
-                failures.setdefault(came.failure, seed)
-                found += bool(bug.shows and re.search(bug.shows, came.failure))
-            took = spent() - begun
-            print(f"{bug.name} {which}, seed {seed}, {took:.0f} s: {came.failure}", flush=True)
-            if took >= seconds or (found and which == WRONG):
+            exit_codes[result.exit] += 1
+            if result.exit not in (EXIT_OK, EXIT_UNKNOWN):
+                failures.setdefault(result.failure, seed)
+                reproductions += bool(bug.shows and re.search(bug.shows, result.failure))
+            cpu_s = read_cpu_seconds() - start_cpu_s
+            print(f"{bug.name} {release}, seed {seed}, {cpu_s:.0f} s: {result.failure}", flush=True)
+            if cpu_s >= max_cpu_s or (reproductions and release == BUGGY):
                 break
     except KeyboardInterrupt:
         pass
     finally:
-        os.environ["PATH"] = path
-    counts = exits.total(), exits[EXIT_OK], exits[EXIT_UNKNOWN], round(spent() - begun), found
-    told = "; ".join(f"seed {seed}: {' '.join(what.split())}" for what, seed in failures.items())
-    return Tried(str(date.today()), bug.name, which, seeds.start, *counts, told)
+        os.environ["PATH"] = saved_path
+    counts = (
+        exit_codes.total(),
+        exit_codes[EXIT_OK],
+        exit_codes[EXIT_UNKNOWN],
+        round(read_cpu_seconds() - start_cpu_s),
+        reproductions,
+    )
+    summary = "; ".join(
+        f"seed {seed}: {' '.join(signature.split())}" for signature, seed in failures.items()
+    )
+    return FuzzBatch(str(date.today()), bug.name, release, seeds.start, *counts, summary)
 
 
-def spent() -> float:
+def read_cpu_seconds() -> float:
     """Seconds of the processor that this process and all below it have had, living or dead."""
     with suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass
-    ticks, todo = 0, [os.getpid()]
-    while todo:
-        folder = Path(f"/proc/{todo.pop()}")
+    ticks, pids = 0, [os.getpid()]
+    while pids:
+        directory = Path(f"/proc/{pids.pop()}")
         with suppress(OSError):  # it has just ended
-            ticks += sum(map(int, (folder / "stat").read_text().rpartition(")")[2].split()[11:15]))
-            for children in folder.glob("task/*/children"):
-                todo += map(int, children.read_text().split())
+            ticks += sum(
+                map(int, (directory / "stat").read_text().rpartition(")")[2].split()[11:15])
+            )
+            for children in directory.glob("task/*/children"):
+                pids += map(int, children.read_text().split())
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def write_tables() -> None:
     """Put a table for each section of the list into the page, in their order."""
-    record, sections = read(), iter(listed().values())
+    batches, sections = load_batches(), iter(load_bugs().values())
 
-    def table(_: re.Match[str]) -> str:
-        rows = (_row(bug, [one for one in record if one.bug == bug.name]) for bug in next(sections))
-        return f"{HEAD}|---|---|---|---|---|\n{''.join(rows)}"
+    def format_table(_: re.Match[str]) -> str:
+        rows = (
+            _format_row(bug, [batch for batch in batches if batch.bug == bug.name])
+            for bug in next(sections)
+        )
+        return f"{TABLE_HEADER}|---|---|---|---|---|\n{''.join(rows)}"
 
-    PAGE.write_text(re.sub(rf"{re.escape(HEAD)}(\|.*\n)*", table, PAGE.read_text()))
+    PAGE_PATH.write_text(
+        re.sub(rf"{re.escape(TABLE_HEADER)}(\|.*\n)*", format_table, PAGE_PATH.read_text())
+    )
 
 
-def _row(bug: Bug, tried: Sequence[Tried]) -> str:
-    found = "not tried"
-    for hunted in (one for one in tried if one.version == WRONG):  # the last one counts
-        found = f"in run {hunted.runs}" if hunted.found else f"**no**, in {hunted.runs} runs"
-        found += f", {hunted.seconds} s"
-    mended = [one for one in tried if one.version == MENDED]
-    passes = f"{sum(one.passed for one in mended):,} of {sum(one.runs for one in mended):,}"
-    if unknown := sum(one.unknown for one in mended):
-        passes += f", {unknown} unknown"
+def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
+    found_cell = "not tried"
+    # the last one counts
+    for attempt_batch in (batch for batch in batches if batch.release == BUGGY):
+        found_cell = (
+            f"in run {attempt_batch.runs}"
+            if attempt_batch.reproductions
+            else f"**no**, in {attempt_batch.runs} runs"
+        )
+        found_cell += f", {attempt_batch.cpu_s} s"
+    fixed_batches = [batch for batch in batches if batch.release == FIXED]
+    passes_cell = f"{sum(batch.passed for batch in fixed_batches):,} of {sum(batch.runs for batch in fixed_batches):,}"
+    if unknown := sum(batch.unknown for batch in fixed_batches):
+        passes_cell += f", {unknown} unknown"
     library = f"[{bug.library}](../../{bug.plan})" if (ROOT / bug.plan).exists() else bug.library
-    wrong = f"{library} {version(bug.wrong)} | [{bug.what}]({bug.source})"
-    return f"| {wrong} | {found} | {version(bug.mended)} | {passes} |\n"
+    bug_cells = f"{library} {parse_version(bug.wrong)} | [{bug.what}]({bug.source})"
+    return f"| {bug_cells} | {found_cell} | {parse_version(bug.mended)} | {passes_cell} |\n"
 
 
 if __name__ == "__main__":

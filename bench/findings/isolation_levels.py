@@ -13,17 +13,19 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.transactions.isolation_levels import LEVELS, implied
+from weaklink.checker.transactions.isolation_levels import LEVELS, implied_levels
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.plan.schema import Named, Plan, Thresholds
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner.run import run_plan
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "why" / "levels.md"
-KILL = Named("kill", {"targets": "one", "at": "2s", "duration": "500ms", "every": "3s"})
-SNAPSHOTS = {"innodb_snapshot_isolation": True}
-HEAD = """# What isolation real databases keep
+PAGE_PATH = Path(__file__).resolve().parents[2] / "docs" / "why" / "levels.md"
+KILL_FAULT = ComponentSpec(
+    "kill", {"targets": "one", "at": "2s", "duration": "500ms", "every": "3s"}
+)
+SNAPSHOT_SETTINGS = {"innodb_snapshot_isolation": True}
+PAGE_HEADER = """# What isolation real databases keep
 
 Nine clients append to lists and read them, in transactions, at all nodes that take writes.
 
@@ -40,25 +42,25 @@ Written by `python -m bench.findings.isolation_levels --runs {runs} --seconds {s
 """
 
 
-class Case(Struct, frozen=True):
+class IsolationCase(Struct, frozen=True):
     """A database at one of its levels, and what is asked of that."""
 
     database: str
     nodes: int
     isolation: str
-    asked: str
+    expected_level: str
     settings: Mapping[str, Any] = {}
 
 
 CASES = (
-    Case("postgres", 1, "read committed", "read committed"),
-    Case("postgres", 1, "repeatable read", "snapshot isolation"),
-    Case("postgres", 1, "serializable", "serializable"),
-    Case("galera", 3, "read uncommitted", "read uncommitted"),
-    Case("galera", 3, "read committed", "read committed"),
-    Case("galera", 3, "repeatable read", "read committed"),
-    Case("galera", 3, "repeatable read", "snapshot isolation", SNAPSHOTS),
-    Case("galera", 3, "serializable", "snapshot isolation", SNAPSHOTS),
+    IsolationCase("postgres", 1, "read committed", "read committed"),
+    IsolationCase("postgres", 1, "repeatable read", "snapshot isolation"),
+    IsolationCase("postgres", 1, "serializable", "serializable"),
+    IsolationCase("galera", 3, "read uncommitted", "read uncommitted"),
+    IsolationCase("galera", 3, "read committed", "read committed"),
+    IsolationCase("galera", 3, "repeatable read", "read committed"),
+    IsolationCase("galera", 3, "repeatable read", "snapshot isolation", SNAPSHOT_SETTINGS),
+    IsolationCase("galera", 3, "serializable", "snapshot isolation", SNAPSHOT_SETTINGS),
 )
 
 
@@ -67,33 +69,43 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seconds", type=int, default=6)
     parser.add_argument("--runs", type=int, default=1)
-    options = parser.parse_args()
+    args = parser.parse_args()
     rows = []
     for case in CASES:
-        rows.append(_row(case, options.runs, options.seconds))
+        rows.append(_measure_row(case, args.runs, args.seconds))
         print(rows[-1], flush=True)
-    head = HEAD.format(runs=options.runs, seconds=options.seconds, day=datetime.now(UTC).date())
-    PAGE.write_text(head + "\n".join(rows) + "\n")
+    header = PAGE_HEADER.format(runs=args.runs, seconds=args.seconds, day=datetime.now(UTC).date())
+    PAGE_PATH.write_text(header + "\n".join(rows) + "\n")
 
 
-def _row(case: Case, runs: int, seconds: int) -> str:
-    held, seen = [], set[str]()
-    for nemesis in ((), (KILL,)):
-        results = [_judged(case, nemesis, seed, seconds) for seed in range(1, runs + 1)]
-        held.append(_strongest(case, results))
-        seen |= {name for data in results for name in data["names"]}
+def _measure_row(case: IsolationCase, runs: int, seconds: int) -> str:
+    strongest_levels, anomalies = [], set[str]()
+    for nemesis in ((), (KILL_FAULT,)):
+        results = [_run_case(case, nemesis, seed, seconds) for seed in range(1, runs + 1)]
+        strongest_levels.append(_format_strongest_level(case, results))
+        anomalies |= {name for data in results for name in data["names"]}
     settings = ", ".join(f"`{name}`" for name in case.settings)
     level = f"{case.isolation}{f', {settings}' if settings else ''}"
-    cells = (case.database, level, case.asked, *held, ", ".join(sorted(seen)))
+    cells = (
+        case.database,
+        level,
+        case.expected_level,
+        *strongest_levels,
+        ", ".join(sorted(anomalies)),
+    )
     return f"| {' | '.join(cells)} |"
 
 
-def _judged(case: Case, nemesis: Sequence[Named], seed: int, seconds: int) -> Mapping[str, Any]:
+def _run_case(
+    case: IsolationCase, nemesis: Sequence[ComponentSpec], seed: int, seconds: int
+) -> Mapping[str, Any]:
     """What the checker `transactions` says of one run."""
     plan = Plan(
         name=f"levels-{case.database}",
-        system=Named(case.database, {"isolation": case.isolation, "settings": case.settings}),
-        workload=Named("append", {"keys": 4}),
+        system=ComponentSpec(
+            case.database, {"isolation": case.isolation, "settings": case.settings}
+        ),
+        workload=ComponentSpec("append", {"keys": 4}),
         driver=DriverMode.LIVE,
         nodes=case.nodes,
         nemesis=tuple(nemesis),
@@ -103,21 +115,23 @@ def _judged(case: Case, nemesis: Sequence[Named], seed: int, seconds: int) -> Ma
         seed=seed,
         thresholds=Thresholds(min_ok_ops_during_faults=0),
     )
-    came = run_plan(plan)
-    return came.results["transactions"].data
+    result = run_plan(plan)
+    return result.results["transactions"].data
 
 
-def _strongest(case: Case, found: Sequence[Mapping[str, Any]]) -> str:
+def _format_strongest_level(case: IsolationCase, results: Sequence[Mapping[str, Any]]) -> str:
     """The strongest level that held in every run; in bold where what was asked for did not."""
-    held = [
-        one
-        for one in LEVELS
-        if all(data["models"].get(one.name) == Verdict.VALID for data in found)
+    satisfied = [
+        level
+        for level in LEVELS
+        if all(data["models"].get(level.name) == Verdict.VALID for data in results)
     ]
-    below = {weaker for one in held for weaker in implied(one)[1:]}
-    strongest = next((one.name for one in held if one not in below), "none")
-    is_broken = any(data["models"].get(case.asked) == Verdict.INVALID for data in found)
-    return f"**{strongest}**" if is_broken else strongest
+    weaker_levels = {weaker for level in satisfied for weaker in implied_levels(level)[1:]}
+    strongest = next((level.name for level in satisfied if level not in weaker_levels), "none")
+    is_violated = any(
+        data["models"].get(case.expected_level) == Verdict.INVALID for data in results
+    )
+    return f"**{strongest}**" if is_violated else strongest
 
 
 if __name__ == "__main__":

@@ -30,17 +30,19 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from weaklink.harness.drivers.live.hosts.local import TOKEN
+from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
 from weaklink.harness.runner.build import load_plan
 
 ROOT = Path(__file__).resolve().parents[2]
-RECORD = Path(__file__).with_suffix(".tsv")
+RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
 # Directories of plans, each with its page in docs/why/.
-FOLDERS = {"databases": "known.md", "programs": "programs.md", "services": "services.md"}
-HEAD = "| plan | lines | expected | came out so | median | worst |\n|---|---|---|---|---|---|\n"
+PAGE_BY_PLAN_DIR = {"databases": "known.md", "programs": "programs.md", "services": "services.md"}
+TABLE_HEADER = (
+    "| plan | lines | expected | came out so | median | worst |\n|---|---|---|---|---|---|\n"
+)
 EXPECTED, KILLED = "as expected", "killed midway"
-HEAL_LIMIT = 15.0  # seconds after a run's end until its processes are gone
-LISTS = (
+CLEANUP_TIMEOUT_S = 15.0  # seconds after a run's end until its processes are gone
+RESOURCE_LIST_COMMANDS = (
     ("ip", "netns", "list"),
     ("ip", "-o", "link"),
     ("nft", "list", "tables"),
@@ -48,15 +50,15 @@ LISTS = (
 )
 
 
-class Tried(Struct, frozen=True):
+class ReproductionRun(Struct, frozen=True):
     """One run, a line of the record."""
 
-    day: str
+    date: str
     plan: str
     seed: int
-    seconds: float
+    duration_s: float
     outcome: str  # EXPECTED, KILLED, or what was otherwise
-    left: str  # which processes were still there
+    leaked_processes: str  # which processes were still there
 
 
 def main() -> int:
@@ -65,67 +67,80 @@ def main() -> int:
     parser.add_argument("plans", nargs="*", type=Path)
     parser.add_argument("--minutes", type=float, default=30)
     parser.add_argument("--jobs", type=int, default=2)
-    asked = parser.parse_args()
-    plans = asked.plans or [
-        plan for folder in FOLDERS for plan in sorted((ROOT / "plans" / folder).glob("*.yaml"))
+    args = parser.parse_args()
+    plans = args.plans or [
+        plan
+        for plan_dir in PAGE_BY_PLAN_DIR
+        for plan in sorted((ROOT / "plans" / plan_dir).glob("*.yaml"))
     ]
-    before, record = _lists(), read()
-    new: list[Tried] = []
-    for tried in campaign(plans, record, asked.jobs, time.monotonic() + 60 * asked.minutes):
-        with RECORD.open("a") as file:
-            print(*astuple(tried), sep="\t", file=file)
-        print(f"{tried.plan:32} {tried.seconds:6.1f} s  {tried.outcome} {tried.left}", flush=True)
-        new.append(tried)
-    for folder in FOLDERS:
-        write_table(folder, [*record, *new])
-    left = sorted(_lists() - before)
-    print(f"{len(new)} runs; left behind: {', '.join(left) or 'nothing'}")
-    return int(bool(left) or any(one.left or one.outcome not in (EXPECTED, KILLED) for one in new))
+    resources_before, past_runs = _list_host_resources(), load_runs()
+    new_runs: list[ReproductionRun] = []
+    for run in run_campaign(plans, past_runs, args.jobs, time.monotonic() + 60 * args.minutes):
+        with RUN_LOG_PATH.open("a") as file:
+            print(*astuple(run), sep="\t", file=file)
+        print(
+            f"{run.plan:32} {run.duration_s:6.1f} s  {run.outcome} {run.leaked_processes}",
+            flush=True,
+        )
+        new_runs.append(run)
+    for plan_dir in PAGE_BY_PLAN_DIR:
+        write_table(plan_dir, [*past_runs, *new_runs])
+    leaked = sorted(_list_host_resources() - resources_before)
+    print(f"{len(new_runs)} runs; left behind: {', '.join(leaked) or 'nothing'}")
+    return int(
+        bool(leaked)
+        or any(run.leaked_processes or run.outcome not in (EXPECTED, KILLED) for run in new_runs)
+    )
 
 
-def read() -> list[Tried]:
+def load_runs() -> list[ReproductionRun]:
     """All runs so far."""
-    lines = RECORD.read_text().splitlines() if RECORD.exists() else []
+    lines = RUN_LOG_PATH.read_text().splitlines() if RUN_LOG_PATH.exists() else []
     return [
-        Tried(day, plan, int(seed), float(seconds), outcome, left)
-        for day, plan, seed, seconds, outcome, left in (line.split("\t") for line in lines)
+        ReproductionRun(run_date, plan, int(seed), float(seconds), outcome, leaked)
+        for run_date, plan, seed, seconds, outcome, leaked in (line.split("\t") for line in lines)
     ]
 
 
-def campaign(
-    plans: Sequence[Path], record: Sequence[Tried], jobs: int, end: float
-) -> Iterator[Tried]:
+def run_campaign(
+    plans: Sequence[Path], past_runs: Sequence[ReproductionRun], jobs: int, deadline: float
+) -> Iterator[ReproductionRun]:
     """Run `jobs` plans at a time, the one that lacks most first, until time is over."""
-    of = {plan: [tried for tried in record if tried.plan == plan.stem] for plan in plans}
-    begun = {plan: len(of[plan]) for plan in plans}
-    killed = {plan for plan in plans if any(one.outcome == KILLED for one in of[plan])}
-    running: dict[Future[Tried], Path] = {}
-    with ThreadPoolExecutor(jobs) as threads:
+    runs_by_plan = {plan: [run for run in past_runs if run.plan == plan.stem] for plan in plans}
+    started = {plan: len(runs_by_plan[plan]) for plan in plans}
+    killed = {plan for plan in plans if any(run.outcome == KILLED for run in runs_by_plan[plan])}
+    running: dict[Future[ReproductionRun], Path] = {}
+    with ThreadPoolExecutor(jobs) as pool:
         while True:
-            share = {plan: begun[plan] / wanted(plan, of[plan]) for plan in plans}
-            while len(running) < jobs and min(share.values()) < 1 and time.monotonic() < end:
-                plan = min(share, key=share.__getitem__)
-                seconds = [one.seconds for one in of[plan]]
-                kill_after = median(seconds) / 2 if seconds and plan not in killed else None
-                killed |= {plan} if kill_after else set()
-                begun[plan] += 1
-                share[plan] = begun[plan] / wanted(plan, of[plan])
-                running[threads.submit(run, plan, begun[plan], kill_after)] = plan
+            progress = {
+                plan: started[plan] / count_required_runs(plan, runs_by_plan[plan])
+                for plan in plans
+            }
+            while (
+                len(running) < jobs and min(progress.values()) < 1 and time.monotonic() < deadline
+            ):
+                plan = min(progress, key=progress.__getitem__)
+                durations = [run.duration_s for run in runs_by_plan[plan]]
+                kill_after_s = median(durations) / 2 if durations and plan not in killed else None
+                killed |= {plan} if kill_after_s else set()
+                started[plan] += 1
+                progress[plan] = started[plan] / count_required_runs(plan, runs_by_plan[plan])
+                running[pool.submit(run_in_subprocess, plan, started[plan], kill_after_s)] = plan
             if not running:
                 return
-            for done in wait(running, return_when=FIRST_COMPLETED).done:
-                of[running.pop(done)].append(done.result())
-                yield done.result()
+            for future in wait(running, return_when=FIRST_COMPLETED).done:
+                runs_by_plan[running.pop(future)].append(future.result())
+                yield future.result()
 
 
-def wanted(plan: Path, tried: Sequence[Tried]) -> int:
+def count_required_runs(plan: Path, runs: Sequence[ReproductionRun]) -> int:
     """How many runs a plan needs, with those that are killed."""
-    is_long = bool(tried) and median(one.seconds for one in tried) > 60
-    whole = 10 if is_long or "invalid" in load_plan(plan).expect.values() else 20
-    return whole + max(1, sum(one.outcome == KILLED for one in tried))
+    is_long = bool(runs) and median(run.duration_s for run in runs) > 60
+    complete_runs = 10 if is_long or "invalid" in load_plan(plan).expect.values() else 20
+    return complete_runs + max(1, sum(run.outcome == KILLED for run in runs))
 
 
-def run(plan: Path, seed: int, kill_after: float | None) -> Tried:
+def run_in_subprocess(plan: Path, seed: int, kill_after_s: float | None) -> ReproductionRun:
     """One run in a process of its own, whose controller is killed after so many seconds. Its folder
     is below results/known/."""
     token = uuid.uuid4().hex
@@ -139,63 +154,70 @@ def run(plan: Path, seed: int, kill_after: float | None) -> Tried:
         "--seed",
         str(seed),
     ]
-    begun = time.monotonic()
+    start = time.monotonic()
     process = subprocess.Popen(
         [*command, "--results", str(results), "--json"],
-        env={**os.environ, TOKEN: token},
+        env={**os.environ, RUN_TOKEN_VARIABLE: token},
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,  # how far it is
         start_new_session=True,
     )
     try:
-        output, _ = process.communicate(timeout=kill_after)
-        outcome = EXPECTED if process.returncode == 0 else _why(output)
+        output, _ = process.communicate(timeout=kill_after_s)
+        outcome = EXPECTED if process.returncode == 0 else _describe_failure(output)
     except subprocess.TimeoutExpired:
         process.send_signal(signal.SIGKILL)
         process.communicate()
         outcome = KILLED
-    seconds = round(time.monotonic() - begun, 1)
-    return Tried(str(date.today()), plan.stem, seed, seconds, outcome, ", ".join(left(token)))
+    duration_s = round(time.monotonic() - start, 1)
+    return ReproductionRun(
+        str(date.today()),
+        plan.stem,
+        seed,
+        duration_s,
+        outcome,
+        ", ".join(find_leaked_processes(token)),
+    )
 
 
-def _why(output: bytes) -> str:
+def _describe_failure(output: bytes) -> str:
     """Which checks of a run did not come out as expected, or why it broke off, from its JSON."""
     if not output.strip():
         return "it printed nothing"
-    told: dict[str, Any] = json.loads(output.splitlines()[-1])
-    wrong = [
+    summary: dict[str, Any] = json.loads(output.splitlines()[-1])
+    mismatches = [
         f"{name}: {result['verdict']} ({result.get('cause')})"
-        for name, result in told.get("results", {}).items()
+        for name, result in summary.get("results", {}).items()
         if result["verdict"] != result["expected"]
     ]
-    saved = json.loads((Path(told["folder"]) / "results.json").read_text())
-    remarks = [remark["message"] for remark in (saved["error"], *saved["notes"]) if remark]
-    return " ".join("; ".join(wrong or remarks).split())
+    saved = json.loads((Path(summary["folder"]) / "results.json").read_text())
+    messages = [note["message"] for note in (saved["error"], *saved["notes"]) if note]
+    return " ".join("; ".join(mismatches or messages).split())
 
 
-def left(token: str) -> Sequence[str]:
+def find_leaked_processes(token: str) -> Sequence[str]:
     """Processes of a run that are still there once all had time to go."""
-    end = time.monotonic() + HEAL_LIMIT
-    while (processes := _processes(token)) and time.monotonic() < end:
+    deadline = time.monotonic() + CLEANUP_TIMEOUT_S
+    while (processes := _find_processes(token)) and time.monotonic() < deadline:
         time.sleep(0.1)
     return processes
 
 
-def _lists() -> set[str]:
+def _list_host_resources() -> set[str]:
     """Namespaces, links, tables and mounts of this machine."""
-    lines = {line for command in LISTS for line in _printed(command)}
+    lines = {line for command in RESOURCE_LIST_COMMANDS for line in _read_output_lines(command)}
     return {line for line in lines if " /run/netns " not in line}  # ip's own, made once a boot
 
 
-def _printed(command: Sequence[str]) -> list[str]:
+def _read_output_lines(command: Sequence[str]) -> list[str]:
     try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        process = subprocess.run(command, capture_output=True, text=True, check=False)
     except FileNotFoundError:
         return []
-    return [line.strip() for line in done.stdout.splitlines()]
+    return [line.strip() for line in process.stdout.splitlines()]
 
 
-def _processes(token: str) -> list[str]:
+def _find_processes(token: str) -> list[str]:
     processes = []
     for entry in Path("/proc").iterdir():
         try:
@@ -207,27 +229,29 @@ def _processes(token: str) -> list[str]:
     return processes
 
 
-def write_table(folder: str, record: Sequence[Tried]) -> None:
+def write_table(plan_dir: str, past_runs: Sequence[ReproductionRun]) -> None:
     """Put the counts of all runs into the folder's page; what a plan expects stays as it is."""
-    path = ROOT / "docs" / "why" / FOLDERS[folder]
+    path = ROOT / "docs" / "why" / PAGE_BY_PLAN_DIR[plan_dir]
     page = path.read_text()
-    start = page.index(HEAD) + len(HEAD)
+    start = page.index(TABLE_HEADER) + len(TABLE_HEADER)
     end = page.index("\n\n", start) + 1
     rows = re.findall(r"^\| `.+?/(.+?)` \| .*? \| (.+?) \|", page[start:end], re.MULTILINE)
-    whole = [one for one in record if one.outcome != KILLED]
+    complete_runs = [run for run in past_runs if run.outcome != KILLED]
     lines = (
-        _row(f"{folder}/{plan}", expected, [one for one in whole if one.plan == plan])
+        _format_row(
+            f"{plan_dir}/{plan}", expected, [run for run in complete_runs if run.plan == plan]
+        )
         for plan, expected in rows
     )
     path.write_text(page[:start] + "".join(lines) + page[end:])
 
 
-def _row(plan: str, expected: str, tried: Sequence[Tried]) -> str:
-    size = len((ROOT / "plans" / f"{plan}.yaml").read_text().splitlines())
-    good = sum(one.outcome == EXPECTED for one in tried)
-    seconds = [one.seconds for one in tried] or [0.0]
-    times = f"{median(seconds):.0f} s | {max(seconds):.0f} s"
-    return f"| `{plan}` | {size} | {expected} | {good} of {len(tried)} | {times} |\n"
+def _format_row(plan: str, expected: str, runs: Sequence[ReproductionRun]) -> str:
+    line_count = len((ROOT / "plans" / f"{plan}.yaml").read_text().splitlines())
+    as_expected = sum(run.outcome == EXPECTED for run in runs)
+    durations = [run.duration_s for run in runs] or [0.0]
+    times = f"{median(durations):.0f} s | {max(durations):.0f} s"
+    return f"| `{plan}` | {line_count} | {expected} | {as_expected} of {len(runs)} | {times} |\n"
 
 
 if __name__ == "__main__":

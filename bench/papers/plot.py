@@ -8,46 +8,46 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from weaklink.harness.report.plots.canvas import drawing, figure
-from weaklink.harness.report.plots.palette import INK, SOFT
+from weaklink.harness.report.plots.canvas import create_figure, use_plot_style
+from weaklink.harness.report.plots.palette import MUTED_COLOR, TEXT_COLOR
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 BLUE, RED, GREEN, PURPLE, ORANGE = "#0B63CE", "#D1495B", "#2A8C4A", "#7A4FBF", "#D9822B"
-GREY = "#6B7580"
-BAND = "#F6DEDC"  # the time in which something was broken
+GRAY = "#6B7580"
+FAULT_BAND = "#F6DEDC"  # the time in which something was broken
 WIDTH, HEIGHT = 620.0, 400.0  # of one panel, in points
 
 
 @contextmanager
-def panels(
+def open_panels(
     path: Path, count: int = 1, *, width: float = WIDTH, height: float = HEIGHT
 ) -> Iterator[list[Axes]]:
     """Axes beside one another, to be filled in; then they are saved as PNG."""
-    with drawing():
-        paper = figure(width, height)
-        axes = [paper.add_subplot(1, count, i + 1) for i in range(count)]
+    with use_plot_style():
+        fig = create_figure(width, height)
+        axes = [fig.add_subplot(1, count, i + 1) for i in range(count)]
         for panel in axes:
             panel.grid(color="#E3E6E9", lw=0.6)
             panel.set_axisbelow(True)
             panel.spines[["top", "right"]].set_visible(False)
         yield axes
-        paper.tight_layout()
-        paper.savefig(path, format="png", dpi=130, metadata={"Software": None})
+        fig.tight_layout()
+        fig.savefig(path, format="png", dpi=130, metadata={"Software": None})
 
 
-def title(axes: Axes, text: str) -> None:
+def set_title(axes: Axes, text: str) -> None:
     """Write above the plot what it shows."""
-    axes.set_title(text, loc="left", weight="bold", color=INK, fontsize=10)
+    axes.set_title(text, loc="left", weight="bold", color=TEXT_COLOR, fontsize=10)
 
 
-def legend(axes: Axes, where: Any = "best") -> None:
+def add_legend(axes: Axes, location: Any = "best") -> None:
     """Draw the legend, without a frame."""
-    axes.legend(loc=where, frameon=False, labelcolor=SOFT, fontsize=8.5)
+    axes.legend(loc=location, frameon=False, labelcolor=MUTED_COLOR, fontsize=8.5)
 
 
-def plain_numbers(axis: Any) -> None:
+def use_plain_tick_labels(axis: Any) -> None:
     """Write the numbers of a logarithmic axis out: 1,000 and not a power of ten."""
     from matplotlib.ticker import FuncFormatter, NullFormatter
 

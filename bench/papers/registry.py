@@ -2,47 +2,47 @@
 
 from __future__ import annotations
 
-from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.papers import (
-    beside,
-    chain,
-    chain_paper,
-    craq_paper,
-    general,
-    live,
-    lock,
-    zookeeper,
-    zookeeper_paper,
+    chain_replication_claims,
+    chain_replication_figures,
+    chain_vs_quorum,
+    craq_figures,
+    general_claims,
+    live_claims,
+    lock_herd_effect,
+    zookeeper_claims,
+    zookeeper_figures,
 )
-from weaklink.papers.lab import Claim
+from weaklink.papers.experiment import PaperClaim
 
-CLAIMS: tuple[Claim, ...] = (
-    *general.FIRST_CLAIMS,
-    *zookeeper.CLAIMS,
-    *chain.CLAIMS,
-    *general.LAST_CLAIMS,
-    *chain_paper.CLAIMS,
-    *lock.CLAIMS,
-    *beside.CLAIMS,
-    *craq_paper.CLAIMS,
-    *zookeeper_paper.CLAIMS,
-    *live.CLAIMS,
+CLAIMS: tuple[PaperClaim, ...] = (
+    *general_claims.LINEARIZABILITY_CLAIMS,
+    *zookeeper_claims.CLAIMS,
+    *chain_replication_claims.CLAIMS,
+    *general_claims.SLOW_REPLICA_CLAIMS,
+    *chain_replication_figures.CLAIMS,
+    *lock_herd_effect.CLAIMS,
+    *chain_vs_quorum.CLAIMS,
+    *craq_figures.CLAIMS,
+    *zookeeper_figures.CLAIMS,
+    *live_claims.CLAIMS,
 )
 # The longest first, so that two processes end at about the same time.
-FIRST = ("zookeeper-figure-5", "lock-counts", "craq-figure-10-12")
+SLOWEST_CLAIMS = ("zookeeper-figure-5", "lock-counts", "craq-figure-10-12")
 
 
-def chosen(names: tuple[str, ...], *, live: bool) -> list[Claim]:
+def select_claims(names: tuple[str, ...], *, live: bool) -> list[PaperClaim]:
     """The claims of these names, or all without names; then live ones only where `live` is set.
     Raises UserError for an unknown name."""
-    known = {claim.name: claim for claim in CLAIMS}
+    by_name = {claim.name: claim for claim in CLAIMS}
     for name in names:
-        if name not in known:
-            raise UserError(f"unknown claim {name!r}: {nearest(name, set(known))}")
+        if name not in by_name:
+            raise UserError(f"unknown claim {name!r}: {suggest_spelling(name, set(by_name))}")
     return [claim for claim in CLAIMS if (claim.name in names if names else live or not claim.live)]
 
 
-def in_order_of_work(claims: list[Claim]) -> list[Claim]:
+def sort_for_execution(claims: list[PaperClaim]) -> list[PaperClaim]:
     """The longest first; live ones last, since they are measured alone."""
-    place = {name: i for i, name in enumerate(FIRST)}
-    return sorted(claims, key=lambda claim: (claim.live, place.get(claim.name, len(place))))
+    rank = {name: i for i, name in enumerate(SLOWEST_CLAIMS)}
+    return sorted(claims, key=lambda claim: (claim.live, rank.get(claim.name, len(rank))))

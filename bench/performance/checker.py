@@ -21,17 +21,17 @@ from pathlib import Path
 
 import msgspec
 
-from bench.performance.checking.measure import Measured, measure, starts
-from bench.performance.checking.row import Row, rows
+from bench.performance.checking.cases import CheckerBenchmarkCase, iter_cases
+from bench.performance.checking.measure import CheckerMeasurement, measure_case, measure_startup
 from bench.performance.checking.table import (
-    GENERATED,
-    Line,
-    by_title,
-    line_of,
-    markdown,
-    start_text,
-    summed,
-    text_of,
+    GENERATED_SECTION,
+    BenchmarkTableLine,
+    format_line,
+    format_markdown,
+    format_startup,
+    group_by_title,
+    make_line,
+    summarize_etcd_logs,
 )
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -39,40 +39,53 @@ ROOT = Path(__file__).resolve().parents[2]
 
 def main() -> None:
     """Measure the rows that are asked for, print each as it comes, and write the page."""
-    options = _options()
-    pattern = re.compile(options.only)
-    chosen = [
-        row for row in rows() if pattern.search(row.name) and (row.is_quick or not options.quick)
+    args = _parse_args()
+    pattern = re.compile(args.only)
+    cases = [
+        case
+        for case in iter_cases()
+        if pattern.search(case.name) and (case.is_quick or not args.quick)
     ]
-    figures = list(starts()) if pattern.search("start") else []
-    for figure in figures:
-        print(start_text(figure), flush=True)
-    measurements: list[tuple[Row, Measured]] = []
-    lines: list[tuple[str, Line]] = []
-    earlier = _earlier(options.resume)
-    for row in chosen:
-        measured = earlier.get(row.name) or measure(row, not options.no_explain)
-        if options.resume and row.name not in earlier:
-            with Path(options.resume).open("ab") as file:
-                file.write(msgspec.json.encode((row.name, measured)) + b"\n")
-        measurements.append((row, measured))
-        if row.name.startswith("etcd/"):
-            if measured.verdict != row.verdict:
-                print(text_of(line_of(row, measured)), flush=True)
+    startup_times = list(measure_startup()) if pattern.search("start") else []
+    for startup in startup_times:
+        print(format_startup(startup), flush=True)
+    measurements: list[tuple[CheckerBenchmarkCase, CheckerMeasurement]] = []
+    lines: list[tuple[str, BenchmarkTableLine]] = []
+    saved = _load_saved_measurements(args.resume)
+    for case in cases:
+        measurement = saved.get(case.name) or measure_case(case, not args.no_explain)
+        if args.resume and case.name not in saved:
+            with Path(args.resume).open("ab") as file:
+                file.write(msgspec.json.encode((case.name, measurement)) + b"\n")
+        measurements.append((case, measurement))
+        if case.name.startswith("etcd/"):
+            if measurement.verdict != case.verdict:
+                print(format_line(make_line(case, measurement)), flush=True)
             continue
         if not lines:
-            lines = [("Recorded histories", line) for line in _print(*summed(measurements))]
-        lines += [(_title(row), line) for line in _print(line_of(row, measured))]
+            lines = [
+                ("Recorded histories", line)
+                for line in _print_lines(*summarize_etcd_logs(measurements))
+            ]
+        lines += [
+            (_choose_section_title(case), line)
+            for line in _print_lines(make_line(case, measurement))
+        ]
     if not lines:
-        lines = [("Recorded histories", line) for line in _print(*summed(measurements))]
-    missed = [line for _, line in lines if line.missed]
+        lines = [
+            ("Recorded histories", line)
+            for line in _print_lines(*summarize_etcd_logs(measurements))
+        ]
+    missed = [line for _, line in lines if line.missed_targets]
     print(f"{len(lines)} rows, {len(missed)} of which missed something")
-    if options.table:
-        Path(options.table).write_text(markdown(by_title(lines), figures, _heading()))
-    sys.exit(any("WRONG" in word for line in missed for word in line.missed))
+    if args.table:
+        Path(args.table).write_text(
+            format_markdown(group_by_title(lines), startup_times, _format_heading())
+        )
+    sys.exit(any("WRONG" in target for line in missed for target in line.missed_targets))
 
 
-def _options() -> argparse.Namespace:
+def _parse_args() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", default="", help="rows whose name has this regular expression")
     parser.add_argument("--quick", action="store_true", help="leave out what takes long")
@@ -82,34 +95,34 @@ def _options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def _earlier(path: str | None) -> dict[str, Measured]:
+def _load_saved_measurements(path: str | None) -> dict[str, CheckerMeasurement]:
     """What an earlier run measured."""
     if path is None or not Path(path).is_file():
         return {}
     lines = Path(path).read_bytes().splitlines()
-    return dict(msgspec.json.decode(line, type=tuple[str, Measured]) for line in lines)
+    return dict(msgspec.json.decode(line, type=tuple[str, CheckerMeasurement]) for line in lines)
 
 
-def _print(*lines: Line) -> list[Line]:
+def _print_lines(*lines: BenchmarkTableLine) -> list[BenchmarkTableLine]:
     for line in lines:
-        print(text_of(line), flush=True)
+        print(format_line(line), flush=True)
     return list(lines)
 
 
-def _title(row: Row) -> str:
-    if row.paths:
+def _choose_section_title(case: CheckerBenchmarkCase) -> str:
+    if case.paths:
         return "Recorded histories"
-    if row.is_alone:
+    if case.in_new_process:
         return "A million operations, in a process of their own"
-    return "Files that others write" if row.form else GENERATED
+    return "Files that others write" if case.json_style else GENERATED_SECTION
 
 
-def _pace() -> float:
+def _time_calibration_loop() -> float:
     """Seconds that ten million rounds of an empty loop take: how quick this machine is just now."""
     return min(timeit.repeat("for _ in range(10_000_000): pass", number=1, repeat=3))
 
 
-def _heading() -> str:
+def _format_heading() -> str:
     commit = subprocess.run(
         ["git", "-C", str(ROOT), "rev-parse", "--short", "HEAD"],
         capture_output=True, text=True, check=False,
@@ -121,7 +134,7 @@ table, which it prints. [How histories are judged](algorithms.md) explains the a
 
 - Measured at {commit}, {datetime.now(UTC):%Y-%m-%d}
 - {os.cpu_count()} cores ({platform.machine()}), Python {platform.python_version()}
-- Ten million rounds of an empty loop take {_pace():.2f} s. Compare machines by that.
+- Ten million rounds of an empty loop take {_time_calibration_loop():.2f} s. Compare machines by that.
 
 | word | means |
 |---|---|

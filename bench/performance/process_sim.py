@@ -19,36 +19,38 @@ from weaklink.harness.drivers.process_sim import fork_server
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 
-USUAL = 1.1  # seconds for LOOP, on the machine that the aim of 10 is for
-LOOP = "s = 0\nfor i in range(10_000_000):\n    s += i * i"
+REFERENCE_LOOP_S = 1.1  # seconds for LOOP, on the machine that the aim of 10 is for
+CALIBRATION_LOOP = "s = 0\nfor i in range(10_000_000):\n    s += i * i"
 
 
-def spent() -> float:
+def read_cpu_seconds() -> float:
     """Seconds of the processor, here and in all processes that were started."""
-    fork_server.close()  # whose forks count once it has ended
+    fork_server.close_all()  # whose forks count once it has ended
     children = resource.getrusage(resource.RUSAGE_CHILDREN)
     return time.process_time() + children.ru_utime + children.ru_stime
 
 
-def loop() -> float:
-    begun = time.process_time()
-    exec(LOOP, {})
-    return time.process_time() - begun
+def time_calibration_loop() -> float:
+    start = time.process_time()
+    exec(CALIBRATION_LOOP, {})
+    return time.process_time() - start
 
 
 def main(runs: int) -> None:
     os.chdir(Path(__file__).parents[2])
     os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})  # all its processes on one core
     plan = load_plan(Path("docs/examples/kvd.yaml"), ["driver=sim", "rate=50", "time_limit=20s"])
-    slow, begun = loop(), spent()
+    slowdown, start = time_calibration_loop(), read_cpu_seconds()
     for seed in range(runs):
-        came = run_plan(replace(plan, seed=seed))
-        assert not came.exit, came
-    took = spent() - begun
-    slow = (slow + loop()) / 2 / USUAL
-    speed = runs * plan.time_limit / SECOND / took  # the quiet time after the faults is left out
+        result = run_plan(replace(plan, seed=seed))
+        assert not result.exit, result
+    cpu_s = read_cpu_seconds() - start
+    slowdown = (slowdown + time_calibration_loop()) / 2 / REFERENCE_LOOP_S
+    speed = runs * plan.time_limit / SECOND / cpu_s  # the quiet time after the faults is left out
     print(f"{speed:.1f} simulated seconds a second, in {runs} runs with their first start")
-    print(f"{speed * slow:.1f} on the usual machine, which is {slow:.1f} times as fast as this one")
+    print(
+        f"{speed * slowdown:.1f} on the usual machine, which is {slowdown:.1f} times as fast as this one"
+    )
 
 
 if __name__ == "__main__":

@@ -24,75 +24,96 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from weaklink.bugs import command, hunts
-from weaklink.harness.base.durations import duration
-from weaklink.harness.base.exit_codes import EXIT_WORDS, EXIT_WRONG
+from weaklink.bugs import cli, search
+from weaklink.harness.base.durations import parse_duration
+from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED
 from weaklink.harness.cli.commands import shrink
-from weaklink.harness.fuzz.shrinker import explicit
+from weaklink.harness.fuzz.shrinker import extract_applied_faults
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.store.run_directory import load_run
-from weaklink.systems import BUGS
+from weaklink.systems import SEEDED_BUG_MODULES
 
-LINE = "{:<28}{:>8}{:>8}{:>8}{:>8}{:>9}  {}"
+ROW_FORMAT = "{:<28}{:>8}{:>8}{:>8}{:>8}{:>9}  {}"
 
 
-class Row(NamedTuple):
+class ShrinkMeasurement(NamedTuple):
     """The faults and operations of a run before and after, and the seconds that it took."""
 
-    faults: float
-    ops: float
+    faults_before: float
+    ops_before: float
     faults_after: float
     ops_after: float
-    seconds: float
+    cpu_s: float
 
 
-def failing(only: list[str], runs: int, results: Path) -> Iterator[tuple[str, Plan | None]]:
+def find_failing_plans(
+    only: list[str], max_runs: int, results: Path
+) -> Iterator[tuple[str, Plan | None]]:
     """Each rare bug, with the first drawn plan that shows it within so many runs."""
-    state = hunts.state_of(command.ROOT)
-    for system in BUGS:
-        names = command._plans_of(system)
-        planted = command._all_of(system, names)
-        for job in command._hunts(planted, names, runs):
+    code_hash = search.hash_sources(cli.ROOT)
+    for system in SEEDED_BUG_MODULES:
+        plan_names = cli._list_plan_names(system)
+        variants = cli._load_variants(system, plan_names)
+        for job in cli._make_search_jobs(variants, plan_names, max_runs):
             name = job.row.name
-            if name in only or (not only and command._is_rare(planted[name].variant)):
-                kept = results / f"shrinking/{name}.yaml"
-                plan = build.load_plan(kept) if kept.exists() else None
-                if plan is None or not hunts.trial_of(plan, plan.seed, 0, 0).accused_by:
-                    plans = command._explored(job, planted, [*map(command._plan, names)]).plans
-                    ledger = hunts.Ledger(results / f"bugs/{system}-explored/{name}.jsonl", state)
-                    first = hunts.hunt(plans, ledger, runs, explores=True).first
-                    plan = first and hunts.nth(plans, first.number, 0, explores=True)[0]
+            if name in only or (not only and cli._is_rare(variants[name].variant)):
+                saved_path = results / f"shrinking/{name}.yaml"
+                plan = build.load_plan(saved_path) if saved_path.exists() else None
+                if plan is None or not search.run_trial(plan, plan.seed, 0, 0).accused_by:
+                    plans = cli._to_fuzz_job(
+                        job, variants, [*map(cli._load_sim_plan, plan_names)]
+                    ).plans
+                    trial_log = search.TrialLog(
+                        results / f"bugs/{system}-explored/{name}.jsonl", code_hash
+                    )
+                    first_failure = search.search_for_bug(
+                        plans, trial_log, max_runs, fuzz=True
+                    ).first_failure
+                    plan = (
+                        first_failure
+                        and search.select_plan_and_seed(plans, first_failure.number, 0, fuzz=True)[
+                            0
+                        ]
+                    )
                 if plan:
-                    kept.parent.mkdir(parents=True, exist_ok=True)
-                    kept.write_text(dump_plan(plan))
+                    saved_path.parent.mkdir(parents=True, exist_ok=True)
+                    saved_path.write_text(dump_plan(plan))
                 yield name, plan
 
 
-def size(plan: Plan, folder: Path | None) -> tuple[int, int]:
+def count_faults_and_ops(plan: Plan, run_dir: Path | None) -> tuple[int, int]:
     """The faults and operations of a run."""
-    assert folder is not None
-    history = load_run(folder).history
-    return len(explicit(plan, history)), len(history.calls)
+    assert run_dir is not None
+    history = load_run(run_dir).history
+    return len(extract_applied_faults(plan, history)), len(history.calls)
 
 
-def measure(plan: Plan, budget: str, results: Path) -> tuple[Row, str, Plan]:
+def measure_shrinking(
+    plan: Plan, budget: str, results: Path
+) -> tuple[ShrinkMeasurement, str, Plan]:
     """Shrink a plan's run. Returns the figures, what came of the smallest plan without the bug, and
     that plan."""
-    first = run_plan(plan, RunOptions(results=results, retention=Retention.FAILURES))
-    assert first.folder is not None
-    begun = time.process_time()
-    small = shrink.smaller(first.folder, duration(budget), results)
-    seconds = time.process_time() - begun
-    before = after = size(plan, first.folder)
-    if small and small.shown:
-        plan, after = small.plan, size(small.plan, small.outcome.folder)
-    sound = replace(plan, system=without_bug(plan.system), workload=without_bug(plan.workload))
-    correct = run_plan(sound)
-    return Row(*before, *after, round(seconds, 1)), EXIT_WORDS[correct.exit], plan
+    original = run_plan(plan, RunOptions(results_dir=results, retention=Retention.FAILURES))
+    assert original.folder is not None
+    start = time.process_time()
+    shrunk = shrink.shrink_saved_run(original.folder, parse_duration(budget), results)
+    cpu_s = time.process_time() - start
+    before = after = count_faults_and_ops(plan, original.folder)
+    if shrunk and shrunk.reproductions:
+        plan, after = shrunk.plan, count_faults_and_ops(shrunk.plan, shrunk.outcome.folder)
+    control_plan = replace(
+        plan, system=without_bug(plan.system), workload=without_bug(plan.workload)
+    )
+    control = run_plan(control_plan)
+    return (
+        ShrinkMeasurement(*before, *after, round(cpu_s, 1)),
+        EXIT_DESCRIPTIONS[control.exit],
+        plan,
+    )
 
 
 def main() -> int:
@@ -102,25 +123,32 @@ def main() -> int:
     parser.add_argument("--budget", default="50s", help="of the processor, for each failure")
     parser.add_argument("--runs", type=int, default=400, help="to find each failure, at most")
     parser.add_argument("--results", type=Path, default=Path("results"))
-    given = parser.parse_args()
+    args = parser.parse_args()
     shrink.time = SimpleNamespace(monotonic=time.process_time)  # a busy machine shrinks as far
-    shrink.carry_out = lambda do, plans, *_: [(0, plan, do(plan)) for plan in plans]
-    print(LINE.format("", "before", "", "after", "", "", "without").rstrip())
-    print(LINE.format("bug", "faults", "ops", "faults", "ops", "seconds", "the bug"), flush=True)
-    rows, accused = [], 0
-    for name, plan in failing(given.bugs, given.runs, given.results):
+    shrink.imap_unordered = lambda fn, plans, *_: [(0, plan, fn(plan)) for plan in plans]
+    print(ROW_FORMAT.format("", "before", "", "after", "", "", "without").rstrip())
+    print(
+        ROW_FORMAT.format("bug", "faults", "ops", "faults", "ops", "seconds", "the bug"), flush=True
+    )
+    rows, false_positives = [], 0
+    for name, plan in find_failing_plans(args.bugs, args.runs, args.results):
         if plan is None:
-            print(f"{name:<28}not found in {given.runs} runs", flush=True)
+            print(f"{name:<28}not found in {args.runs} runs", flush=True)
             continue
-        row, correct, small = measure(plan, given.budget, given.results)
+        row, control_status, shrunk_plan = measure_shrinking(plan, args.budget, args.results)
         rows.append(row)
-        accused += correct == EXIT_WORDS[EXIT_WRONG]
-        print(LINE.format(name, *row, f"{correct}; {small.path or 'no smaller plan'}"), flush=True)
+        false_positives += control_status == EXIT_DESCRIPTIONS[EXIT_FAILED]
+        print(
+            ROW_FORMAT.format(
+                name, *row, f"{control_status}; {shrunk_plan.path or 'no smaller plan'}"
+            ),
+            flush=True,
+        )
     if not rows:
         sys.exit("no failure to shrink")
     medians = (f"{median(column):g}" for column in zip(*rows, strict=True))
-    print(LINE.format(f"median of {len(rows)}", *medians, f"{accused} accused"))
-    return 1 if accused else 0
+    print(ROW_FORMAT.format(f"median of {len(rows)}", *medians, f"{false_positives} accused"))
+    return 1 if false_positives else 0
 
 
 if __name__ == "__main__":

@@ -6,44 +6,44 @@ from collections.abc import Iterable, Sequence
 
 from weaklink.harness.base.durations import Nanos
 
-Span = tuple[Nanos, Nanos]
+Interval = tuple[Nanos, Nanos]
 
 
-def union(spans: Iterable[Span]) -> list[Span]:
+def merge_intervals(intervals: Iterable[Interval]) -> list[Interval]:
     """Join spans that touch; the result is in order."""
-    joined: list[Span] = []
-    for start, end in sorted(spans):
-        if joined and start <= joined[-1][1]:
-            joined[-1] = (joined[-1][0], max(joined[-1][1], end))
+    merged: list[Interval] = []
+    for start, end in sorted(intervals):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(merged[-1][1], end))
         else:
-            joined.append((start, end))
-    return joined
+            merged.append((start, end))
+    return merged
 
 
-def without(spans: Sequence[Span], holes: Sequence[Span]) -> list[Span]:
+def subtract_intervals(intervals: Sequence[Interval], holes: Sequence[Interval]) -> list[Interval]:
     """What is left of spans without the holes; both in order, without overlaps."""
-    left: list[Span] = []
-    for start, end in spans:
-        for a, b in holes:
-            if b <= start or a >= end:
+    remaining: list[Interval] = []
+    for start, end in intervals:
+        for hole_start, hole_end in holes:
+            if hole_end <= start or hole_start >= end:
                 continue
-            if a > start:
-                left.append((start, a))
-            start = max(start, b)
+            if hole_start > start:
+                remaining.append((start, hole_start))
+            start = max(start, hole_end)
         if start < end:
-            left.append((start, end))
-    return left
+            remaining.append((start, end))
+    return remaining
 
 
-def length(span: Span) -> Nanos:
+def interval_length(interval: Interval) -> Nanos:
     """How long a span is."""
-    return span[1] - span[0]
+    return interval[1] - interval[0]
 
 
-def runs(numbers: Iterable[int]) -> list[tuple[int, int]]:
+def consecutive_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
     """The first and the last of each run of consecutive numbers.
 
-    >>> runs([0, 1, 3])
+    >>> consecutive_ranges([0, 1, 3])
     [(0, 1), (3, 3)]
     """
-    return [(first, end - 1) for first, end in union((n, n + 1) for n in numbers)]
+    return [(first, end - 1) for first, end in merge_intervals((n, n + 1) for n in numbers)]

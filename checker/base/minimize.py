@@ -10,27 +10,29 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def fewest(items: Sequence[T], is_enough: Callable[[list[T]], bool], most: float = inf) -> list[T]:
+def minimize_subset(
+    items: Sequence[T], is_sufficient: Callable[[list[T]], bool], max_chunks: float = inf
+) -> list[T]:
     """Few of the items that are still enough, in their order. All of them must be enough.
 
     Every part that must stay is halved. Its first half is left out if the rest is enough, or else
-    its second half. It stops once more than `most` parts must stay. What it returns is always
-    enough, so `is_enough` may say no where it is unsure.
+    its second half. It stops once more than `max_chunks` parts must stay. What it returns is always
+    enough, so `is_sufficient` may say no where it is unsure.
 
-    >>> fewest(range(100), lambda kept: 7 in kept and max(kept) > 98)
+    >>> minimize_subset(range(100), lambda kept: 7 in kept and max(kept) > 98)
     [7, 99]
     """
-    if not items or is_enough([]):
+    if not items or is_sufficient([]):
         return []
-    parts = [items]
-    while len(parts) <= most and any(len(part) > 1 for part in parts):
-        todo, parts = parts, []
-        while todo:
-            part = todo.pop(0)
-            halves = [half for half in (part[: len(part) // 2], part[len(part) // 2 :]) if half]
-            for half in reversed(halves) if len(part) > 1 else ():
-                if is_enough([*chain(*parts, half, *todo)]):
+    chunks = [items]
+    while len(chunks) <= max_chunks and any(len(chunk) > 1 for chunk in chunks):
+        pending, chunks = chunks, []
+        while pending:
+            chunk = pending.pop(0)
+            halves = [half for half in (chunk[: len(chunk) // 2], chunk[len(chunk) // 2 :]) if half]
+            for half in reversed(halves) if len(chunk) > 1 else ():
+                if is_sufficient([*chain(*chunks, half, *pending)]):
                     halves = [half]
                     break
-            parts += halves
-    return [*chain(*parts)]
+            chunks += halves
+    return [*chain(*chunks)]

@@ -9,27 +9,27 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 
-def spawn(module: str) -> subprocess.Popen[bytes]:
+def spawn_module(module: str) -> subprocess.Popen[bytes]:
     """A Python of its own that runs the `main` of a module and imports what this one can; its
     standard input and output are pipes. Ctrl-C is for the one that asks, which ends it."""
-    path = os.pathsep.join(place or os.getcwd() for place in sys.path)
+    python_path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
     return subprocess.Popen(
         [sys.executable, "-c", f"from {module} import main; main()"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": path},
+        env={**os.environ, "PYTHONPATH": python_path},
         start_new_session=True,
     )
 
 
 @contextmanager
-def working(order: bytes, module: str) -> Iterator[subprocess.Popen[bytes]]:
+def running_worker(stdin_data: bytes, module: str) -> Iterator[subprocess.Popen[bytes]]:
     """The process of a module that has been given its order; it ends with the block."""
-    worker = spawn(module)
+    worker = spawn_module(module)
     assert worker.stdin is not None and worker.stdout is not None
     try:
         try:
-            worker.stdin.write(order)
+            worker.stdin.write(stdin_data)
             worker.stdin.close()
         except BrokenPipeError:
             pass  # it has ended; whoever listens to it hears so

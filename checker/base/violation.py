@@ -1,7 +1,7 @@
 """How a checker says what broke.
 
-It names a `Rule`, with its headline, beside the code that looks for it. Where the rule is broken it
-makes a `Violation`. `result_of` turns violations into the verdict, and `anomaly` draws each.
+It names a `ConsistencyRule`, with its headline, beside the code that looks for it. Where the rule is broken it
+makes a `Violation`. `result_from_violations` turns violations into the verdict, and `build_anomaly` draws each.
 Linearizability is the exception: its anomalies are made in checker/linearizability/explain.
 """
 
@@ -14,26 +14,26 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import when_over
+from weaklink.checker.base.op_queries import completion_order
 from weaklink.harness.analysis.fault_intervals import (
     FaultInterval,
-    around_acknowledgement,
-    background,
-    fault_words,
+    find_fault_and_epoch_intervals,
+    format_fault_context,
+    format_faults_around_ack,
 )
-from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import Anomaly, Edge, Result, Verdict
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.contracts.checker import Anomaly, CheckResult, DependencyEdge, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 
-DRAWN = 5  # violations that get a picture, of a checker that finds many
-MOST_OPS = 400  # of a window, nearest to the operation that is wrong
+MAX_PLOTTED_VIOLATIONS = 5  # violations that get a picture, of a checker that finds many
+MAX_WINDOW_OPS = 400  # of a window, nearest to the operation that is wrong
 
 
-class Rule(Struct, frozen=True):
+class ConsistencyRule(Struct, frozen=True):
     """A way in which a history can be wrong.
 
     Attributes:
@@ -43,31 +43,31 @@ class Rule(Struct, frozen=True):
         clause: The rule's number in the checker's specification, such as "Z8".
     """
 
-    code: Code
+    code: FindingCode
     name: str
     headline: str
     clause: str = ""
 
 
 class Violation(Struct, frozen=True):
-    """A broken rule, and what happened in `words`.
+    """A broken rule, and what happened in `message`.
 
-    `at` is the operation that cannot be right; without one there is no picture. `core` are the
-    other operations that show it, and `edges` say why each comes before another. `line` is the
+    `culprit` is the operation that cannot be right; without one there is no picture. `related` are the
+    other operations that show it, and `edges` say why each comes before another. `detected_at` is the
     place in the history at which it was complete, where that matters: a watch event there is drawn
-    too. `lost` is an operation that was acknowledged and left no trace. Operations on the key of
-    `at` are drawn around it, or those on `all_keys`. `fields` are added to the finding. The
+    too. `lost_write` is an operation that was acknowledged and left no trace. Operations on the key of
+    `culprit` are drawn around it, or those on `all_keys`. `fields` are added to the finding. The
     other attributes are those of `Anomaly`.
     """
 
-    rule: Rule
-    words: str
-    at: Call | None = None
-    core: Sequence[Call] = ()
-    edges: Sequence[Edge] = ()
-    line: int = -1
+    rule: ConsistencyRule
+    message: str
+    culprit: Call | None = None
+    related: Sequence[Call] = ()
+    edges: Sequence[DependencyEdge] = ()
+    detected_at: int = -1
     notes: Sequence[str] = ()
-    lost: Call | None = None
+    lost_write: Call | None = None
     all_keys: bool = False
     places: Sequence[tuple[int, str]] = ()
     alike: Sequence[int] = ()
@@ -77,13 +77,13 @@ class Violation(Struct, frozen=True):
     @property
     def finding(self) -> Finding:
         """The violation as a finding."""
-        location = location_fields(self.at) if self.at else {}
-        return self.rule.code.finding(self.words, **{**location, **self.fields})
+        location = location_fields(self.culprit) if self.culprit else {}
+        return self.rule.code.finding(self.message, **{**location, **self.fields})
 
     @property
-    def named(self) -> Violation:
+    def with_rule_name(self) -> Violation:
         """The same, with the rule's name before its words."""
-        return replace(self, words=f"{self.rule.name}: {self.words}")
+        return replace(self, message=f"{self.rule.name}: {self.message}")
 
 
 def location_fields(call: Call) -> dict[str, Any]:
@@ -92,161 +92,195 @@ def location_fields(call: Call) -> dict[str, Any]:
         "index": call.invoke.index,
         "key": None if call.invoke.key is UNSET else call.invoke.key,
         "node": call.served_by or None,
-        "time_ns": call.end,
+        "time_ns": call.end_time,
     }
 
 
-def result_of(
+def result_from_violations(
     history: History | None,
     violations: Sequence[Violation],
     data: dict[str, Any],
-    lacks: Finding | None = None,
+    unknown_reason: Finding | None = None,
     *,
     cause: str = "",
     headline: str = "",
-) -> Result:
-    """Invalid if there are violations, else unknown if the history `lacks` something, else valid.
+) -> CheckResult:
+    """Invalid if there are violations, else unknown if the history `unknown_reason` something, else valid.
 
     Each violation is drawn if it has an operation. The first one gives the `cause` and the
     `headline`, unless they are given.
     """
     if not violations:
-        return Result.unknown(lacks, data) if lacks else Result(Verdict.VALID, None, data)
-    drawn: tuple[Anomaly, ...] = ()
-    if history is not None and (shown := [one for one in violations if one.at]):
-        faults = background(history)
-        drawn = tuple(anomaly(history, one, faults) for one in shown)
+        return (
+            CheckResult.unknown(unknown_reason, data)
+            if unknown_reason
+            else CheckResult(Verdict.VALID, None, data)
+        )
+    anomalies: tuple[Anomaly, ...] = ()
+    if history is not None and (
+        plottable := [violation for violation in violations if violation.culprit]
+    ):
+        faults = find_fault_and_epoch_intervals(history)
+        anomalies = tuple(build_anomaly(history, violation, faults) for violation in plottable)
     first = violations[0]
-    return Result(
+    return CheckResult(
         Verdict.INVALID,
-        cause or first.words,
+        cause or first.message,
         data,
-        drawn,
+        anomalies,
         headline or first.rule.headline,
-        findings=tuple(one.finding for one in violations),
+        findings=tuple(violation.finding for violation in violations),
     )
 
 
-def counted(
+def result_with_counts(
     history: History,
     violations: Iterable[Violation],
     data: dict[str, Any],
-    lacks: Finding | None = None,
-) -> Result:
-    """As `result_of` with the violation whose operation was over first. All are counted, by the
+    unknown_reason: Finding | None = None,
+) -> CheckResult:
+    """As `result_from_violations` with the violation whose operation was over first. All are counted, by the
     names of their rules, in `data["broken"]`."""
-    ordered = sorted(violations, key=lambda one: when_over(one.at) if one.at else ())
-    times = data["broken"] = dict(Counter(one.rule.name for one in ordered))
+    ordered = sorted(
+        violations,
+        key=lambda violation: completion_order(violation.culprit) if violation.culprit else (),
+    )
+    counts = data["broken"] = dict(Counter(violation.rule.name for violation in ordered))
     if not ordered:
-        return result_of(history, [], data, lacks)
-    first = ordered[0].named
-    cause = first.words + in_all(len(ordered), "in all")
-    headline = first.rule.headline + in_all(times[first.rule.name], "times")
-    return result_of(history, [first], data, cause=cause, headline=headline)
+        return result_from_violations(history, [], data, unknown_reason)
+    first = ordered[0].with_rule_name
+    cause = first.message + total_suffix(len(ordered), "in all")
+    headline = first.rule.headline + total_suffix(counts[first.rule.name], "times")
+    return result_from_violations(history, [first], data, cause=cause, headline=headline)
 
 
-def of_wrong_keys(anomalies: Sequence[Anomaly], count: int, data: dict[str, Any]) -> Result:
+def result_for_invalid_keys(
+    anomalies: Sequence[Anomaly], key_count: int, data: dict[str, Any]
+) -> CheckResult:
     """An invalid result with the anomalies of the first of so many keys that are wrong."""
-    headline = anomalies[0].headline + of_keys(anomalies[0].key, count)
-    findings = tuple(one.finding for one in anomalies if one.finding)
-    result = Result(Verdict.INVALID, None, data, tuple(anomalies), headline, findings=findings)
-    return with_others(result, count - 1, "key", "keys")
+    headline = anomalies[0].headline + keys_suffix(anomalies[0].key, key_count)
+    findings = tuple(anomaly.finding for anomaly in anomalies if anomaly.finding)
+    result = CheckResult(Verdict.INVALID, None, data, tuple(anomalies), headline, findings=findings)
+    return with_remaining_count(result, key_count - 1, "key", "keys")
 
 
-def with_others(result: Result, count: int, one: str, several: str) -> Result:
+def with_remaining_count(
+    result: CheckResult, count: int, singular: str, plural: str
+) -> CheckResult:
     """An invalid result whose cause is the sentence of its first picture, and how many violations
-    there are besides. These are called `one`, or `several`."""
-    more = f" (and {count:,} more {one if count == 1 else several})" if count else ""
-    return replace(result, cause=result.anomalies[0].sentence + more)
+    there are besides. These are called `singular`, or `plural`."""
+    suffix = f" (and {count:,} more {singular if count == 1 else plural})" if count else ""
+    return replace(result, cause=result.anomalies[0].description + suffix)
 
 
-def anomaly(history: History, violation: Violation, faults: Sequence[FaultInterval]) -> Anomaly:
+def build_anomaly(
+    history: History, violation: Violation, faults: Sequence[FaultInterval]
+) -> Anomaly:
     """The picture of a violation that has an operation. Its sentence ends with the one of the
     `faults` that was in force, if one was."""
-    at, line = violation.at, violation.line
-    assert at is not None
-    core = [*violation.core, at]
-    over = max(at.end, history.ops[line].time) if line >= 0 else at.end
-    start, end = min(call.invoke.time for call in core), max(over, *(call.end for call in core))
-    key = UNSET if violation.all_keys else at.invoke.key
-    near = sorted(
-        (abs(call.invoke.time - at.invoke.time), history.index(place))
-        for place, call in zip(history.invoked, history.calls, strict=True)
-        if call.invoke.time <= end and call.end >= start
+    culprit, detected_at = violation.culprit, violation.detected_at
+    assert culprit is not None
+    calls = [*violation.related, culprit]
+    detected_time = (
+        max(culprit.end_time, history.ops[detected_at].time)
+        if detected_at >= 0
+        else culprit.end_time
+    )
+    start, end = (
+        min(call.invoke.time for call in calls),
+        max(detected_time, *(call.end_time for call in calls)),
+    )
+    key = UNSET if violation.all_keys else culprit.invoke.key
+    nearby = sorted(
+        (abs(call.invoke.time - culprit.invoke.time), history.op_index(position))
+        for position, call in zip(history.invocation_indices, history.calls, strict=True)
+        if call.invoke.time <= end and call.end_time >= start
         if violation.all_keys or call.invoke.key == key
     )
-    indices = tuple(dict.fromkeys(call.invoke.index for call in core))
-    if violation.lost is None:
-        during, until = fault_words(faults, start, over, node=at.invoke.node), None
+    indices = tuple(dict.fromkeys(call.invoke.index for call in calls))
+    if violation.lost_write is None:
+        fault_suffix, until = (
+            format_fault_context(faults, start, detected_time, node=culprit.invoke.node),
+            None,
+        )
     else:
-        during, until = _acknowledged(violation.lost, faults, timed=history.timed)
+        fault_suffix, until = _describe_acknowledgement(
+            violation.lost_write, faults, timed=history.is_timed
+        )
     return Anomaly(
-        sentence=violation.words + during,
-        at=at.invoke.index,
-        core=indices,
-        ops=tuple(sorted({*indices, *(index for _, index in near[:MOST_OPS])})),
+        description=violation.message + fault_suffix,
+        violating_op=culprit.invoke.index,
+        counterexample=indices,
+        window_ops=tuple(sorted({*indices, *(index for _, index in nearby[:MAX_WINDOW_OPS])})),
         window=(start, end),
-        edges=tuple(one for one in violation.edges if one.source != one.target),
+        edges=tuple(edge for edge in violation.edges if edge.source != edge.target),
         key=None if key is UNSET else key,
-        seen=(history.index(line),) if line >= 0 and history.ops[line].process == WATCH else (),
-        name=violation.rule.name,
-        places=tuple(violation.places),
+        observations=(history.op_index(detected_at),)
+        if detected_at >= 0 and history.ops[detected_at].process == WATCH
+        else (),
+        violation_label=violation.rule.name,
+        position_labels=tuple(violation.places),
         notes=tuple(violation.notes),
         kind=violation.kind,
-        until=until,
-        alike=tuple(violation.alike),
+        plot_until=until,
+        similar_ops=tuple(violation.alike),
         headline=violation.rule.headline,
         finding=violation.finding,
     )
 
 
-def _acknowledged(
-    lost: Call, faults: Sequence[FaultInterval], *, timed: bool
+def _describe_acknowledgement(
+    lost_write: Call, faults: Sequence[FaultInterval], *, timed: bool
 ) -> tuple[str, Nanos | None]:
     """The end of a sentence about what was lost, and when the next fault began."""
-    node = lost.last.node
-    around, until = around_acknowledgement(faults, lost.end, node)
-    through = "" if node is UNSET else f" through {node}"
-    when = f" at {show(lost.end)}{around}" if timed else ""
-    return f"; {formatting.say(lost).what} was acknowledged{through}{when}", until
+    node = lost_write.last_op.node
+    fault_text, until = format_faults_around_ack(faults, lost_write.end_time, node)
+    node_text = "" if node is UNSET else f" through {node}"
+    time_text = f" at {format_duration(lost_write.end_time)}{fault_text}" if timed else ""
+    return (
+        f"; {formatting.describe_call(lost_write).request_text} was acknowledged{node_text}{time_text}",
+        until,
+    )
 
 
-def edge(source: Call, target: Call, kind: str, label: str = "") -> Edge:
+def make_edge(source: Call, target: Call, kind: str, label: str = "") -> DependencyEdge:
     """An edge: one operation must come before another, and why."""
-    return Edge(source.invoke.index, target.invoke.index, kind, label)
+    return DependencyEdge(source.invoke.index, target.invoke.index, kind, label)
 
 
-def then(first: Call, second: Call, kind: str = "order") -> Edge:
+def zxid_edge(first: Call, second: Call, kind: str = "order") -> DependencyEdge:
     """An edge to an operation with a later zxid."""
-    return edge(first, second, kind, f"{zxid(first.position)}, then {zxid(second.position)}")
+    return make_edge(
+        first, second, kind, f"{format_zxid(first.position)}, then {format_zxid(second.position)}"
+    )
 
 
-def at_zxid(call: Call) -> str:
+def format_at_zxid(call: Call) -> str:
     """Where an operation took effect, for a sentence."""
-    return f"at zxid {zxid(call.position)}"
+    return f"at zxid {format_zxid(call.position)}"
 
 
-def who(call: Call) -> str:
+def format_process(call: Call) -> str:
     """The process, for a sentence."""
     return f"process {call.invoke.process}"
 
 
-def of_keys(first: Any, count: int) -> str:
+def keys_suffix(first_key: Any, count: int) -> str:
     """Which keys are wrong, for the end of a headline; nothing where there is only one object.
 
-    >>> of_keys("a", 1), of_keys(7, 3), of_keys(None, 1)
+    >>> keys_suffix("a", 1), keys_suffix(7, 3), keys_suffix(None, 1)
     (' (key "a")', ' (key 7 and 2 other keys)', '')
     """
-    if first is None or first is UNSET:
+    if first_key is None or first_key is UNSET:
         return ""
-    others = f" and {formatting.several(count - 1, 'other key')}" if count > 1 else ""
-    return f" (key {formatting.value(first)}{others})"
+    others = f" and {formatting.pluralize(count - 1, 'other key')}" if count > 1 else ""
+    return f" (key {formatting.format_value(first_key)}{others})"
 
 
-def in_all(count: int, what: str) -> str:
+def total_suffix(count: int, label: str) -> str:
     """How many there are, for the end of a sentence about the first.
 
-    >>> in_all(3, "such reads"), in_all(1, "such reads")
+    >>> total_suffix(3, "such reads"), total_suffix(1, "such reads")
     (' (3 such reads)', '')
     """
-    return f" ({count:,} {what})" if count > 1 else ""
+    return f" ({count:,} {label})" if count > 1 else ""

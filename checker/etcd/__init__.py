@@ -1,4 +1,4 @@
-"""etcd's promises, judged by the reports of its robustness tests (harness/history/formats/etcd.py).
+"""etcd's promises, judged by the reports of its robustness tests (harness/history/formats/etcd_report.py).
 
 The revision in each answer says where the operation belongs. So no order has to be found:
 `revision_order.py` compares revisions with real time, `replay.py` does all requests again on a

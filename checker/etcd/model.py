@@ -9,72 +9,82 @@ from sys import intern
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.history.formats.etcd import (
+from weaklink.harness.history.formats.etcd_report import (
     DELETE,
     PUT,
-    Done,
-    Found,
-    KeyValue,
-    Range,
-    Request,
-    Revoke,
-    Txn,
-    Value,
+    EtcdKeyValue,
+    LeaseRevokeRequest,
+    RangeRequest,
+    RangeResponse,
+    RequestBody,
+    TxnRequest,
+    TxnResponse,
+    ValueOrHash,
 )
 
-LONG = 20  # bytes of a value, from which a report has its hash
-_NOTHING, _DELETED, _ABSENT = Found(), Found(deleted=1), KeyValue()
+MIN_HASHED_BYTES = 20  # bytes of a value, from which a report has its hash
+_EMPTY_RESULT, _DELETED_RESULT, _ABSENT_KV = (
+    RangeResponse(),
+    RangeResponse(deleted=1),
+    EtcdKeyValue(),
+)
 
 
-class Change(Struct, frozen=True, gc=False):
+class KeyChange(Struct, frozen=True, gc=False):
     """What a revision did to a key; None is no key."""
 
     key: str
-    new: KeyValue | None
-    old: KeyValue | None
+    new: EtcdKeyValue | None
+    old: EtcdKeyValue | None
     old_lease: int
 
     @property
-    def effect(self) -> Effect:
+    def effect(self) -> KeyEffect:
         """The key, and the value that it got."""
         return self.key, self.new.value if self.new else None
 
 
-Effect = tuple[str, Value | None]
+KeyEffect = tuple[str, ValueOrHash | None]
 
 
-class Store:
+class EtcdModel:
     """Empty at revision 1. `log[r]` has the changes of revision r."""
 
     def __init__(self) -> None:
-        self.log: list[tuple[Change, ...]] = [(), ()]
-        self.now: dict[str, KeyValue] = {}
-        self.lease_of: dict[str, int] = {}
-        self._keys: list[str] = []  # sorted
-        self._leased: dict[int, set[str]] = defaultdict(set)
+        self.log: list[tuple[KeyChange, ...]] = [(), ()]
+        self.kvs: dict[str, EtcdKeyValue] = {}
+        self.lease_by_key: dict[str, int] = {}
+        self._sorted_keys: list[str] = []  # sorted
+        self._keys_by_lease: dict[int, set[str]] = defaultdict(set)
 
     @property
     def revision(self) -> int:
         """That of the last change."""
         return len(self.log) - 1
 
-    def read(self, asked: Range) -> Found:
+    def read_range(self, request: RangeRequest) -> RangeResponse:
         """The answer to a range, at the store's own revision."""
-        if asked.end:
-            first, to_the_end = bisect_left(self._keys, asked.start), asked.end == "\0"
-            end = len(self._keys) if to_the_end else bisect_left(self._keys, asked.end, first)
-            keys = self._keys[first : min(end, first + asked.limit) if asked.limit > 0 else end]
-            kvs, count = [self.now[key] for key in keys], end - first
+        if request.end:
+            first, is_unbounded = bisect_left(self._sorted_keys, request.start), request.end == "\0"
+            end = (
+                len(self._sorted_keys)
+                if is_unbounded
+                else bisect_left(self._sorted_keys, request.end, first)
+            )
+            keys = self._sorted_keys[
+                first : min(end, first + request.limit) if request.limit > 0 else end
+            ]
+            kvs, count = [self.kvs[key] for key in keys], end - first
         else:
-            kvs, count = ([self.now[asked.start]], 1) if asked.start in self.now else ([], 0)
-        if asked.keys_only:
-            kvs = [replace(kv, value=Value()) for kv in kvs]
-        return Found(tuple(kvs), count) if count else _NOTHING
+            kvs, count = ([self.kvs[request.start]], 1) if request.start in self.kvs else ([], 0)
+        if request.keys_only:
+            kvs = [replace(kv, value=ValueOrHash()) for kv in kvs]
+        return RangeResponse(tuple(kvs), count) if count else _EMPTY_RESULT
 
-    def fails(self, txn: Txn) -> bool:
+    def has_false_condition(self, txn: TxnRequest) -> bool:
         """Whether one of its conditions is false."""
         for condition in txn.conditions or ():
-            kv = self.now.get(condition.key, _ABSENT)
+            kv = self.kvs.get(condition.key, _ABSENT_KV)
             if condition.expected_version > 0:
                 if kv.version != condition.expected_version:
                     return True
@@ -82,75 +92,77 @@ class Store:
                 return True
         return False
 
-    def apply(self, request: Request) -> Done:
+    def apply(self, request: RequestBody) -> TxnResponse:
         """Do a transaction or a revocation, which makes a revision if it changes anything."""
-        changes: list[Change] = []
-        results: list[Found] = []
+        changes: list[KeyChange] = []
+        results: list[RangeResponse] = []
         failed = False
-        if isinstance(request, Revoke):
-            changes = [self._set(key, None, 0) for key in sorted(self._leased[request.lease])]
-        elif isinstance(request, Txn):
-            failed = self.fails(request)
+        if isinstance(request, LeaseRevokeRequest):
+            changes = [
+                self._set_key(key, None, 0) for key in sorted(self._keys_by_lease[request.lease])
+            ]
+        elif isinstance(request, TxnRequest):
+            failed = self.has_false_condition(request)
             for step in request.branch(failed):
-                result = _NOTHING
+                result = _EMPTY_RESULT
                 if step.type == PUT:
                     key = intern(step.put.key)
-                    version = self.now.get(key, _ABSENT).version + 1
-                    new = KeyValue(key, hashed(step.put.value), len(self.log), version)
-                    changes.append(self._set(key, new, step.put.lease))
+                    version = self.kvs.get(key, _ABSENT_KV).version + 1
+                    new = EtcdKeyValue(key, hash_if_long(step.put.value), len(self.log), version)
+                    changes.append(self._set_key(key, new, step.put.lease))
                 elif step.type != DELETE:
-                    result = self.read(step.range)
-                elif step.delete.key in self.now:
-                    changes.append(self._set(intern(step.delete.key), None, 0))
-                    result = _DELETED
+                    result = self.read_range(step.range)
+                elif step.delete.key in self.kvs:
+                    changes.append(self._set_key(intern(step.delete.key), None, 0))
+                    result = _DELETED_RESULT
                 results.append(result)
         if changes:
             self.log.append(tuple(changes))
-        return Done(failed, tuple(results))
+        return TxnResponse(failed, tuple(results))
 
     def rewind(self, revision: int) -> None:
         """Undo all changes after this revision."""
         while len(self.log) > revision + 1:
             for change in reversed(self.log.pop()):
-                self._set(change.key, change.old, change.old_lease)
+                self._set_key(change.key, change.old, change.old_lease)
 
-    def _set(self, key: str, new: KeyValue | None, lease: int) -> Change:
-        old, old_lease = self.now.pop(key, None), self.lease_of.pop(key, 0)
+    def _set_key(self, key: str, new: EtcdKeyValue | None, lease: int) -> KeyChange:
+        old, old_lease = self.kvs.pop(key, None), self.lease_by_key.pop(key, 0)
         if new is None:
-            del self._keys[bisect_left(self._keys, key)]
+            del self._sorted_keys[bisect_left(self._sorted_keys, key)]
         else:
-            self.now[key] = new
+            self.kvs[key] = new
             if old is None:
-                insort(self._keys, key)
+                insort(self._sorted_keys, key)
         if old_lease:
-            self._leased[old_lease].remove(key)
+            self._keys_by_lease[old_lease].remove(key)
         if lease:
-            self._leased[lease].add(key)
-            self.lease_of[key] = lease
-        return Change(key, new, old, old_lease)
+            self._keys_by_lease[lease].add(key)
+            self.lease_by_key[key] = lease
+        return KeyChange(key, new, old, old_lease)
 
 
-def hashed(value: Value) -> Value:
+def hash_if_long(value: ValueOrHash) -> ValueOrHash:
     """A long value as its hash (FNV-1a). Reports hash what is read, but not all that is put.
 
-    >>> hashed(Value("short")).hash, hashed(Value("The quick brown fox jumps over the lazy dog"))
+    >>> hash_if_long(ValueOrHash("short")).hash, hash_if_long(ValueOrHash("The quick brown fox jumps over the lazy dog"))
     (0, Value(value='', hash=76545936))
     """
     data = value.value.encode()
-    if len(data) < LONG:
+    if len(data) < MIN_HASHED_BYTES:
         return value
-    number = 0x811C9DC5
+    digest = 0x811C9DC5
     for byte in data:
-        number = (number ^ byte) * 0x01000193 & 0xFFFFFFFF
-    return Value(hash=number)
+        digest = (digest ^ byte) * 0x01000193 & 0xFFFFFFFF
+    return ValueOrHash(hash=digest)
 
 
-def agrees(expected: KeyValue | None, got: KeyValue | None) -> bool:
+def kv_matches(expected: EtcdKeyValue | None, actual: EtcdKeyValue | None) -> bool:
     """Whether a client saw a key as the store has it. Older reports do not say its version."""
-    if expected is None or got is None:
-        return expected is got
+    if expected is None or actual is None:
+        return expected is actual
     return (
-        expected.mod_revision == got.mod_revision
-        and got.version in (0, expected.version)
-        and (expected.value == got.value or expected.value == hashed(got.value))
+        expected.mod_revision == actual.mod_revision
+        and actual.version in (0, expected.version)
+        and (expected.value == actual.value or expected.value == hash_if_long(actual.value))
     )

@@ -15,243 +15,277 @@ from itertools import accumulate
 
 import numpy as np
 
-from weaklink.checker.etcd.violation import Discrepancy
-from weaklink.harness.history.formats.etcd import (
-    COMPACTED,
-    FUTURE,
+from weaklink.checker.etcd.violation import EtcdDiscrepancy
+from weaklink.harness.history.formats.etcd_report import (
+    COMPACTED_ERROR,
+    FUTURE_REVISION_ERROR,
     PUT,
-    Compact,
-    Done,
-    Grant,
-    Operation,
-    Output,
-    Range,
-    Report,
-    Request,
-    Revoke,
-    Txn,
+    CompactRequest,
+    EtcdOperation,
+    EtcdReport,
+    EtcdResponse,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    RangeRequest,
+    RequestBody,
+    TxnRequest,
+    TxnResponse,
 )
 
-EVER, NEVER = -(1 << 63), (1 << 63) - 1  # times before and after all others
+MINUS_INFINITY, INFINITY = -(1 << 63), (1 << 63) - 1  # times before and after all others
 
 
-class Timeline:
+class RevisionTimeline:
     """The operations of a report, by number, sorted by what they say of the revisions. Making it
     reads all of them once; `tick` is called for each, and may raise."""
 
-    def __init__(self, report: Report, tick: Callable[[], None]) -> None:
+    def __init__(self, report: EtcdReport, tick: Callable[[], None]) -> None:
         count = len(report.operations)
         self._report = report
-        self.most = count + 2  # a revision that so few requests cannot reach: higher ones are cut
-        self.call, self.returned = array("q"), array("q")  # of each operation
-        self.moment = array("q")  # of each operation; 0 where it has none
-        self.writer: dict[int, int] = {}  # by revision: the answered transaction that made it
-        self.unsure: dict[int, list[int]] = defaultdict(list)  # may have made their revision
+        # a revision that so few requests cannot reach: higher ones are cut
+        self.revision_limit = count + 2
+        self.call_time, self.return_time = array("q"), array("q")  # of each operation
+        self.slot = array("q")  # of each operation; 0 where it has none
+        self.writer_of: dict[int, int] = {}  # by revision: the answered transaction that made it
+        # may have made their revision
+        self.possible_writers: dict[int, list[int]] = defaultdict(list)
         self.readers: dict[int, list[int]] = defaultdict(list)  # by the revision that they read
-        self.unanswered: dict[int, Txn | Revoke] = {}
+        self.unanswered: dict[int, TxnRequest | LeaseRevokeRequest] = {}
         self.grants: dict[int, list[int]] = defaultdict(list)  # by lease
         self.revokes: dict[int, list[int]] = defaultdict(list)
         self.newest: tuple[int, int | None] = (0, None)  # revision, and who says so
-        self.forked = NEVER  # the first revision that two writes got
-        self.answers = 0
-        self.findings: list[Discrepancy] = []
-        self._served: list[tuple[int, int]] = []  # reads at a revision: it, and their number
+        self.first_duplicate = INFINITY  # the first revision that two writes got
+        self.response_count = 0
+        self.discrepancies: list[EtcdDiscrepancy] = []
+        # reads at a revision: it, and their number
+        self._historical_reads: list[tuple[int, int]] = []
         self._compactions: list[tuple[int, int]] = []
-        self._refused: list[tuple[int, int]] = []  # the compaction that they need at least
-        self._future: dict[int, int] = {}  # refused as too early, by number: the revision
-        for number in range(count):
+        self._compacted_errors: list[tuple[int, int]] = []  # the compaction that they need at least
+        self._future_errors: dict[int, int] = {}  # refused as too early, by number: the revision
+        for op_id in range(count):
             tick()
-            self._add(number, report.operation(number))
-        self._latest = np.full(2 * self.most + 3, EVER)  # the last call of each moment
-        np.maximum.at(self._latest, self.moment, self.call)
-        self._latest[0] = EVER
-        first = np.full(2 * self.most + 3, NEVER)
-        np.minimum.at(first, self.moment, self.returned)
-        for revision, number in self._compactions:
-            moment = self._found(revision)
-            first[moment] = min(first[moment], self.returned[number])
+            self._add_op(op_id, report.read_operation(op_id))
+        # the last call of each moment
+        self._last_call_by_slot = np.full(2 * self.revision_limit + 3, MINUS_INFINITY)
+        np.maximum.at(self._last_call_by_slot, self.slot, self.call_time)
+        self._last_call_by_slot[0] = MINUS_INFINITY
+        first_return = np.full(2 * self.revision_limit + 3, INFINITY)
+        np.minimum.at(first_return, self.slot, self.return_time)
+        for revision, op_id in self._compactions:
+            slot = self._read_slot(revision)
+            first_return[slot] = min(first_return[slot], self.return_time[op_id])
         # By when each moment was over: the first return of an operation there or later.
-        self.deadline = array("q", np.minimum.accumulate(first[::-1])[::-1].tobytes())
+        self.deadline = array("q", np.minimum.accumulate(first_return[::-1])[::-1].tobytes())
 
-    def out_of_order(self) -> list[Discrepancy]:
+    def check_real_time_order(self) -> list[EtcdDiscrepancy]:
         """The first operation that was called after one of a later moment had returned, as often as
         there are such operations."""
         late = [
-            (moment, self.call[number], number)
-            for number, moment in enumerate(self.moment)
-            if moment and self.call[number] > self.deadline[moment + 1]
+            (slot, self.call_time[op_id], op_id)
+            for op_id, slot in enumerate(self.slot)
+            if slot and self.call_time[op_id] > self.deadline[slot + 1]
         ]
-        return [self._too_old(min(late)[2])] * len(late) if late else []
+        return [self._explain_stale_response(min(late)[2])] * len(late) if late else []
 
-    def earliest(self, makers: Mapping[int, int]) -> array[int]:
-        """For each moment, the last call of an operation there or earlier. `makers` are the
+    def earliest_times(self, creators: Mapping[int, int]) -> array[int]:
+        """For each moment, the last call of an operation there or earlier. `creators` are the
         operations that are taken to have made revisions, by revision."""
-        latest = self._latest.copy()
-        for revision, number in makers.items():
-            latest[2 * revision] = self.call[number]
+        latest = self._last_call_by_slot.copy()
+        for revision, op_id in creators.items():
+            latest[2 * revision] = self.call_time[op_id]
         return array("q", np.maximum.accumulate(latest).tobytes())
 
-    def reach(self, watched: int) -> list[Discrepancy]:
+    def resolve_compactions(self, watched_revision: int) -> list[EtcdDiscrepancy]:
         """What is wrong with compactions, whoever made the revisions. A refusal may need an
-        unanswered compaction of a revision that nobody saw, nor `watched`: that becomes the
+        unanswered compaction of a revision that nobody saw, nor `watched_revision`: that becomes the
         `newest`."""
-        earliest, seen = self.earliest({}), max(self.newest[0], watched)
-        wrong = [*self.miscompacted(earliest, seen)]
-        beyond = sorted(one for one in self._compactions if seen < one[0] <= self.most)
-        if not (wrong and beyond) or any(self.miscompacted(earliest, beyond[-1][0])):
-            return wrong
-        enough = bisect_left(
-            beyond, True, key=lambda at: not any(self.miscompacted(earliest, at[0]))
+        earliest, max_observed = self.earliest_times({}), max(self.newest[0], watched_revision)
+        discrepancies = [*self.check_compactions(earliest, max_observed)]
+        unobserved = sorted(
+            compaction
+            for compaction in self._compactions
+            if max_observed < compaction[0] <= self.revision_limit
         )
-        self.newest = beyond[enough]
+        if not (discrepancies and unobserved) or any(
+            self.check_compactions(earliest, unobserved[-1][0])
+        ):
+            return discrepancies
+        i = bisect_left(
+            unobserved, True, key=lambda entry: not any(self.check_compactions(earliest, entry[0]))
+        )
+        self.newest = unobserved[i]
         return []
 
-    def miscompacted(self, earliest: array[int], reached: int) -> Iterator[Discrepancy]:
-        """What is wrong with compactions, if the store did not go beyond revision `reached`.
+    def check_compactions(
+        self, earliest: array[int], max_revision: int
+    ) -> Iterator[EtcdDiscrepancy]:
+        """What is wrong with compactions, if the store did not go beyond revision `max_revision`.
 
         Each is taken to happen as early as it can: after its own revision, after lower compactions,
         and after all reads that were served below it."""
-        sure = {revision for revision, number in self._compactions if self.returned[number] < NEVER}
-        happened = [(-1, EVER)]  # revision and time, of those that may have
-        latest, by, previous = EVER, -1, (-1, -1)
-        compactions = [(revision, False, number) for revision, number in self._compactions]
-        reads = [(revision, True, number) for revision, number in self._served]
-        for revision, is_read, number in sorted(compactions + reads):
-            moment = self.moment[number] if is_read else self._found(revision)
-            time = max(self.call[number], earliest[moment - 1])
-            if not is_read and self.returned[number] == NEVER:
-                if revision not in sure and revision <= reached:
-                    happened.append((revision, max(time, latest)))
+        acknowledged = {
+            revision for revision, op_id in self._compactions if self.return_time[op_id] < INFINITY
+        }
+        possible = [(-1, MINUS_INFINITY)]  # revision and time, of those that may have
+        latest, latest_op, previous = MINUS_INFINITY, -1, (-1, -1)
+        compactions = [(revision, False, op_id) for revision, op_id in self._compactions]
+        reads = [(revision, True, op_id) for revision, op_id in self._historical_reads]
+        for revision, is_read, op_id in sorted(compactions + reads):
+            slot = self.slot[op_id] if is_read else self._read_slot(revision)
+            time = max(self.call_time[op_id], earliest[slot - 1])
+            if not is_read and self.return_time[op_id] == INFINITY:
+                if revision not in acknowledged and revision <= max_revision:
+                    possible.append((revision, max(time, latest)))
                 continue
             if not is_read:
                 if revision == previous[0]:
-                    what = f"revision {revision} was compacted twice"
-                    yield Discrepancy("compaction", revision, what, (number, previous[1]))
-                elif latest > self.returned[number]:
-                    what = f"an older revision was served or compacted after compaction {revision}"
-                    yield Discrepancy("compaction", revision, what, (by, number))
-                elif time > self.returned[number]:
-                    what = f"revision {revision} was compacted before the store had reached it"
-                    yield Discrepancy("compaction", revision, what, (number,))
-                happened.append((revision, max(time, latest)))
-                previous = revision, number
+                    message = f"revision {revision} was compacted twice"
+                    yield EtcdDiscrepancy("compaction", revision, message, (op_id, previous[1]))
+                elif latest > self.return_time[op_id]:
+                    message = (
+                        f"an older revision was served or compacted after compaction {revision}"
+                    )
+                    yield EtcdDiscrepancy("compaction", revision, message, (latest_op, op_id))
+                elif time > self.return_time[op_id]:
+                    message = f"revision {revision} was compacted before the store had reached it"
+                    yield EtcdDiscrepancy("compaction", revision, message, (op_id,))
+                possible.append((revision, max(time, latest)))
+                previous = revision, op_id
             if time > latest:
-                latest, by = time, number
-        happened.sort()
-        soonest = [*accumulate((time for _, time in reversed(happened)), min, initial=NEVER)][::-1]
-        for revision, number in self._refused:
-            if soonest[bisect_left(happened, (revision, EVER))] > self.returned[number]:
-                what = f"a request was refused before anybody had compacted revision {revision}"
-                yield Discrepancy("compaction", revision, what, (number,))
+                latest, latest_op = time, op_id
+        possible.sort()
+        soonest = [*accumulate((time for _, time in reversed(possible)), min, initial=INFINITY)][
+            ::-1
+        ]
+        for revision, op_id in self._compacted_errors:
+            if soonest[bisect_left(possible, (revision, MINUS_INFINITY))] > self.return_time[op_id]:
+                message = f"a request was refused before anybody had compacted revision {revision}"
+                yield EtcdDiscrepancy("compaction", revision, message, (op_id,))
 
-    def _add(self, number: int, op: Operation) -> None:
-        request, out = op.input.request, op.output
-        is_lost = out.persisted or out.partial_response  # its answer; the request took effect
-        revision = out.persisted_revision or out.revision
-        is_unknown = out.error and not (is_lost and revision > 0)
-        self.call.append(op.call)
-        self.returned.append(NEVER if out.error or op.returned < op.call else op.returned)
-        self.moment.append(0)
+    def _add_op(self, op_id: int, op: EtcdOperation) -> None:
+        request, output = op.input.request, op.output
+        # its answer; the request took effect
+        is_response_lost = output.persisted or output.partial_response
+        revision = output.persisted_revision or output.revision
+        is_indeterminate = output.error and not (is_response_lost and revision > 0)
+        self.call_time.append(op.call)
+        self.return_time.append(INFINITY if output.error or op.returned < op.call else op.returned)
+        self.slot.append(0)
         if request is None:
             return
-        self.answers += not is_unknown
-        if out.client_error:
-            if isinstance(request, (Range, Compact)):
-                self._add_refused(number, request, out.client_error)
+        self.response_count += not is_indeterminate
+        if output.client_error:
+            if isinstance(request, (RangeRequest, CompactRequest)):
+                self._add_rejected(op_id, request, output.client_error)
             return
-        if type(request) is Compact:
-            if is_lost:  # it may have been refused
-                self.returned[number] = NEVER
-            self._compactions.append((request.revision, number))
-            if self.returned[number] < NEVER and request.revision > self.newest[0]:
-                self.newest = request.revision, number
+        if type(request) is CompactRequest:
+            if is_response_lost:  # it may have been refused
+                self.return_time[op_id] = INFINITY
+            self._compactions.append((request.revision, op_id))
+            if self.return_time[op_id] < INFINITY and request.revision > self.newest[0]:
+                self.newest = request.revision, op_id
             return
-        if type(request) is Grant:
-            self.grants[request.lease].append(number)
-        elif type(request) is Revoke:
-            self.revokes[request.lease].append(number)
-        if not is_unknown and revision > 0:
-            self._add_answered(number, request, None if is_lost else out, revision)
-        elif not (is_unknown or is_lost) and isinstance(request, (Range, Txn)):
-            self._wrong(0, "an answer has no revision", number)
-        elif isinstance(request, (Txn, Revoke)):
-            self.unanswered[number] = request
+        if type(request) is LeaseGrantRequest:
+            self.grants[request.lease].append(op_id)
+        elif type(request) is LeaseRevokeRequest:
+            self.revokes[request.lease].append(op_id)
+        if not is_indeterminate and revision > 0:
+            self._add_answered(op_id, request, None if is_response_lost else output, revision)
+        elif not (is_indeterminate or is_response_lost) and isinstance(
+            request, (RangeRequest, TxnRequest)
+        ):
+            self._add_discrepancy(0, "an answer has no revision", op_id)
+        elif isinstance(request, (TxnRequest, LeaseRevokeRequest)):
+            self.unanswered[op_id] = request
 
-    def _add_refused(self, number: int, request: Range | Compact, error: str) -> None:
-        if COMPACTED in error:
-            self._refused.append((request.revision + isinstance(request, Range), number))
-        elif FUTURE in error:  # at the moment before that revision, or at any earlier one
-            self._future[number] = request.revision
-            self.moment[number], self.returned[number] = self._found(request.revision - 1), NEVER
+    def _add_rejected(self, op_id: int, request: RangeRequest | CompactRequest, error: str) -> None:
+        if COMPACTED_ERROR in error:
+            self._compacted_errors.append(
+                (request.revision + isinstance(request, RangeRequest), op_id)
+            )
+        elif (
+            FUTURE_REVISION_ERROR in error
+        ):  # at the moment before that revision, or at any earlier one
+            self._future_errors[op_id] = request.revision
+            self.slot[op_id], self.return_time[op_id] = (
+                self._read_slot(request.revision - 1),
+                INFINITY,
+            )
             if request.revision <= 1:
-                self._wrong(1, f"revision {request.revision} was refused as a future one", number)
+                self._add_discrepancy(
+                    1, f"revision {request.revision} was refused as a future one", op_id
+                )
 
     def _add_answered(
-        self, number: int, request: Request, out: Output | None, revision: int
+        self, op_id: int, request: RequestBody, output: EtcdResponse | None, revision: int
     ) -> None:
-        """An operation whose revision is known; `out` is None where the rest of its answer is
+        """An operation whose revision is known; `output` is None where the rest of its answer is
         lost."""
         if revision > self.newest[0]:
-            self.newest = revision, number
-        self.moment[number] = self._found(revision)
-        if type(request) is Txn and out:
-            if not (out.txn and _has_written(request, out.txn)):
-                self.readers[revision].append(number)
+            self.newest = revision, op_id
+        self.slot[op_id] = self._read_slot(revision)
+        if type(request) is TxnRequest and output:
+            if not (output.txn and _txn_has_written(request, output.txn)):
+                self.readers[revision].append(op_id)
                 return
-            self.moment[number] -= revision < self.most
+            self.slot[op_id] -= revision < self.revision_limit
             if revision == 1:
-                self._wrong(1, "a write did not raise the revision", number)
-            elif (other := self.writer.setdefault(revision, number)) != number:
-                self.forked = min(self.forked, revision)
-                both = sorted((number, other), key=self.call.__getitem__, reverse=True)
-                self._wrong(revision, f"two writes got revision {revision}", *both)
-        elif type(request) is Range:
+                self._add_discrepancy(1, "a write did not raise the revision", op_id)
+            elif (other := self.writer_of.setdefault(revision, op_id)) != op_id:
+                self.first_duplicate = min(self.first_duplicate, revision)
+                both = sorted((op_id, other), key=self.call_time.__getitem__, reverse=True)
+                self._add_discrepancy(revision, f"two writes got revision {revision}", *both)
+        elif type(request) is RangeRequest:
             if request.revision > revision:
-                what = f"revision {request.revision} was read while the store was at {revision}"
-                self._wrong(revision, what, number)
-            elif out and request.revision > 0:
-                self.readers[request.revision].append(number)
-                self._served.append((request.revision, number))
-            elif out:
-                self.readers[revision].append(number)
-        elif type(request) is not Grant:
-            self.unsure[revision].append(number)
+                message = f"revision {request.revision} was read while the store was at {revision}"
+                self._add_discrepancy(revision, message, op_id)
+            elif output and request.revision > 0:
+                self.readers[request.revision].append(op_id)
+                self._historical_reads.append((request.revision, op_id))
+            elif output:
+                self.readers[revision].append(op_id)
+        elif type(request) is not LeaseGrantRequest:
+            self.possible_writers[revision].append(op_id)
 
-    def _wrong(self, revision: int, what: str, *numbers: int) -> None:
-        self.findings.append(Discrepancy("revision", revision, what, numbers))
+    def _add_discrepancy(self, revision: int, message: str, *op_ids: int) -> None:
+        self.discrepancies.append(EtcdDiscrepancy("revision", revision, message, op_ids))
 
-    def _found(self, revision: int) -> int:
+    def _read_slot(self, revision: int) -> int:
         """The moment of operations that found this revision."""
-        return 2 * max(1, min(revision, self.most)) + 1
+        return 2 * max(1, min(revision, self.revision_limit)) + 1
 
-    def _returned_at(self, time: int, after: int) -> int:
-        """An operation that returned at this time, and shows a later moment than `after`."""
-        later = [n for revision, n in self._compactions if self._found(revision) > after]
-        later += [n for n, moment in enumerate(self.moment) if moment > after]
-        return next(n for n in later if self.returned[n] == time)
+    def _find_op_returned_at(self, time: int, after_slot: int) -> int:
+        """An operation that returned at this time, and shows a later moment than `after_slot`."""
+        later = [n for revision, n in self._compactions if self._read_slot(revision) > after_slot]
+        later += [n for n, slot in enumerate(self.slot) if slot > after_slot]
+        return next(n for n in later if self.return_time[n] == time)
 
-    def _too_old(self, number: int) -> Discrepancy:
-        moment = self.moment[number]
-        revision, other = moment // 2, self._returned_at(self.deadline[moment + 1], moment)
-        op, before = self._report.operation(number), self._report.operation(other)
-        compact, out = before.input.compact, before.output
-        known = compact.revision if compact else out.persisted_revision or out.revision
-        needed = known + (moment % 2 == 0)
-        got = f"revision {revision}"
-        if number in self._future:
-            got = f"the refusal of {self._future[number]} as a future revision"
-        return Discrepancy(
+    def _explain_stale_response(self, op_id: int) -> EtcdDiscrepancy:
+        slot = self.slot[op_id]
+        revision, other = slot // 2, self._find_op_returned_at(self.deadline[slot + 1], slot)
+        op, earlier_op = self._report.read_operation(op_id), self._report.read_operation(other)
+        compact, earlier_output = earlier_op.input.compact, earlier_op.output
+        earlier_revision = (
+            compact.revision
+            if compact
+            else earlier_output.persisted_revision or earlier_output.revision
+        )
+        min_revision = earlier_revision + (slot % 2 == 0)
+        actual = f"revision {revision}"
+        if op_id in self._future_errors:
+            actual = f"the refusal of {self._future_errors[op_id]} as a future revision"
+        return EtcdDiscrepancy(
             "linearizable",
             revision,
-            f"a request was sent after another had been answered at revision {known}",
-            (number, other),
+            f"a request was sent after another had been answered at revision {earlier_revision}",
+            (op_id, other),
             key=op.input.range.start if op.input.range else None,
-            expected=f"revision {needed} or later",
-            got=got,
+            expected=f"revision {min_revision} or later",
+            actual=actual,
         )
 
 
-def _has_written(txn: Txn, done: Done) -> bool:
+def _txn_has_written(txn: TxnRequest, response: TxnResponse) -> bool:
     """Whether a transaction changed something, by its own answer."""
-    has_put = any(step.type == PUT for step in txn.branch(done.failure))
-    return has_put or any(result.deleted for result in done.results or ())
+    has_put = any(step.type == PUT for step in txn.branch(response.failure))
+    return has_put or any(result.deleted for result in response.results or ())

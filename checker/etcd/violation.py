@@ -6,26 +6,26 @@ from json import dumps
 
 from msgspec import Struct
 
-from weaklink.checker.base.violation import Rule, Violation
-from weaklink.harness.base.durations import show
-from weaklink.harness.base.errors import shortened
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.history.formats.etcd import (
+from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formats.etcd_report import (
     DELETE,
     PUT,
-    Compact,
-    Grant,
-    KeyValue,
-    Operation,
-    Place,
-    Range,
-    Report,
-    Request,
-    Revoke,
-    Step,
-    Txn,
-    Value,
-    Watched,
+    CompactRequest,
+    EtcdKeyValue,
+    EtcdOperation,
+    EtcdReport,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    RangeRequest,
+    ReportLocation,
+    RequestBody,
+    TxnOperation,
+    TxnRequest,
+    ValueOrHash,
+    WatchRequest,
 )
 
 # Each promise by its name, which for watches is etcd's own, and what it means that it is broken.
@@ -49,129 +49,141 @@ HEADLINES = {
 }
 
 
-class Discrepancy(Struct, frozen=True):
+class EtcdDiscrepancy(Struct, frozen=True):
     """What the replay finds: a promise that seems broken, first at `revision`. Only one that is
     sure becomes a violation.
 
-    `operations` are the numbers of those that show it, the accused first.
+    `op_ids` are the numbers of those that show it, the accused first.
     `watch` is the number of a watch and that of its response, from 1.
-    `is_sure` says whether it holds whichever unanswered requests took effect; None where that
+    `is_certain` says whether it holds whichever unanswered requests took effect; None where that
     depends on whether these were in doubt before its revision."""
 
-    promise: str
+    guarantee: str
     revision: int
-    what: str
-    operations: tuple[int, ...] = ()
+    message: str
+    op_ids: tuple[int, ...] = ()
     key: str | None = None
     expected: str = ""
-    got: str = ""
-    is_sure: bool | None = None
+    actual: str = ""
+    is_certain: bool | None = None
     watch: tuple[int, int] | None = None
 
     @property
     def violation(self) -> Violation:
         """The promise, what happened, and what should have."""
-        compared = f": expected {self.expected}, got {self.got}" if self.expected else ""
-        rule = Rule(Code.ETCD_GUARANTEE_VIOLATED, self.promise, HEADLINES[self.promise])
-        fields = {"guarantee": self.promise, "revision": self.revision, "key": self.key}
-        return Violation(rule, self.what + compared, fields=fields).named
+        comparison = f": expected {self.expected}, got {self.actual}" if self.expected else ""
+        rule = ConsistencyRule(
+            FindingCode.ETCD_GUARANTEE_VIOLATED, self.guarantee, HEADLINES[self.guarantee]
+        )
+        fields = {"guarantee": self.guarantee, "revision": self.revision, "key": self.key}
+        return Violation(rule, self.message + comparison, fields=fields).with_rule_name
 
 
-def told(report: Report, finding: Discrepancy, times: int) -> dict[str, object]:
+def serialize_discrepancy(
+    report: EtcdReport, discrepancy: EtcdDiscrepancy, count: int
+) -> dict[str, object]:
     """A finding as plain data, with the places in the report's files that show it."""
-    places: list[tuple[Place, str | int, str]] = []
-    if finding.watch:
-        number, response = finding.watch
-        what = f"{_watch(report.watch(number)[0])}, response {response}"
-        places.append((report.watches.place(number), "", what))
-    for number in finding.operations:
-        op = report.operation(number)
-        places.append((report.operations.place(number), op.output.member, _operation(op)))
+    locations: list[tuple[ReportLocation, str | int, str]] = []
+    if discrepancy.watch:
+        index, response = discrepancy.watch
+        description = f"{_format_watch(report.read_watch(index)[0])}, response {response}"
+        locations.append((report.watches.locate(index), "", description))
+    for index in discrepancy.op_ids:
+        op = report.read_operation(index)
+        locations.append((report.operations.locate(index), op.output.member, _format_operation(op)))
     return {
-        "promise": finding.promise,
-        "sentence": finding.violation.words,
-        "times": times,
-        "revision": finding.revision,
-        "key": finding.key,
-        "expected": finding.expected or None,
-        "got": finding.got or None,
+        "promise": discrepancy.guarantee,
+        "sentence": discrepancy.violation.message,
+        "times": count,
+        "revision": discrepancy.revision,
+        "key": discrepancy.key,
+        "expected": discrepancy.expected or None,
+        "got": discrepancy.actual or None,
         "places": [
             {
-                "file": place.file,
-                "line": place.line,
-                "client": place.client,
+                "file": location.file,
+                "line": location.line,
+                "client": location.client,
                 "member": None if member in ("", "0", 0) else str(member),
-                "what": what,
+                "what": description,
             }
-            for place, member, what in places
+            for location, member, description in locations
         ],
     }
 
 
-def quoted(text: str) -> str:
+def quote_text(text: str) -> str:
     """A key or value, in quotes."""
-    return dumps(shortened(text, 100), ensure_ascii=False)
+    return dumps(truncate_middle(text, 100), ensure_ascii=False)
 
 
-def held(kv: KeyValue | None) -> str:
+def format_kv(kv: EtcdKeyValue | None) -> str:
     """What a key holds.
 
-    >>> held(KeyValue("a", Value("1"), 5, 2)), held(None)
+    >>> format_kv(EtcdKeyValue("a", ValueOrHash("1"), 5, 2)), format_kv(None)
     ('"1" (mod revision 5, version 2)', 'no key')
     """
     if kv is None:
         return "no key"
     version = f", version {kv.version}" if kv.version else ""
-    return f"{_value(kv.value)} (mod revision {kv.mod_revision}{version})"
+    return f"{_format_value(kv.value)} (mod revision {kv.mod_revision}{version})"
 
 
-def change(key: str, value: Value | None) -> str:
+def format_change(key: str, value: ValueOrHash | None) -> str:
     """A put, or a delete where there is no value."""
-    return f"delete {quoted(key)}" if value is None else f"put {quoted(key)} = {_value(value)}"
+    return (
+        f"delete {quote_text(key)}"
+        if value is None
+        else f"put {quote_text(key)} = {_format_value(value)}"
+    )
 
 
-def _value(value: Value) -> str:
-    return f"hash {value.hash}" if value.hash else quoted(value.value)
+def _format_value(value: ValueOrHash) -> str:
+    return f"hash {value.hash}" if value.hash else quote_text(value.value)
 
 
-def _watch(asked: Watched) -> str:
-    start = f" from revision {asked.revision}" if asked.revision else ""
-    return f"watch {'prefix ' * asked.with_prefix}{quoted(asked.key)}{start}"
+def _format_watch(request: WatchRequest) -> str:
+    start = f" from revision {request.revision}" if request.revision else ""
+    return f"watch {'prefix ' * request.with_prefix}{quote_text(request.key)}{start}"
 
 
-def _operation(op: Operation) -> str:
-    out = op.output
-    revision = out.persisted_revision or out.revision
-    answer = f"revision {revision}" if revision > 0 else "persisted" if out.persisted else "ok"
-    if error := out.error or out.client_error:
-        answer = f"error {quoted(error)}"
-    return f"{_request(op.input.request)} -> {answer} ({show(op.call)} to {show(op.returned)})"
+def _format_operation(op: EtcdOperation) -> str:
+    output = op.output
+    revision = output.persisted_revision or output.revision
+    outcome = f"revision {revision}" if revision > 0 else "persisted" if output.persisted else "ok"
+    if error := output.error or output.client_error:
+        outcome = f"error {quote_text(error)}"
+    return f"{_format_request(op.input.request)} -> {outcome} ({format_duration(op.call)} to {format_duration(op.returned)})"
 
 
-def _request(request: Request) -> str:
-    if isinstance(request, Range):
-        end = f" to {quoted(request.end)}" if request.end else ""
+def _format_request(request: RequestBody) -> str:
+    if isinstance(request, RangeRequest):
+        end = f" to {quote_text(request.end)}" if request.end else ""
         limit = f" limit {request.limit}" if request.limit else ""
         revision = f" at revision {request.revision}" if request.revision else ""
-        return f"range {quoted(request.start)}{end}{limit}{revision}"
-    if isinstance(request, Txn):
-        then, otherwise = (", ".join(map(_step, request.branch(f))) for f in (False, True))
+        return f"range {quote_text(request.start)}{end}{limit}{revision}"
+    if isinstance(request, TxnRequest):
+        on_success, on_failure = (
+            ", ".join(map(_format_txn_step, request.branch(f))) for f in (False, True)
+        )
         conditions = " and ".join(
-            f"version({quoted(one.key)}) = {one.expected_version}"
-            if one.expected_version
-            else f"mod_revision({quoted(one.key)}) = {one.expected_revision}"
-            for one in request.conditions or ()
+            f"version({quote_text(cond.key)}) = {cond.expected_version}"
+            if cond.expected_version
+            else f"mod_revision({quote_text(cond.key)}) = {cond.expected_revision}"
+            for cond in request.conditions or ()
         )
         if not conditions:
-            return then
-        return f"if {conditions} then {then or 'nothing'} else {otherwise or 'nothing'}"
-    if isinstance(request, Grant | Revoke):
-        return f"{'grant' if isinstance(request, Grant) else 'revoke'} lease {request.lease}"
-    return f"compact {request.revision}" if isinstance(request, Compact) else "defragment"
+            return on_success
+        return f"if {conditions} then {on_success or 'nothing'} else {on_failure or 'nothing'}"
+    if isinstance(request, LeaseGrantRequest | LeaseRevokeRequest):
+        return f"{'grant' if isinstance(request, LeaseGrantRequest) else 'revoke'} lease {request.lease}"
+    return f"compact {request.revision}" if isinstance(request, CompactRequest) else "defragment"
 
 
-def _step(step: Step) -> str:
+def _format_txn_step(step: TxnOperation) -> str:
     if step.type == PUT:
         lease = f" with lease {step.put.lease}" if step.put.lease else ""
-        return change(step.put.key, step.put.value) + lease
-    return change(step.delete.key, None) if step.type == DELETE else _request(step.range)
+        return format_change(step.put.key, step.put.value) + lease
+    return (
+        format_change(step.delete.key, None) if step.type == DELETE else _format_request(step.range)
+    )

@@ -14,49 +14,60 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from weaklink.checker.etcd.model import Change, Effect, agrees, hashed
-from weaklink.checker.etcd.violation import Discrepancy, change, held, quoted
-from weaklink.harness.history.formats.etcd import PUT, Event, Report, Watched
+from weaklink.checker.etcd.model import KeyChange, KeyEffect, hash_if_long, kv_matches
+from weaklink.checker.etcd.violation import EtcdDiscrepancy, format_change, format_kv, quote_text
+from weaklink.harness.history.formats.etcd_report import (
+    PUT,
+    EtcdReport,
+    EtcdWatchEvent,
+    WatchRequest,
+)
 
-Log = Sequence[tuple[Change, ...]]
-Sight = tuple[Watched, frozenset[Effect]]  # all that a watch of these keys saw of a revision
+ChangeLog = Sequence[tuple[KeyChange, ...]]
+# all that a watch of these keys saw of a revision
+WatchObservation = tuple[WatchRequest, frozenset[KeyEffect]]
 
-EVERYTHING = Watched(with_prefix=True)
-_REVISION = attrgetter("revision")
+ALL_KEYS = WatchRequest(with_prefix=True)
+_get_revision = attrgetter("revision")
 
 
-class Told:
-    """What all watches of a report were told. `sights` has, for the revisions that are not
+class EtcdWatchChecker:
+    """What all watches of a report were told. `observations` has, for the revisions that are not
     `answered`, each different sight with the first response that had it. `newest` is the highest
     revision that was mentioned, and where. `tick` is called often, and may raise."""
 
-    def __init__(self, report: Report, answered: Container[int], tick: Callable[[], None]) -> None:
-        self._report, self._answered, self._tick = report, answered, tick
-        self.sights: dict[int, dict[Sight, tuple[int, int]]] = defaultdict(dict)
+    def __init__(
+        self, report: EtcdReport, known_revisions: Container[int], tick: Callable[[], None]
+    ) -> None:
+        self._report, self._known_revisions, self._tick = report, known_revisions, tick
+        self.observations: dict[int, dict[WatchObservation, tuple[int, int]]] = defaultdict(dict)
         self.newest: tuple[int, tuple[int, int] | None] = (1, None)
-        self.events = 0
-        self._sound: list[int] = []  # watches in which `read` found nothing wrong
-        self._says_create = False
+        self.event_count = 0
+        self._consistent_watches: list[int] = []  # watches in which `read` found nothing wrong
+        self._has_is_create = False
 
-    def read(self) -> Iterator[Discrepancy]:
+    def check_responses(self) -> Iterator[EtcdDiscrepancy]:
         """The first promise that each watch breaks by its own responses."""
-        for number in range(len(self._report.watches)):
-            if finding := self._read(number):
-                yield finding
+        for watch_id in range(len(self._report.watches)):
+            if discrepancy := self._check_watch(watch_id):
+                yield discrepancy
             else:
-                self._sound.append(number)
+                self._consistent_watches.append(watch_id)
 
-    def compare(self, log: Log) -> Iterator[Discrepancy]:
+    def compare_with_log(self, log: ChangeLog) -> Iterator[EtcdDiscrepancy]:
         """Where each of the other watches first differs from the log, as far as that goes."""
-        return filter(None, (self._compare(number, log) for number in self._sound))
+        return filter(
+            None, (self._compare_watch(watch_id, log) for watch_id in self._consistent_watches)
+        )
 
-    def _read(self, number: int) -> Discrepancy | None:
-        asked, responses = self._report.watch(number)
+    def _check_watch(self, watch_id: int) -> EtcdDiscrepancy | None:
+        request, responses = self._report.read_watch(watch_id)
         last = progress = 0  # revisions of the last event, and of the last notification
         keys: set[str] = set()  # of the last revision, in this response
-        seen: dict[tuple[int, int], list[Event]] = defaultdict(list)  # by revision and response
-        newest, start = self.newest, max(asked.revision, 2)
-        for nth, response in enumerate(responses, 1):
+        # by revision and response
+        gap_events: dict[tuple[int, int], list[EtcdWatchEvent]] = defaultdict(list)
+        newest, start = self.newest, max(request.revision, 2)
+        for response_no, response in enumerate(responses, 1):
             self._tick()
             keys.clear()
             for event in response.events or ():
@@ -64,113 +75,173 @@ class Told:
                 if revision > last:
                     keys.clear()
                 is_next = revision > last or (revision == last and keys and event.key not in keys)
-                if not (is_next and progress < revision >= start and asked.covers(event.key)):
-                    return self._misplaced(number, nth, asked, event, last, progress)
+                if not (is_next and progress < revision >= start and request.covers_key(event.key)):
+                    return self._explain_misplaced_event(
+                        watch_id, response_no, request, event, last, progress
+                    )
                 keys.add(event.key)
                 last = revision
-                self.events += 1
-                self._says_create |= event.is_create is not None
-                if revision not in self._answered:
-                    seen[revision, nth].append(event)
+                self.event_count += 1
+                self._has_is_create |= event.is_create is not None
+                if revision not in self._known_revisions:
+                    gap_events[revision, response_no].append(event)
             if response.is_progress_notify:
                 if response.revision < max(last, progress):
-                    what = f"a progress notification for revision {response.revision} came after "
-                    what += f"an event of {last}" if last > progress else f"one for {progress}"
-                    return Discrepancy("bookmarkable", response.revision, what, watch=(number, nth))
+                    message = (
+                        f"a progress notification for revision {response.revision} came after "
+                    )
+                    message += f"an event of {last}" if last > progress else f"one for {progress}"
+                    return EtcdDiscrepancy(
+                        "bookmarkable", response.revision, message, watch=(watch_id, response_no)
+                    )
                 progress = response.revision
             if last > newest[0] or progress > newest[0]:
-                newest = (last if last > progress else progress), (number, nth)
-        self.newest, covered = newest, Watched(asked.key, with_prefix=asked.with_prefix)
-        for (revision, nth), events in seen.items():
-            sight = covered, frozenset(map(_effect, events))
-            self.sights[revision].setdefault(sight, (number, nth))
+                newest = (last if last > progress else progress), (watch_id, response_no)
+        self.newest, key_range = newest, WatchRequest(request.key, with_prefix=request.with_prefix)
+        for (revision, response_no), events in gap_events.items():
+            observation = key_range, frozenset(map(_event_effect, events))
+            self.observations[revision].setdefault(observation, (watch_id, response_no))
         return None
 
-    def _misplaced(
-        self, number: int, nth: int, asked: Watched, event: Event, last: int, progress: int
-    ) -> Discrepancy:
+    def _explain_misplaced_event(
+        self,
+        watch_id: int,
+        response_no: int,
+        request: WatchRequest,
+        event: EtcdWatchEvent,
+        last: int,
+        progress: int,
+    ) -> EtcdDiscrepancy:
         """Why an event cannot come in this response."""
         revision = event.revision
-        so_far = islice(self._report.watch(number)[1], nth)
-        told = (other for response in so_far for other in response.events or ())
-        if not asked.covers(event.key):
-            promise, how = "filter", f"came to a watch of {quoted(asked.key)}"
-        elif sum((other.key, other.revision) == (event.key, revision) for other in told) > 1:
-            promise, how = "unique", "came twice"
+        responses = islice(self._report.read_watch(watch_id)[1], response_no)
+        delivered = (other for response in responses for other in response.events or ())
+        if not request.covers_key(event.key):
+            guarantee, problem = "filter", f"came to a watch of {quote_text(request.key)}"
+        elif sum((other.key, other.revision) == (event.key, revision) for other in delivered) > 1:
+            guarantee, problem = "unique", "came twice"
         elif revision < last:
-            promise, how = "ordered", f"came after an event of revision {last}"
-        elif revision < max(asked.revision, 2):
-            promise, how = "resumable", f"came to a watch from revision {asked.revision}"
+            guarantee, problem = "ordered", f"came after an event of revision {last}"
+        elif revision < max(request.revision, 2):
+            guarantee, problem = "resumable", f"came to a watch from revision {request.revision}"
         elif revision == last:
-            promise, how = "atomic", "came in a later response than the rest of that revision"
+            guarantee, problem = "atomic", "came in a later response than the rest of that revision"
         else:
-            promise, how = "bookmarkable", f"came after a progress notification for {progress}"
-        what = f"{change(*_effect(event))} of revision {revision} {how}"
-        return Discrepancy(promise, revision, what, key=event.key, watch=(number, nth))
+            guarantee, problem = (
+                "bookmarkable",
+                f"came after a progress notification for {progress}",
+            )
+        message = f"{format_change(*_event_effect(event))} of revision {revision} {problem}"
+        return EtcdDiscrepancy(
+            guarantee, revision, message, key=event.key, watch=(watch_id, response_no)
+        )
 
-    def _compare(self, number: int, log: Log) -> Discrepancy | None:
-        asked, responses = self._report.watch(number)
-        due = max(asked.revision, 0)  # the next revision to be told of; 0 where any may be
-        for nth, response in enumerate(responses, 1):
+    def _compare_watch(self, watch_id: int, log: ChangeLog) -> EtcdDiscrepancy | None:
+        request, responses = self._report.read_watch(watch_id)
+        # the next revision to be told of; 0 where any may be
+        next_revision = max(request.revision, 0)
+        for response_no, response in enumerate(responses, 1):
             self._tick()
-            for revision, events in groupby(response.events or (), _REVISION):
-                if 0 < due < revision and (missed := _missed(asked, log, due, revision)):
-                    got = f"{change(*_effect(next(events)))} of revision {revision}"
-                    promise = "resumable" if due == asked.revision else "reliable"
-                    return replace(missed, promise=promise, got=got, watch=(number, nth))
+            for revision, events in groupby(response.events or (), _get_revision):
+                if 0 < next_revision < revision and (
+                    missed := _find_missed_change(request, log, next_revision, revision)
+                ):
+                    actual = f"{format_change(*_event_effect(next(events)))} of revision {revision}"
+                    guarantee = "resumable" if next_revision == request.revision else "reliable"
+                    return replace(
+                        missed, guarantee=guarantee, actual=actual, watch=(watch_id, response_no)
+                    )
                 if revision >= len(log):
                     return None
-                if wrong := self._differs(asked, events, log, revision):
-                    return replace(wrong, watch=(number, nth))
-                due = revision + 1
+                if mismatch := self._compare_revision(request, events, log, revision):
+                    return replace(mismatch, watch=(watch_id, response_no))
+                next_revision = revision + 1
             if response.is_progress_notify:
-                if due and (missed := _missed(asked, log, due, response.revision + 1)):
-                    got = f"a progress notification for revision {response.revision}"
-                    return replace(missed, got=got, watch=(number, nth))
-                due = max(due, response.revision + 1)
+                if next_revision and (
+                    missed := _find_missed_change(
+                        request, log, next_revision, response.revision + 1
+                    )
+                ):
+                    actual = f"a progress notification for revision {response.revision}"
+                    return replace(missed, actual=actual, watch=(watch_id, response_no))
+                next_revision = max(next_revision, response.revision + 1)
         return None
 
-    def _differs(
-        self, asked: Watched, events: Iterable[Event], log: Log, at: int
-    ) -> Discrepancy | None:
+    def _compare_revision(
+        self, request: WatchRequest, events: Iterable[EtcdWatchEvent], log: ChangeLog, revision: int
+    ) -> EtcdDiscrepancy | None:
         """How the events of a revision differ from its changes, whatever their order."""
-        left = {one.key: one for one in log[at]}
+        remaining = {entry.key: entry for entry in log[revision]}
         for event in events:
-            key, one = event.key, left.pop(event.key, None)
+            key, entry = event.key, remaining.pop(event.key, None)
             value = event.value if event.type == PUT else None
-            if one is None or (
-                (one.new and one.new.value) != value and one.effect != _effect(event)
+            if entry is None or (
+                (entry.new and entry.new.value) != value and entry.effect != _event_effect(event)
             ):
-                expected = change(*one.effect) if one else f"no change of {quoted(key)}"
-                what = f"an event of revision {at} never happened"
-                return Discrepancy("reliable", at, what, (), key, expected, change(*_effect(event)))
+                expected = (
+                    format_change(*entry.effect) if entry else f"no change of {quote_text(key)}"
+                )
+                message = f"an event of revision {revision} never happened"
+                return EtcdDiscrepancy(
+                    "reliable",
+                    revision,
+                    message,
+                    (),
+                    key,
+                    expected,
+                    format_change(*_event_effect(event)),
+                )
             # A compaction may have taken the previous value away, so it may be missing.
-            if (previous := event.prev_value) and not agrees(one.old, previous):
-                what = f"the value of {quoted(key)} before revision {at} is wrong"
-                return Discrepancy("prev-value", at, what, (), key, held(one.old), held(previous))
-            if self._says_create and bool(event.is_create) != (one.old is None):
-                what = f"{change(*one.effect)} of revision {at} has the wrong IsCreate"
-                said = ("true", "false") if one.old is None else ("false", "true")
-                return Discrepancy("is-create", at, what, (), key, *said)
-        for key, one in left.items():
-            if asked.covers(key):
-                what = f"a part of revision {at} is missing"
-                return Discrepancy(
-                    "atomic", at, what, (), key, change(*one.effect), "no such event"
+            if (previous := event.prev_value) and not kv_matches(entry.old, previous):
+                message = f"the value of {quote_text(key)} before revision {revision} is wrong"
+                return EtcdDiscrepancy(
+                    "prev-value",
+                    revision,
+                    message,
+                    (),
+                    key,
+                    format_kv(entry.old),
+                    format_kv(previous),
+                )
+            if self._has_is_create and bool(event.is_create) != (entry.old is None):
+                message = (
+                    f"{format_change(*entry.effect)} of revision {revision} has the wrong IsCreate"
+                )
+                flags = ("true", "false") if entry.old is None else ("false", "true")
+                return EtcdDiscrepancy("is-create", revision, message, (), key, *flags)
+        for key, entry in remaining.items():
+            if request.covers_key(key):
+                message = f"a part of revision {revision} is missing"
+                return EtcdDiscrepancy(
+                    "atomic",
+                    revision,
+                    message,
+                    (),
+                    key,
+                    format_change(*entry.effect),
+                    "no such event",
                 )
         return None
 
 
-def _missed(asked: Watched, log: Log, first: int, end: int) -> Discrepancy | None:
+def _find_missed_change(
+    request: WatchRequest, log: ChangeLog, start: int, end: int
+) -> EtcdDiscrepancy | None:
     """The first change of a watch's keys from one revision up to another, as one that it missed."""
-    for revision in range(first, min(end, len(log))):
-        for one in log[revision]:
-            if asked.covers(one.key):
-                what, missed = f"the watch missed revision {revision}", change(*one.effect)
-                is_sure = (asked.with_prefix and not asked.key) or None  # any change would do
-                return Discrepancy("reliable", revision, what, (), one.key, missed, is_sure=is_sure)
+    for revision in range(start, min(end, len(log))):
+        for entry in log[revision]:
+            if request.covers_key(entry.key):
+                message, missed = (
+                    f"the watch missed revision {revision}",
+                    format_change(*entry.effect),
+                )
+                # any change would do
+                is_certain = (request.with_prefix and not request.key) or None
+                return EtcdDiscrepancy(
+                    "reliable", revision, message, (), entry.key, missed, is_certain=is_certain
+                )
     return None
 
 
-def _effect(event: Event) -> Effect:
-    return event.key, hashed(event.value) if event.type == PUT else None
+def _event_effect(event: EtcdWatchEvent) -> KeyEffect:
+    return event.key, hash_if_long(event.value) if event.type == PUT else None

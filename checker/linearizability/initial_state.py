@@ -8,129 +8,174 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.checker.linearizability.checker import Linearizable
+from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.models import MODELS
-from weaklink.checker.models.base import MEMBERS, READS, UNKNOWN, Model, Wrapper, freeze, tag, unfit
-from weaklink.harness.contracts.checker import Anomaly, Budget, Verdict
+from weaklink.checker.models.base import (
+    MODEL_MEMBERS,
+    READ_OPS,
+    UNKNOWN,
+    Model,
+    ModelWrapper,
+    find_invalid_op,
+    freeze,
+    strict_key,
+)
+from weaklink.harness.contracts.checker import Anomaly, CheckBudget, Verdict
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 
 # Models whose class takes the first value; and for the others, the operation that puts it in.
-REGISTERS = ("register", "cas-register", "versioned-register", "multi-register", "kv", "multi-kv")
-VALUES = {"counter": "increment", "kv-append": "put"}
-ELEMENTS = {
+REGISTER_MODELS = (
+    "register",
+    "cas-register",
+    "versioned-register",
+    "multi-register",
+    "kv",
+    "multi-kv",
+)
+SCALAR_INIT_OPS = {"counter": "increment", "kv-append": "put"}
+COLLECTION_INIT_OPS = {
     "append-list": "append",
     "set": "add",
     "fifo-queue": "enqueue",
     "stack": "push",
     "priority-queue": "insert",
 }
-TAKE_ONE = (*REGISTERS, *VALUES, *ELEMENTS)
-MANY = ("multi-register", "multi-kv")  # these also take a map with a value for each key
+MODELS_WITH_INITIAL_VALUE = (*REGISTER_MODELS, *SCALAR_INIT_OPS, *COLLECTION_INIT_OPS)
+MULTI_KEY_MODELS = ("multi-register", "multi-kv")  # these also take a map with a value for each key
 
-_SETTLE = READS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
+_STATE_REVEALING_OPS = READ_OPS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
 
 
-class Filled(Wrapper):
+class PrefilledModel(ModelWrapper):
     """A model of VALUES or ELEMENTS that holds `value` at first. It is decided and explained as a
     user's own model is, since the exact algorithms and the headlines take an empty start for
     granted. Raises ValueError for what it cannot hold."""
 
     def __init__(self, model: Model, value: Any) -> None:
         name, value = model.name, freeze(value)
-        if name in ELEMENTS and type(value) is not tuple:
+        if name in COLLECTION_INIT_OPS and type(value) is not tuple:
             raise ValueError("expected a list, such as [1, 2]")
-        puts = [(VALUES[name], value)] if name in VALUES else [(ELEMENTS[name], v) for v in value]
-        if why := unfit(model, [(f, each, UNKNOWN) for f, each in puts]):
-            raise ValueError(why[1])
-        super().__init__(model, set(MEMBERS) - {"of"})
-        self._first: Hashable = model.initial()
-        for f, each in puts:
-            self._first = model.step(self._first, f, each, UNKNOWN)
+        init_ops = (
+            [(SCALAR_INIT_OPS[name], value)]
+            if name in SCALAR_INIT_OPS
+            else [(COLLECTION_INIT_OPS[name], v) for v in value]
+        )
+        if problem := find_invalid_op(model, [(f, argument, UNKNOWN) for f, argument in init_ops]):
+            raise ValueError(problem[1])
+        super().__init__(model, set(MODEL_MEMBERS) - {"of"})
+        self._initial_state: Hashable = model.initial()
+        for f, argument in init_ops:
+            self._initial_state = model.step(self._initial_state, f, argument, UNKNOWN)
 
     def initial(self) -> Hashable:
         """The state with the first value in it."""
-        return self._first
+        return self._initial_state
 
 
-def typed(text: str, values: str = "json") -> Any:
-    """A value that a user has typed, read as a history's `values` were: else it would differ from
+def parse_user_value(text: str, value_format: str = "json") -> Any:
+    """A value that a user has typed, read as a history's `value_format` were: else it would differ from
     the same one there. What is no JSON is the text itself.
 
-    >>> typed("1.0"), typed("1.0", "cells"), typed("1.0", "text"), typed("a")
+    >>> parse_user_value("1.0"), parse_user_value("1.0", "cells"), parse_user_value("1.0", "text"), parse_user_value("a")
     (1.0, 1, '1.0', 'a')
     """
-    if values == "cells":
-        from weaklink.harness.history.formats.tabular import value_of
+    if value_format == "cells":
+        from weaklink.harness.history.formats.tabular import parse_cell
 
-        return value_of(text)
-    number = str if values == "text" else None
+        return parse_cell(text)
+    parse_number = str if value_format == "text" else None
     try:
-        value = json.loads(text, parse_int=number, parse_float=number)
+        value = json.loads(text, parse_int=parse_number, parse_float=parse_number)
     except ValueError:
         return text
-    return text if number and isinstance(value, bool) else value
+    return text if parse_number and isinstance(value, bool) else value
 
 
-def holding(name: str, value: Any) -> Any:
+def create_model_with_initial(name: str, value: Any) -> Any:
     """The model of TAKE_ONE with this first value. Raises ValueError for what it cannot hold."""
-    return MODELS[name](value) if name in REGISTERS else Filled(MODELS[name](), value)
+    return MODELS[name](value) if name in REGISTER_MODELS else PrefilledModel(MODELS[name](), value)
 
 
-def hints(history: History, model: str, anomalies: Sequence[Anomaly], budget: Budget) -> list[str]:
+def initial_value_hints(
+    history: History, model_spec: str, anomalies: Sequence[Anomaly], budget: CheckBudget
+) -> list[str]:
     """How to give a first value, where one would explain the history up to its first anomaly."""
-    name, _, given = model.partition(":")
-    if name not in TAKE_ONE or not anomalies or not 0 <= anomalies[0].at < len(history.ops):
+    name, _, argument = model_spec.partition(":")
+    if (
+        name not in MODELS_WITH_INITIAL_VALUE
+        or not anomalies
+        or not 0 <= anomalies[0].violating_op < len(history.ops)
+    ):
         return []
-    op, end = history.ops[anomalies[0].at], history.partner[anomalies[0].at]
-    if given:
-        is_by_key = name in REGISTERS and name not in MANY and f'"{op.key}":' in given
+    op, end = history.ops[anomalies[0].violating_op], history.partner[anomalies[0].violating_op]
+    if argument:
+        is_by_key = (
+            name in REGISTER_MODELS and name not in MULTI_KEY_MODELS and f'"{op.key}":' in argument
+        )
         return ["for a first value of each key, use --model multi-kv"] if is_by_key else []
     if end < 0 or history.ops[end].type != OK:
         return []
-    before = (history.ops[i] for i in reversed(range(anomalies[0].at)))
-    if any(done.type == OK and done.key == op.key and done.f in _SETTLE for done in before):
+    earlier_ops = (history.ops[i] for i in reversed(range(anomalies[0].violating_op)))
+    if any(
+        earlier.type == OK and earlier.key == op.key and earlier.f in _STATE_REVEALING_OPS
+        for earlier in earlier_ops
+    ):
         return []  # which spares a long history a second check
-    prefix = History([history.ops[i] for i in range(end + 1)], timed=history.timed)
-    first = _guess(prefix, name, op, history.ops[end].value)
+    prefix = History([history.ops[i] for i in range(end + 1)], is_timed=history.is_timed)
+    initial = _guess_initial_value(prefix, name, op, history.ops[end].value)
     try:
-        checker = Linearizable(holding(name, first), explain=False, foreign=True)
+        checker = LinearizabilityChecker(
+            create_model_with_initial(name, initial), explain=False, imported=True
+        )
     except ValueError:
         return []
-    if first is None or checker.check(prefix, budget).verdict != Verdict.VALID:
+    if initial is None or checker.check(prefix, budget).verdict != Verdict.VALID:
         return []
-    if name in REGISTERS and name not in MANY:
-        return [f"if the value was {formatting.value(first)} at first, give it with --initial"]
+    if name in REGISTER_MODELS and name not in MULTI_KEY_MODELS:
+        return [
+            f"if the value was {formatting.format_value(initial)} at first, give it with --initial"
+        ]
     return [f"if the {name} did not start empty, give its first value with --initial"]
 
 
-def _guess(prefix: History, name: str, op: Op, seen: Any) -> Any:
+def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any) -> Any:
     """The part of what `op` saw that no operation accounts for; None where there is none."""
-    if name in MANY:
-        keys = op.key is not UNSET and op.f != "txn"
-        parts = [(op.f, op.key, seen)] if keys else seen if op.f == "txn" else ()
-        reads = {str(key): it for f, key, it in reversed(parts or ()) if f in (*READS, "r")}
-        return seen if op.f in READS and not keys else reads
+    if model_name in MULTI_KEY_MODELS:
+        has_key = op.key is not UNSET and op.f != "txn"
+        micro_ops = [(op.f, op.key, observed)] if has_key else observed if op.f == "txn" else ()
+        reads = {
+            str(key): value for f, key, value in reversed(micro_ops or ()) if f in (*READ_OPS, "r")
+        }
+        return observed if op.f in READ_OPS and not has_key else reads
     if op.f == "cas":
-        return None if name == "versioned-register" else op.value[0]
-    aliases = MODELS[name].aliases
-    put = ELEMENTS.get(name, "append" if name == "kv-append" else "increment")
+        return None if model_name == "versioned-register" else op.value[0]
+    aliases = MODELS[model_name].aliases
+    insert_f = COLLECTION_INIT_OPS.get(
+        model_name, "append" if model_name == "kv-append" else "increment"
+    )
     calls = [
         call
         for call in prefix.calls
-        if call.invoke.key == op.key and aliases.get(call.invoke.f, call.invoke.f) == put
+        if call.invoke.key == op.key and aliases.get(call.invoke.f, call.invoke.f) == insert_f
     ]
-    if name in ELEMENTS:
-        values = {tag(freeze(call.invoke.value)) for call in calls}
-        shown = (seen or []) if op.f in READS else [op.value if seen is True else seen]
-        shown = shown if isinstance(shown, list) else []
-        return [it for it in shown if it is not None and tag(freeze(it)) not in values] or None
-    done = [c.invoke.value for c in calls if c.completion and c.completion.type == OK]
-    if name == "kv-append":
-        return seen.removesuffix("".join(done)) if isinstance(seen, str) else None
-    if (calls or name == "counter") and type(seen) is int:
-        return seen - sum(done) if seen >= sum(done) else None
-    if name == "versioned-register":
-        return seen[0] if op.f in READS and seen else None
-    return seen if op.f in READS and name != "counter" else None
+    if model_name in COLLECTION_INIT_OPS:
+        inserted = {strict_key(freeze(call.invoke.value)) for call in calls}
+        elements = (
+            (observed or []) if op.f in READ_OPS else [op.value if observed is True else observed]
+        )
+        elements = elements if isinstance(elements, list) else []
+        return [
+            value
+            for value in elements
+            if value is not None and strict_key(freeze(value)) not in inserted
+        ] or None
+    acknowledged = [c.invoke.value for c in calls if c.completion and c.completion.type == OK]
+    if model_name == "kv-append":
+        return observed.removesuffix("".join(acknowledged)) if isinstance(observed, str) else None
+    if (calls or model_name == "counter") and type(observed) is int:
+        return observed - sum(acknowledged) if observed >= sum(acknowledged) else None
+    if model_name == "versioned-register":
+        return observed[0] if op.f in READ_OPS and observed else None
+    return observed if op.f in READ_OPS and model_name != "counter" else None

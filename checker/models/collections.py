@@ -8,17 +8,25 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.models.base import OBSERVER, UNKNOWN, UPDATE, Head, Model, same, tag
+from weaklink.checker.models.base import (
+    OBSERVER,
+    UNKNOWN,
+    UPDATE,
+    Model,
+    OpClass,
+    strict_equal,
+    strict_key,
+)
 from weaklink.harness.history import formatting
 
 
-class Box(Model):
+class CollectionModel(Model):
     """What the three have in common. The state is a tuple of what is inside."""
 
-    noun = "queue"
-    put = ""
-    take = ""
-    refusals = frozenset({"empty"})
+    state_noun = "queue"
+    put_op = ""
+    take_op = ""
+    informative_errors = frozenset({"empty"})
 
     def initial(self) -> Any:
         """Nothing is inside."""
@@ -26,58 +34,68 @@ class Box(Model):
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Only a take that found nothing leaves the state as it is."""
-        return OBSERVER if f == self.take and result is None else UPDATE
+        return OBSERVER if f == self.take_op and result is None else UPDATE
 
-    def refused(self, f: str, value: Any, observed: Any) -> Head | None:
+    def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
         """A take that was refused because there was nothing to take says that."""
-        return (f, value, None) if f == self.take else None
+        return (f, value, None) if f == self.take_op else None
 
-    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+    def validate_op(self, f: str, value: Any, result: Any) -> str | None:
         """None cannot be put in: a take that returned it would say "empty"."""
-        if f == self.put and value is None:
-            return f"{f} takes a value, not nothing: a {self.take} that returns nothing says empty"
+        if f == self.put_op and value is None:
+            return (
+                f"{f} takes a value, not nothing: a {self.take_op} that returns nothing says empty"
+            )
         return None
 
-    def show(self, state: Any) -> str:
+    def format_state(self, state: Any) -> str:
         """A list, also where it has one element."""
-        return formatting.value(state) if isinstance(state, tuple) else super().show(state)
+        return (
+            formatting.format_value(state)
+            if isinstance(state, tuple)
+            else super().format_state(state)
+        )
 
 
-class _Line(Box):
+class _SequenceModel(CollectionModel):
     """What is put in stands in a line, oldest first, and is taken from one end of it."""
 
-    end = 0  # the place of what is taken
-    rest = slice(1, None)  # what is left then
+    take_index = 0  # the place of what is taken
+    remainder = slice(1, None)  # what is left then
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """The line after a value was put in last, or one was taken from the end."""
-        if f == self.put:
+        if f == self.put_op:
             return (*state, value)
         if result is UNKNOWN:
-            return state[self.rest]
+            return state[self.remainder]
         if result is None:
             return None if state else state
-        return state[self.rest] if state and same(state[self.end], result) else None
+        return (
+            state[self.remainder]
+            if state and strict_equal(state[self.take_index], result)
+            else None
+        )
 
 
-class FifoQueue(_Line):
+class FifoQueueModel(_SequenceModel):
     """A queue, first in, first out: `enqueue` a value, `dequeue` returns the oldest."""
 
     name = "fifo-queue"
-    fs = frozenset({"enqueue", "dequeue"})
-    put, take = "enqueue", "dequeue"
+    operations = frozenset({"enqueue", "dequeue"})
+    put_op, take_op = "enqueue", "dequeue"
 
 
-class Stack(_Line):
+class StackModel(_SequenceModel):
     """A stack, last in, first out: `push` a value, `pop` returns the newest."""
 
-    name = noun = "stack"
-    fs = frozenset({"push", "pop"})
-    put, take = "push", "pop"
-    end, rest = -1, slice(None, -1)
+    name = state_noun = "stack"
+    operations = frozenset({"push", "pop"})
+    put_op, take_op = "push", "pop"
+    take_index, remainder = -1, slice(None, -1)
 
 
-class PriorityQueue(Box):
+class PriorityQueueModel(CollectionModel):
     """A priority queue: `insert` a value, `extract-min` returns one of the least priority.
 
     A value is a pair [priority, item], or a priority alone. Priorities are numbers, or texts, which
@@ -85,55 +103,57 @@ class PriorityQueue(Box):
     """
 
     name = "priority-queue"
-    fs = frozenset({"insert", "extract-min"})
-    put, take = "insert", "extract-min"
+    operations = frozenset({"insert", "extract-min"})
+    put_op, take_op = "insert", "extract-min"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """The values by priority; where an extraction that nobody saw may have taken one of
         several, a frozenset of all that may be left."""
         states: dict[Any, tuple[Any, ...]] = {}
-        for inside in state if isinstance(state, frozenset) else (state,):
-            for after in _after(inside, f, value, result):
-                states.setdefault(tag(after), after)
+        for contents in state if isinstance(state, frozenset) else (state,):
+            for next_state in _next_contents(contents, f, value, result):
+                states.setdefault(strict_key(next_state), next_state)
         if len(states) > 1:
             return frozenset(states.values())
         return next(iter(states.values()), None)
 
-    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+    def validate_op(self, f: str, value: Any, result: Any) -> str | None:
         """A priority has to be comparable with the others."""
-        reason = super().unfit(f, value, result)
-        if reason is None and f == "insert" and not _is_priority(priority(value)):
-            return f"a priority is a number or a text, not {priority(value)!r}"
+        reason = super().validate_op(f, value, result)
+        if reason is None and f == "insert" and not _is_valid_priority(get_priority(value)):
+            return f"a priority is a number or a text, not {get_priority(value)!r}"
         return reason
 
 
-def _after(inside: tuple[Any, ...], f: str, value: Any, result: Any) -> list[tuple[Any, ...]]:
+def _next_contents(
+    contents: tuple[Any, ...], f: str, value: Any, result: Any
+) -> list[tuple[Any, ...]]:
     """What may be inside after an operation, from what is; nothing where it is not legal."""
     if f == "insert":
-        return [tuple(sorted((*inside, value), key=_sort_key))]
-    if not inside:
-        return [inside] if result is None or result is UNKNOWN else []
-    lowest = order(inside[0])
+        return [tuple(sorted((*contents, value), key=_sort_key))]
+    if not contents:
+        return [contents] if result is None or result is UNKNOWN else []
+    lowest = priority_key(contents[0])
     return [
-        inside[:i] + inside[i + 1 :]
-        for i, held in enumerate(inside)
-        if order(held) == lowest and (result is UNKNOWN or same(held, result))
+        contents[:i] + contents[i + 1 :]
+        for i, element in enumerate(contents)
+        if priority_key(element) == lowest and (result is UNKNOWN or strict_equal(element, result))
     ]
 
 
-def priority(value: Any) -> Any:
+def get_priority(value: Any) -> Any:
     """The priority of a value: the first of a pair, or the value itself.
 
-    >>> priority((3, "x")), priority(3)
+    >>> get_priority((3, "x")), get_priority(3)
     (3, 3)
     """
     return value[0] if type(value) is tuple and len(value) == 2 else value
 
 
-def order(value: Any) -> tuple[int, Any]:
+def priority_key(value: Any) -> tuple[int, Any]:
     """What values are ordered by: numbers first, then texts; last what is no priority, which may
     be taken out (wrongly) but not put in."""
-    key = priority(value)
+    key = get_priority(value)
     if isinstance(key, str):
         return 1, key
     return (0, key) if type(key) in (int, float) else (2, repr(key))
@@ -142,17 +162,17 @@ def order(value: Any) -> tuple[int, Any]:
 def _sort_key(value: Any) -> tuple[int, Any, str]:
     """The order of values inside: by priority, and equal ones by their text, so that each state is
     written in one way only."""
-    return (*order(value), repr(value))
+    return (*priority_key(value), repr(value))
 
 
-def _is_priority(value: Any) -> bool:
+def _is_valid_priority(value: Any) -> bool:
     return isinstance(value, str) or (type(value) in (int, float) and value == value)
 
 
 # Collections: what elements are put into.
 
 
-class AppendList(Model):
+class AppendListModel(Model):
     """A list.
 
     - `append` of an element, at the end;
@@ -162,9 +182,9 @@ class AppendList(Model):
     """
 
     name = "append-list"
-    noun = "list"
-    fs = frozenset({"read", "append"})
-    echoes = fs
+    state_noun = "list"
+    operations = frozenset({"read", "append"})
+    echo_ops = operations
     aliases = {"get": "read"}
 
     def initial(self) -> Any:
@@ -175,19 +195,19 @@ class AppendList(Model):
         """The list after a read or an append."""
         if f == "append":
             return (*state, value)
-        seen = () if result is None else result
-        return state if result is UNKNOWN or same(state, seen) else None
+        observed = () if result is None else result
+        return state if result is UNKNOWN or strict_equal(state, observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Reads observe; an append needs the state."""
         return UPDATE if f == "append" else OBSERVER
 
-    def show(self, state: Any) -> str:
+    def format_state(self, state: Any) -> str:
         """A list, also where it has one element."""
-        return formatting.value(state)
+        return formatting.format_value(state)
 
 
-class Set(Model):
+class SetModel(Model):
     """A set: `add` and `remove` an element, `read` all, `contains` one.
 
     Adding what is there and removing what is not changes nothing and is answered ok; a system may
@@ -195,9 +215,9 @@ class Set(Model):
     list in any order (None for an empty one), in which no element comes twice.
     """
 
-    name = noun = "set"
-    fs = frozenset({"add", "remove", "read", "contains"})
-    refusals = frozenset({"present", "absent"})
+    name = state_noun = "set"
+    operations = frozenset({"add", "remove", "read", "contains"})
+    informative_errors = frozenset({"present", "absent"})
 
     def initial(self) -> Any:
         """The empty set."""
@@ -206,25 +226,25 @@ class Set(Model):
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """The tags of the elements after an operation."""
         if f == "add":
-            return state | {tag(value)}
+            return state | {strict_key(value)}
         if f == "remove":
-            return state - {tag(value)}
+            return state - {strict_key(value)}
         if result is UNKNOWN:
             return state
         if f == "contains":
-            return state if (tag(value) in state) == result else None
-        seen = elements(result)
-        return state if len(seen) == len(state) and state == frozenset(seen) else None
+            return state if (strict_key(value) in state) == result else None
+        observed = element_keys(result)
+        return state if len(observed) == len(state) and state == frozenset(observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Reads of the whole and of one element observe."""
         return OBSERVER if f in ("read", "contains") else UPDATE
 
-    def refused(self, f: str, value: Any, observed: Any) -> Head | None:
+    def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
         """An add was refused as the element was there, a remove as it was not."""
         return ("contains", value, f == "add") if f in ("add", "remove") else None
 
-    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+    def validate_op(self, f: str, value: Any, result: Any) -> str | None:
         """A read returns a list, contains yes or no."""
         if result is UNKNOWN:
             return None
@@ -235,6 +255,6 @@ class Set(Model):
         return None
 
 
-def elements(result: Any) -> list[Any]:
+def element_keys(result: Any) -> list[Any]:
     """The tags of what a read of a set returned."""
-    return [tag(element) for element in result or ()]
+    return [strict_key(element) for element in result or ()]

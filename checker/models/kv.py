@@ -12,19 +12,19 @@ from weaklink.checker.models.base import (
     UNKNOWN,
     UPDATE,
     FrozenMap,
-    Head,
     Model,
+    OpClass,
     freeze,
-    same,
-    tag,
+    strict_equal,
+    strict_key,
 )
-from weaklink.checker.models.collections import AppendList
-from weaklink.checker.models.counter import Counter, is_same_number
-from weaklink.checker.models.register import CasRegister, is_pair, refused_cas
+from weaklink.checker.models.collections import AppendListModel
+from weaklink.checker.models.counter import CounterModel, is_same_number
+from weaklink.checker.models.register import CasRegisterModel, interpret_failed_cas, is_pair
 from weaklink.harness.history import formatting
 
 
-class KvAppend(Model):
+class KvAppendModel(Model):
     """One key of a store of strings.
 
     - `get` (or `read`), answered the string;
@@ -37,10 +37,10 @@ class KvAppend(Model):
     """
 
     name = "kv-append"
-    fs = frozenset({"get", "put", "append", "cas", "delete"})
-    echoes = frozenset({"get", "put", "append", "cas"})
-    texts = frozenset({"put", "append", "cas"})
-    refused = refused_cas
+    operations = frozenset({"get", "put", "append", "cas", "delete"})
+    echo_ops = frozenset({"get", "put", "append", "cas"})
+    string_ops = frozenset({"put", "append", "cas"})
+    interpret_failure = interpret_failed_cas
     aliases = {"read": "get", "write": "put"}
 
     def initial(self) -> Any:
@@ -56,25 +56,25 @@ class KvAppend(Model):
         if f == "delete":
             return ""
         if f == "cas":
-            return value[1] if same(state, value[0]) else None
-        if f == "refused" and same(state, value[0]):
+            return value[1] if strict_equal(state, value[0]) else None
+        if f == "refused" and strict_equal(state, value[0]):
             return None
-        seen = "" if result is None else result
-        return state if result is UNKNOWN or same(state, seen) else None
+        observed = "" if result is None else result
+        return state if result is UNKNOWN or strict_equal(state, observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Gets observe; puts and deletes are blind; appends need the state."""
         if f in ("put", "delete"):
             return BLIND
         if f == "cas":
-            return OBSERVER if same(value[0], value[1]) else UPDATE
+            return OBSERVER if strict_equal(value[0], value[1]) else UPDATE
         return UPDATE if f == "append" and value != "" else OBSERVER
 
-    def lands(self, f: str, value: Any, result: Any) -> Any:
+    def resulting_state(self, f: str, value: Any, result: Any) -> Any:
         """A compare-and-set leads to its new string."""
         return value[1] if f == "cas" else None
 
-    def needs(self, f: str, value: Any, result: Any) -> Any:
+    def required_state(self, f: str, value: Any, result: Any) -> Any:
         """A get needs the string that it was answered, a compare-and-set its old one."""
         if f == "cas":
             return value[0]
@@ -83,11 +83,11 @@ class KvAppend(Model):
         return "" if result is None else result
 
 
-class _Sum(tuple[Any, ...]):
+class _IncrementedState(tuple[Any, ...]):
     """The state of a key after an increment. Nobody knows whether the store has 1 or 1.0 then."""
 
 
-class Kv(CasRegister):
+class KvModel(CasRegisterModel):
     """One key of a store.
 
     - `read` (or `get`), answered the value, null where there is none;
@@ -99,45 +99,45 @@ class Kv(CasRegister):
       counter, the sum 1 is the same as 1.0.
 
     A key is judged as the plainest thing that has its operations: a register, a list or a counter,
-    which is fast (see `of`). A refused compare-and-set is as a register's.
+    which is fast (see `specialize`). A refused compare-and-set is as a register's.
     """
 
     name = "kv"
-    fs = frozenset({"read", "write", "cas", "append", "increment", "delete"})
-    echoes = frozenset({"read", "write", "cas", "append"})
-    amounts = frozenset({"increment"})
-    _counter = Counter()
+    operations = frozenset({"read", "write", "cas", "append", "increment", "delete"})
+    echo_ops = frozenset({"read", "write", "cas", "append"})
+    increment_ops = frozenset({"increment"})
+    _counter = CounterModel()
 
-    def of(self, fs: Iterable[str]) -> Model:
+    def specialize(self, op_names: Iterable[str]) -> Model:
         """The plainest model for a key on which only these operations were done."""
-        asked = set(fs)
+        requested = set(op_names)
         if self._initial is None:
-            if asked <= CasRegister.fs | {"refused"}:
-                return CasRegister()
-            for model in (AppendList, Counter):
-                if asked <= model.fs:
+            if requested <= CasRegisterModel.operations | {"refused"}:
+                return CasRegisterModel()
+            for model in (AppendListModel, CounterModel):
+                if requested <= model.operations:
                     return model()
         return self
 
-    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+    def validate_op(self, f: str, value: Any, result: Any) -> str | None:
         """Increments are judged as a counter's are."""
-        return self._counter.unfit(f, value, result) if f == "increment" else None
+        return self._counter.validate_op(f, value, result) if f == "increment" else None
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """The key's value after an operation: None counts as an empty list, and as 0."""
-        now = state[0]
+        current = state[0]
         if f == "append":
-            is_list = now is None or type(now) is tuple
-            return ((*(now or ()), value),) if is_list else None
+            is_list = current is None or type(current) is tuple
+            return ((*(current or ()), value),) if is_list else None
         if f == "increment":
-            after = self._counter.step(0 if now is None else now, f, value, result)
-            return None if after is None else _Sum((after,))
+            next_state = self._counter.step(0 if current is None else current, f, value, result)
+            return None if next_state is None else _IncrementedState((next_state,))
         if f == "delete":
             return (None,)
-        seen = value[0] if f == "cas" else result
-        if type(state) is _Sum and is_same_number(seen, now):
-            after = super().step((seen,), f, value, result)
-            return state if after and self.kind(f, value, result) == OBSERVER else after
+        observed = value[0] if f == "cas" else result
+        if type(state) is _IncrementedState and is_same_number(observed, current):
+            next_state = super().step((observed,), f, value, result)
+            return state if next_state and self.kind(f, value, result) == OBSERVER else next_state
         return super().step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
@@ -146,52 +146,56 @@ class Kv(CasRegister):
             return BLIND
         return UPDATE if f in ("append", "increment") else super().kind(f, value, result)
 
-    def lands(self, f: str, value: Any, result: Any) -> Any:
+    def resulting_state(self, f: str, value: Any, result: Any) -> Any:
         """A compare-and-set leads to its new value, an increment to its answer."""
         if f == "increment":
-            return None if result is UNKNOWN or result is None else _Sum((result,))
-        return super().lands(f, value, result)
+            return None if result is UNKNOWN or result is None else _IncrementedState((result,))
+        return super().resulting_state(f, value, result)
 
 
 # Many keys as one object, for operations that touch several at once.
 
-SHORT = {"r": "read", "w": "write"}  # as Jepsen's transactions write them
+TXN_OP_ALIASES = {"r": "read", "w": "write"}  # as Jepsen's transactions write them
 
 
-class Part(NamedTuple):
-    """What an operation does with one key, of this `name`."""
+class KeyAccess(NamedTuple):
+    """What an operation does with one key, of this `key`."""
 
-    name: Hashable
+    key: Hashable
     f: str
     value: Any
     result: Any
 
 
-class Keys:
+class MultiKeyState:
     """The states of many keys, by name; hashed and compared by their tags, since a search holds
     hundreds of thousands."""
 
-    __slots__ = ("_hash", "held", "tags")
+    __slots__ = ("_hash", "states", "strict_keys")
 
-    def __init__(self, held: dict[Hashable, Any], tags: dict[Hashable, Hashable]) -> None:
-        self.held, self.tags = held, tags
-        self._hash = hash(frozenset(tags.items()))
+    def __init__(self, states: dict[Hashable, Any], strict_keys: dict[Hashable, Hashable]) -> None:
+        self.states, self.strict_keys = states, strict_keys
+        self._hash = hash(frozenset(strict_keys.items()))
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Keys) and self._hash == other._hash and self.tags == other.tags
+        return (
+            isinstance(other, MultiKeyState)
+            and self._hash == other._hash
+            and self.strict_keys == other.strict_keys
+        )
 
     def __hash__(self) -> int:
         return self._hash
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Keys, (self.held, self.tags)  # hashes of texts are a process's own
+        return MultiKeyState, (self.states, self.strict_keys)  # hashes of texts are a process's own
 
     def __repr__(self) -> str:
-        return f"Keys({self.held})"
+        return f"Keys({self.states})"
 
 
-class Many(Model):
-    """Every key is one `single` object; an operation does something with one of them, or with
+class MultiKeyModel(Model):
+    """Every key is one `single_key_model` object; an operation does something with one of them, or with
     several at one moment.
 
     - any operation of the single model, of the key that the history gives it as `key`;
@@ -204,128 +208,133 @@ class Many(Model):
     operation touches several keys, each is judged by itself.
     """
 
-    noun = "keys"
-    keyed = True
+    state_noun = "keys"
+    multi_key = True
 
-    def __init__(self, single: Model, start: Mapping[Any, Any] | None = None) -> None:
-        self._single = single
-        self.single = None if start else single  # of a key by itself
-        self._fs = single.fs or frozenset()
-        self.fs = self._fs | {"txn"}
-        self.aliases, self.amounts = single.aliases, single.amounts
-        self._words = {**single.aliases, **SHORT}
-        self._first = single.initial()
-        self._start = dict(start or {})
-        self._parts: dict[tuple[str, int, int], tuple[Any, Any, list[Part]]] = {}
+    def __init__(self, key_model: Model, initial_states: Mapping[Any, Any] | None = None) -> None:
+        self._key_model = key_model
+        self.single_key_model = None if initial_states else key_model  # of a key by itself
+        self._key_operations = key_model.operations or frozenset()
+        self.operations = self._key_operations | {"txn"}
+        self.aliases, self.increment_ops = key_model.aliases, key_model.increment_ops
+        self._txn_aliases = {**key_model.aliases, **TXN_OP_ALIASES}
+        self._default_state = key_model.initial()
+        self._initial_states = dict(initial_states or {})
+        self._access_cache: dict[tuple[str, int, int], tuple[Any, Any, list[KeyAccess]]] = {}
 
     def initial(self) -> Any:
         """No key differs from what it is at first."""
-        return Keys({}, {})
+        return MultiKeyState({}, {})
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """All keys after an operation; in a state are those that differ from what they are at
         first."""
-        now: dict[Hashable, Any] = state.held
-        for name, part_f, argument, answer in self.parts(f, value, result):
-            first = self._start.get(name, self._first)
-            before = now.get(name, first)
-            after = self._single.step(before, part_f, argument, answer)
-            if after is None:
+        states: dict[Hashable, Any] = state.states
+        for key, access_f, argument, response in self.key_accesses(f, value, result):
+            initial = self._initial_states.get(key, self._default_state)
+            old_state = states.get(key, initial)
+            new_state = self._key_model.step(old_state, access_f, argument, response)
+            if new_state is None:
                 return None
-            if after is not before:
-                if now is state.held:
-                    now, tags = dict(now), dict(state.tags)
-                now[name], tags[name] = after, tag(after)
-                if tags[name] == tag(first):
-                    del now[name], tags[name]
-        return state if now is state.held else Keys(now, tags)
+            if new_state is not old_state:
+                if states is state.states:
+                    states, strict_keys = dict(states), dict(state.strict_keys)
+                states[key], strict_keys[key] = new_state, strict_key(new_state)
+                if strict_keys[key] == strict_key(initial):
+                    del states[key], strict_keys[key]
+        return state if states is state.states else MultiKeyState(states, strict_keys)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """What only looks at keys observes; all else needs the state, since the other keys stay."""
-        looks = all(
-            self._single.kind(*part[1:]) == OBSERVER for part in self.parts(f, value, result)
+        is_read_only = all(
+            self._key_model.kind(*access[1:]) == OBSERVER
+            for access in self.key_accesses(f, value, result)
         )
-        return OBSERVER if looks else UPDATE
+        return OBSERVER if is_read_only else UPDATE
 
-    def refused(self, f: str, value: Any, observed: Any) -> Head | None:
+    def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
         """What a refusal tells of one key."""
-        return None if f == "txn" else self._single.refused(f, value, observed)
+        return None if f == "txn" else self._key_model.interpret_failure(f, value, observed)
 
-    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+    def validate_op(self, f: str, value: Any, result: Any) -> str | None:
         """Parts are [f, key, value], and each is right for the single model."""
-        outer, argument = value
+        op_key, argument = value
         if f == "txn" and not _is_txn(argument):
             return "a txn takes [[f, key, value], ...]"
-        if f != "txn" and outer is None and not (_is_txn(argument) or _is_map(f, argument)):
+        if f != "txn" and op_key is None and not (_is_txn(argument) or _is_map(f, argument)):
             return f"{'cas' if f == 'refused' else f} without a key takes a map {{key: value}}"
-        answer = UNKNOWN if result is UNKNOWN else result[1]
-        has_parts = f == "txn" or (outer is None and _is_txn(argument))
-        if has_parts and answer not in (UNKNOWN, None) and not _is_answer(argument, answer):
+        response = UNKNOWN if result is UNKNOWN else result[1]
+        is_txn = f == "txn" or (op_key is None and _is_txn(argument))
+        if is_txn and response not in (UNKNOWN, None) and not _is_txn_result(argument, response):
             return f"a {f} of [[f, key, value], ...] is answered the same, with what was read"
-        for part in self.parts(f, value, result):
-            if part.f not in self._fs and part.f != "refused":
-                known = ", ".join(sorted(self._fs))
-                return f"there is no {part.f!r} in a txn; it knows {known}"
-            if part.f == "cas" and not is_pair(part.value):
+        for access in self.key_accesses(f, value, result):
+            if access.f not in self._key_operations and access.f != "refused":
+                known = ", ".join(sorted(self._key_operations))
+                return f"there is no {access.f!r} in a txn; it knows {known}"
+            if access.f == "cas" and not is_pair(access.value):
                 return "a cas takes [old, new]"
-            if reason := self._single.unfit(*part[1:]):
+            if reason := self._key_model.validate_op(*access[1:]):
                 return reason
         return None
 
-    def show(self, state: Any) -> str:
+    def format_state(self, state: Any) -> str:
         """The keys that differ from what they were at first."""
-        shown = super().show
-        parts = [f"{formatting.value(key)} = {shown(one)}" for key, one in state.held.items()]
-        return "{" + ", ".join(sorted(parts)) + "}" if parts else "as at first"
+        format_one = super().format_state
+        entries = [
+            f"{formatting.format_value(key)} = {format_one(key_state)}"
+            for key, key_state in state.states.items()
+        ]
+        return "{" + ", ".join(sorted(entries)) + "}" if entries else "as at first"
 
-    def parts(self, f: str, value: Any, result: Any) -> list[Part]:
+    def key_accesses(self, f: str, value: Any, result: Any) -> list[KeyAccess]:
         """What an operation does with each key, in order; remembered, as it is asked for again in
         every state."""
-        held = self._parts.get((f, id(value), id(result)))
-        if held is None or held[0] is not value or held[1] is not result:
-            held = value, result, self._find_parts(f, value, result)
-            self._parts[f, id(value), id(result)] = held
-        return held[2]
+        cached = self._access_cache.get((f, id(value), id(result)))
+        if cached is None or cached[0] is not value or cached[1] is not result:
+            cached = value, result, self._split_by_key(f, value, result)
+            self._access_cache[f, id(value), id(result)] = cached
+        return cached[2]
 
-    def _find_parts(self, f: str, value: Any, result: Any) -> list[Part]:
-        outer, argument = value
-        answer = UNKNOWN if result is UNKNOWN else result[1]
-        if f == "txn" or (outer is None and _is_txn(argument)):
-            return self._txn(outer, argument, answer)
-        if outer is not None:
-            return [Part(tag(outer), f, argument, answer)]
-        if argument is None and type(answer) is FrozenMap:
-            return [Part(tag(key), f, None, seen) for key, seen in answer]
-        answers = dict(answer) if type(answer) is FrozenMap else {}
+    def _split_by_key(self, f: str, value: Any, result: Any) -> list[KeyAccess]:
+        op_key, argument = value
+        response = UNKNOWN if result is UNKNOWN else result[1]
+        if f == "txn" or (op_key is None and _is_txn(argument)):
+            return self._split_txn(op_key, argument, response)
+        if op_key is not None:
+            return [KeyAccess(strict_key(op_key), f, argument, response)]
+        if argument is None and type(response) is FrozenMap:
+            return [KeyAccess(strict_key(key), f, None, observed) for key, observed in response]
+        responses = dict(response) if type(response) is FrozenMap else {}
         return [
-            Part(tag(key), f, asked, answers.get(key, UNKNOWN)) for key, asked in argument or ()
+            KeyAccess(strict_key(key), f, requested, responses.get(key, UNKNOWN))
+            for key, requested in argument or ()
         ]
 
-    def _txn(self, outer: Any, asked: Any, answer: Any) -> list[Part]:
-        is_told = answer is not UNKNOWN and answer is not None
-        answers = answer if is_told else asked
+    def _split_txn(self, op_key: Any, requested: Any, response: Any) -> list[KeyAccess]:
+        has_response = response is not UNKNOWN and response is not None
+        responses = response if has_response else requested
         return [
-            Part(
-                tag(key if outer is None else (outer, key)),
-                self._words.get(f, f),
+            KeyAccess(
+                strict_key(key if op_key is None else (op_key, key)),
+                self._txn_aliases.get(f, f),
                 argument,
-                seen if is_told and f not in self.repeats else UNKNOWN,
+                observed if has_response and f not in self.ignored_result_ops else UNKNOWN,
             )
-            for (f, key, argument), (_, _, seen) in zip(asked, answers, strict=True)
+            for (f, key, argument), (_, _, observed) in zip(requested, responses, strict=True)
         ]
 
 
-class MultiRegister(Many):
+class MultiRegisterModel(MultiKeyModel):
     """Registers with compare-and-set, a key each, as one object. `initial` is what reads see at
     first: a map of keys to their values, where the others see null, or one value for all keys."""
 
     name = "multi-register"
 
     def __init__(self, initial: Any = None) -> None:
-        super().__init__(*_starting(CasRegister, initial))
+        super().__init__(*_split_initial_value(CasRegisterModel, initial))
 
 
-class MultiKv(Many):
+class MultiKvModel(MultiKeyModel):
     """A store with many keys as one object: each is as in the model kv, but that a read of what was
     never written, or was deleted, is answered null, whatever else is done with that key. `initial`
     is as in MultiRegister."""
@@ -333,28 +342,38 @@ class MultiKv(Many):
     name = "multi-kv"
 
     def __init__(self, initial: Any = None) -> None:
-        super().__init__(*_starting(_Value, initial))
+        super().__init__(*_split_initial_value(_UntypedKvModel, initial))
 
 
-class _Value(Kv):
+class _UntypedKvModel(KvModel):
     """One key of a store, of which nobody knows beforehand that it is a list or a counter."""
 
-    def of(self, fs: Iterable[str]) -> Model:
+    def specialize(self, op_names: Iterable[str]) -> Model:
         """A register where only its operations are asked for."""
-        return super().of(fs) if set(fs) <= CasRegister.fs | {"refused"} else self
+        return (
+            super().specialize(op_names)
+            if set(op_names) <= CasRegisterModel.operations | {"refused"}
+            else self
+        )
 
 
-def _starting(single: Any, initial: Any) -> tuple[Any, dict[Any, Any]]:
+def _split_initial_value(model_class: Any, initial: Any) -> tuple[Any, dict[Any, Any]]:
     """The model of one key, and the states of keys that have a first value of their own."""
     if not isinstance(initial, Mapping):
-        return single(initial), {}
+        return model_class(initial), {}
     # In JSON the keys of a map are text, also where the history has numbers.
-    numbers = {int(key): it for key, it in initial.items() if re.fullmatch(r"-?\d+", str(key))}
-    return single(), {tag(freeze(key)): (freeze(it),) for key, it in {**numbers, **initial}.items()}
+    int_keyed = {
+        int(key): value for key, value in initial.items() if re.fullmatch(r"-?\d+", str(key))
+    }
+    return model_class(), {
+        strict_key(freeze(key)): (freeze(value),) for key, value in {**int_keyed, **initial}.items()
+    }
 
 
 def _is_txn(value: Any) -> bool:
-    return type(value) is tuple and all(type(part) is tuple and len(part) == 3 for part in value)
+    return type(value) is tuple and all(
+        type(micro_op) is tuple and len(micro_op) == 3 for micro_op in value
+    )
 
 
 def _is_map(f: str, value: Any) -> bool:
@@ -362,5 +381,7 @@ def _is_map(f: str, value: Any) -> bool:
     return type(value) is FrozenMap or (f == "read" and value is None)
 
 
-def _is_answer(asked: Any, answer: Any) -> bool:
-    return _is_txn(answer) and [part[:2] for part in answer] == [part[:2] for part in asked]
+def _is_txn_result(requested: Any, response: Any) -> bool:
+    return _is_txn(response) and [micro_op[:2] for micro_op in response] == [
+        micro_op[:2] for micro_op in requested
+    ]

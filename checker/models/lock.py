@@ -12,22 +12,22 @@ from weaklink.checker.models.base import UNKNOWN, UPDATE, FrozenMap, Model
 from weaklink.harness.history import formatting
 
 
-class _Lock(Model):
+class _LockModel(Model):
     """What all locks have in common."""
 
-    noun = "lock"
-    fs = frozenset({"acquire", "release"})
+    state_noun = "lock"
+    operations = frozenset({"acquire", "release"})
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """Acquire and release both depend on the state."""
         return UPDATE
 
-    def show(self, state: Any) -> str:
+    def format_state(self, state: Any) -> str:
         """The state as it is."""
         return str(state)
 
 
-class Mutex(_Lock):
+class MutexModel(_LockModel):
     """A lock that does not say who holds it.
 
     - `acquire`: it was free, and is held;
@@ -48,12 +48,12 @@ class Mutex(_Lock):
             return "held" if state == "free" else None
         return "free" if state == "held" else None
 
-    def lands(self, f: str, value: Any, result: Any) -> Any:
+    def resulting_state(self, f: str, value: Any, result: Any) -> Any:
         """An acquire always leads to a held lock, a release to a free one."""
         return "held" if f == "acquire" else "free"
 
 
-class OwnerMutex(_Lock):
+class OwnerMutexModel(_LockModel):
     """A lock that only its holder may release.
 
     - `acquire`: it was free, and this process holds it;
@@ -64,7 +64,7 @@ class OwnerMutex(_Lock):
     """
 
     name = "owner-mutex"
-    owned = True
+    takes_process = True
 
     def initial(self) -> Any:
         """Free: nobody's."""
@@ -72,21 +72,21 @@ class OwnerMutex(_Lock):
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Held by whoever acquires it while it is free."""
-        who = holder(value, result)
+        client = get_client(value, result)
         if f == "acquire":
-            return who if state == (None,) else None
-        return (None,) if state == who else None
+            return client if state == (None,) else None
+        return (None,) if state == client else None
 
-    def lands(self, f: str, value: Any, result: Any) -> Any:
+    def resulting_state(self, f: str, value: Any, result: Any) -> Any:
         """An acquire always leads to a lock held by its process, a release to a free one."""
-        return holder(value, result) if f == "acquire" else (None,)
+        return get_client(value, result) if f == "acquire" else (None,)
 
-    def show(self, state: Any) -> str:
+    def format_state(self, state: Any) -> str:
         """Who holds it."""
-        return _held(state)
+        return _format_owner(state)
 
 
-class ReentrantMutex(_Lock):
+class ReentrantMutexModel(_LockModel):
     """A lock that its holder may acquire again, and must release as often.
 
     - `acquire`: it was free or this process's, and is this process's once more;
@@ -96,12 +96,12 @@ class ReentrantMutex(_Lock):
     """
 
     name = "reentrant-mutex"
-    owned = True
+    takes_process = True
 
-    def __init__(self, most: int | None = None) -> None:
-        if most is not None and (type(most) is not int or most < 1):
-            raise ValueError(f"expected how often it may be held, from 1, got {most!r}")
-        self._most = most
+    def __init__(self, max_holds: int | None = None) -> None:
+        if max_holds is not None and (type(max_holds) is not int or max_holds < 1):
+            raise ValueError(f"expected how often it may be held, from 1, got {max_holds!r}")
+        self._max_holds = max_holds
 
     def initial(self) -> Any:
         """Free: nobody's, held no times."""
@@ -109,81 +109,83 @@ class ReentrantMutex(_Lock):
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Held once more, or once less."""
-        who = holder(value, result)
-        owner, times = state
+        client = get_client(value, result)
+        owner, hold_count = state
         if f == "acquire":
-            may = times == 0 or (owner == who and (self._most is None or times < self._most))
-            return (who, times + 1) if may else None
-        if times == 0 or owner != who:
+            can_acquire = hold_count == 0 or (
+                owner == client and (self._max_holds is None or hold_count < self._max_holds)
+            )
+            return (client, hold_count + 1) if can_acquire else None
+        if hold_count == 0 or owner != client:
             return None
-        return (who, times - 1) if times > 1 else self.initial()
+        return (client, hold_count - 1) if hold_count > 1 else self.initial()
 
-    def show(self, state: Any) -> str:
+    def format_state(self, state: Any) -> str:
         """Who holds it, and how often."""
-        owner, times = state
-        return _held(owner) + (f", {times} times" if times > 1 else "")
+        owner, hold_count = state
+        return _format_owner(owner) + (f", {hold_count} times" if hold_count > 1 else "")
 
 
-class FencedLock(_Lock):
+class FencedLockModel(_LockModel):
     """A lock that answers each acquire with a token, a whole number greater than all before it.
 
     - `acquire`, answered the token (null: it was not told): it was free, and is this process's;
     - `release`, of the token, or of null: this process held it, with that token; it is free.
 
     Free at first, before token 0. The holder is as in OwnerMutex; a value that is a map has the
-    token as `fence`. An acquire without an answer took some token, the next one at the least: of
+    token as `get_fencing_token`. An acquire without an answer took some token, the next one at the least: of
     all that it can have taken that one forbids the least later on.
     """
 
     name = "fenced-lock"
-    owned = True
-    expires = False  # whether it may become free by itself
+    takes_process = True
+    can_expire = False  # whether it may become free by itself
 
     def initial(self) -> Any:
         """Nobody's; the highest token so far is 0, and it is known."""
         return (None,), 0, True
 
-    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+    def validate_op(self, f: str, value: Any, result: Any) -> str | None:
         """Tokens must be whole numbers."""
-        token = _token(result if f == "acquire" else value[1])
+        token = _raw_token(result if f == "acquire" else value[1])
         if token is None or token is UNKNOWN or type(token) is int:
             return None
-        what = "an acquire is answered" if f == "acquire" else "a release takes"
-        return f"{what} a token, a whole number, not {token!r}"
+        prefix = "an acquire is answered" if f == "acquire" else "a release takes"
+        return f"{prefix} a token, a whole number, not {token!r}"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Held with a new token, or free again. A token that was not told is at least the number
         in the state."""
-        owner, highest, is_told = state
-        who = holder(value, result)
+        owner, highest, is_exact = state
+        client = get_client(value, result)
         if f == "acquire":
-            if owner != (None,) and not self.expires:
+            if owner != (None,) and not self.can_expire:
                 return None
-            token = fence(result)
+            token = get_fencing_token(result)
             if token is None:
-                return who, highest + 1, False
-            return (who, token, True) if token > highest else None
-        if owner != who:
+                return client, highest + 1, False
+            return (client, token, True) if token > highest else None
+        if owner != client:
             return None
-        token = fence(value[1])
+        token = get_fencing_token(value[1])
         if token is None:
-            return (None,), highest, is_told
-        fits = token == highest if is_told else token >= highest
-        return ((None,), token, True) if fits else None
+            return (None,), highest, is_exact
+        token_matches = token == highest if is_exact else token >= highest
+        return ((None,), token, True) if token_matches else None
 
-    def lands(self, f: str, value: Any, result: Any) -> Any:
+    def resulting_state(self, f: str, value: Any, result: Any) -> Any:
         """The state after an operation whose token is known; else None."""
-        token = fence(result) if f == "acquire" else fence(value[1])
-        owner = holder(value, result) if f == "acquire" else (None,)
+        token = get_fencing_token(result) if f == "acquire" else get_fencing_token(value[1])
+        owner = get_client(value, result) if f == "acquire" else (None,)
         return None if token is None else (owner, token, True)
 
-    def show(self, state: Any) -> str:
+    def format_state(self, state: Any) -> str:
         """Who holds it, and the last token."""
-        owner, token, is_told = state
-        return f"{_held(owner)}, after {'' if is_told else 'at least '}token {token}"
+        owner, token, is_exact = state
+        return f"{_format_owner(owner)}, after {'' if is_exact else 'at least '}token {token}"
 
 
-class LeasedLock(FencedLock):
+class LeasedLockModel(FencedLockModel):
     """A fenced lock whose lease may run out at any time: then it is free, though its holder has not
     released it, and may not know.
 
@@ -194,10 +196,10 @@ class LeasedLock(FencedLock):
     """
 
     name = "leased-lock"
-    expires = True
+    can_expire = True
 
 
-class Semaphore(_Lock):
+class SemaphoreModel(_LockModel):
     """A number of permits, taken and given back by anybody.
 
     - `acquire` of n permits (null: of 1): there were so many left;
@@ -207,7 +209,7 @@ class Semaphore(_Lock):
     """
 
     name = "semaphore"
-    noun = "number of permits taken"
+    state_noun = "number of permits taken"
 
     def __init__(self, permits: int = 1) -> None:
         if type(permits) is not int or permits < 1:
@@ -218,7 +220,7 @@ class Semaphore(_Lock):
         """None is taken."""
         return 0
 
-    def unfit(self, f: str, value: Any, result: Any) -> str | None:
+    def validate_op(self, f: str, value: Any, result: Any) -> str | None:
         """Permits must be whole numbers from 1."""
         if value is None or (type(value) is int and value > 0):
             return None
@@ -227,15 +229,15 @@ class Semaphore(_Lock):
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Take or give back permits, as long as there are enough."""
         count = 1 if value is None else value
-        after = state + count if f == "acquire" else state - count
-        return after if 0 <= after <= self._permits else None
+        taken = state + count if f == "acquire" else state - count
+        return taken if 0 <= taken <= self._permits else None
 
 
-def _held(owner: tuple[Any]) -> str:
-    return "free" if owner == (None,) else f"held by {formatting.value(owner[0])}"
+def _format_owner(owner: tuple[Any]) -> str:
+    return "free" if owner == (None,) else f"held by {formatting.format_value(owner[0])}"
 
 
-def holder(value: Any, result: Any) -> Any:
+def get_client(value: Any, result: Any) -> Any:
     """Who an operation of an `owned` model is by: its client if its answer or its argument names
     one, else its process; in a tuple, so that it is never mistaken for nobody."""
     process, argument = value
@@ -245,11 +247,11 @@ def holder(value: Any, result: Any) -> Any:
     return (process,)
 
 
-def fence(value: Any) -> int | None:
+def get_fencing_token(value: Any) -> int | None:
     """The token in an answer or an argument, None where there is none."""
-    token = _token(value)
+    token = _raw_token(value)
     return token if type(token) is int else None
 
 
-def _token(value: Any) -> Any:
+def _raw_token(value: Any) -> Any:
     return dict(value).get("fence") if type(value) is FrozenMap else value

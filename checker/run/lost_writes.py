@@ -9,27 +9,38 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import answered, by_key, calls_of, grouped, name_of
-from weaklink.checker.base.violation import Rule, Violation, edge, result_of
-from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import Budget, Result
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.base.op_queries import (
+    filter_calls,
+    group_by,
+    group_by_key,
+    ok_calls,
+    value_key,
+)
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    make_edge,
+    result_from_violations,
+)
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
 
-class _Element(Struct, frozen=True):
+class _AnomalousElement(Struct, frozen=True):
     """An element of the set `key` that is wrong, with the add that was acknowledged and the reads
-    that show it. `since` is when a missing one was acknowledged."""
+    that show it. `acked_at` is when a missing one was acknowledged."""
 
     key: str
     value: Any
-    added: Call | None = None
+    add: Call | None = None
     reads: Sequence[Call] = ()
-    since: Nanos = -1
+    acked_at: Nanos = -1
 
 
-class Lost:
+class LostWritesChecker:
     """The checker `lost-writes`: Jepsen's set test, counted. Nothing is ever removed, so an element
     that was acknowledged must be in every read that was asked for after all adds were over: of each
     node the last such read counts, and a node that lacks an element has lost it, whatever others
@@ -43,77 +54,107 @@ class Lost:
 
     name = "lost-writes"
 
-    def __init__(self, *, duplicates: bool = False) -> None:
-        self._duplicates = duplicates
+    def __init__(self, *, allow_duplicates: bool = False) -> None:
+        self._allow_duplicates = allow_duplicates
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid where an element is lost, missing at a node, unexpected, or there twice; unknown
         where nobody read at the end."""
-        adds = calls_of(history.calls, "add")
-        over = max((call.end for call in adds), default=0)
-        reads = grouped(answered(history.calls, "elements"), lambda call: name_of(call.invoke.key))
-        lost, strange, twice = list[_Element](), list[_Element](), list[_Element]()
-        missing: dict[str, list[_Element]] = {}
+        adds = filter_calls(history.calls, "add")
+        adds_end = max((call.end_time for call in adds), default=0)
+        reads = group_by(
+            ok_calls(history.calls, "elements"), lambda call: value_key(call.invoke.key)
+        )
+        lost, unexpected, duplicated = (
+            list[_AnomalousElement](),
+            list[_AnomalousElement](),
+            list[_AnomalousElement](),
+        )
+        missing: dict[str, list[_AnomalousElement]] = {}
         acknowledged = recovered = 0
-        for asked in by_key(adds):
-            key = asked[0].invoke.key
-            name, its_reads = "" if key is UNSET else str(key), reads.get(name_of(key), [])
-            last = {read.served_by: read for read in its_reads if read.invoke.time > over}
-            if not last:
+        for key_adds in group_by_key(adds):
+            key = key_adds[0].invoke.key
+            name, key_reads = "" if key is UNSET else str(key), reads.get(value_key(key), [])
+            final_reads = {
+                read.served_by: read for read in key_reads if read.invoke.time > adds_end
+            }
+            if not final_reads:
                 message = f"set {name} was not read after all adds were over"
-                return Result.unknown(Code.NO_FINAL_READ.finding(message, key=name))
-            seen = {node: set(read.result or ()) for node, read in last.items()}
-            added = {call.invoke.value: call for call in asked if call.is_ok}
-            for value, add in added.items():
+                return CheckResult.unknown(FindingCode.NO_FINAL_READ.finding(message, key=name))
+            seen = {node: set(read.result or ()) for node, read in final_reads.items()}
+            acked = {call.invoke.value: call for call in key_adds if call.is_ok}
+            for value, add in acked.items():
                 lacking = [node for node in seen if value not in seen[node]]
-                gone = _Element(name, value, add, [last[node] for node in lacking], add.end)
+                element = _AnomalousElement(
+                    name, value, add, [final_reads[node] for node in lacking], add.end_time
+                )
                 if len(lacking) == len(seen):
-                    lost.append(gone)
+                    lost.append(element)
                     continue
                 for node in lacking:
-                    missing.setdefault(node or "a node", []).append(gone)
-            somewhere = set().union(*seen.values())
-            possible = {call.invoke.value for call in asked if not call.is_failed}
-            strange += [_Element(name, value) for value in sorted(somewhere - possible, key=repr)]
-            twice += [_Element(name, v, added.get(v), [read]) for v, read in _repeated(its_reads)]
-            acknowledged += len(added)
-            recovered += len((somewhere & possible) - added.keys())
+                    missing.setdefault(node or "a node", []).append(element)
+            observed = set().union(*seen.values())
+            possible = {call.invoke.value for call in key_adds if not call.is_failed}
+            unexpected += [
+                _AnomalousElement(name, value) for value in sorted(observed - possible, key=repr)
+            ]
+            duplicated += [
+                _AnomalousElement(name, v, acked.get(v), [read])
+                for v, read in _find_duplicates(key_reads)
+            ]
+            acknowledged += len(acked)
+            recovered += len((observed & possible) - acked.keys())
         data: dict[str, Any] = {
             "acknowledged": acknowledged,
             "lost": len(lost),
-            "missing": {node: len(some) for node, some in sorted(missing.items())},
+            "missing": {node: len(elements) for node, elements in sorted(missing.items())},
             "recovered": recovered,
-            "unexpected": len(strange),
-            "duplicated": len(twice),
+            "unexpected": len(unexpected),
+            "duplicated": len(duplicated),
         }
         absent = {"lost": lost} if lost else {}
-        absent |= {f"missing at {node}": some for node, some in sorted(missing.items())}
-        causes, shown = [], list[Violation]()
-        for how, some in absent.items():
-            count = f"{len(some):,} of {acknowledged:,} acknowledged elements"
-            causes.append(f"{count} are {how}: {_listed(some)}")
-            code = Code.ELEMENT_LOST if some is lost else Code.ELEMENT_MISSING_ON_NODE
-            violation = _gone(code, count, how, min(some, key=lambda one: one.since))
-            fields = {"count": len(some), "acknowledged": acknowledged}
-            shown.append(replace(violation, fields=fields))
-        if strange:
-            causes.append(f"elements that nobody had added: {_listed(strange)}")
-            said = f"the set holds {_listed(strange)}, which nobody had added successfully"
-            shown.append(
-                Violation(Rule(Code.ELEMENT_UNEXPECTED, "unexpected element", said), causes[-1])
+        absent |= {f"missing at {node}": elements for node, elements in sorted(missing.items())}
+        causes, violations = [], list[Violation]()
+        for status, elements in absent.items():
+            count_text = f"{len(elements):,} of {acknowledged:,} acknowledged elements"
+            causes.append(f"{count_text} are {status}: {_format_elements(elements)}")
+            code = (
+                FindingCode.ELEMENT_LOST
+                if elements is lost
+                else FindingCode.ELEMENT_MISSING_ON_NODE
             )
-        if twice and not self._duplicates:
-            are = "element is" if len(twice) == 1 else "elements are"
-            said = f"{len(twice):,} {are} there more than once"
-            causes.append(f"{said}: {_listed(twice)}")
-            shown.append(_twice(said, min(twice, key=lambda one: one.reads[0].invoke.index)))
-        no_adds = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was added", operation="add")
-        lacks = None if acknowledged else no_adds
-        shown = shown[:1] if absent else shown
-        return result_of(history, shown, data, lacks, cause="; ".join(causes))
+            violation = _explain_missing(
+                code, count_text, status, min(elements, key=lambda e: e.acked_at)
+            )
+            fields = {"count": len(elements), "acknowledged": acknowledged}
+            violations.append(replace(violation, fields=fields))
+        if unexpected:
+            causes.append(f"elements that nobody had added: {_format_elements(unexpected)}")
+            headline = (
+                f"the set holds {_format_elements(unexpected)}, which nobody had added successfully"
+            )
+            violations.append(
+                Violation(
+                    ConsistencyRule(FindingCode.ELEMENT_UNEXPECTED, "unexpected element", headline),
+                    causes[-1],
+                )
+            )
+        if duplicated and not self._allow_duplicates:
+            subject = "element is" if len(duplicated) == 1 else "elements are"
+            headline = f"{len(duplicated):,} {subject} there more than once"
+            causes.append(f"{headline}: {_format_elements(duplicated)}")
+            violations.append(
+                _explain_duplicate(headline, min(duplicated, key=lambda e: e.reads[0].invoke.index))
+            )
+        no_adds = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("nothing was added", operation="add")
+        unknown_reason = None if acknowledged else no_adds
+        violations = violations[:1] if absent else violations
+        return result_from_violations(
+            history, violations, data, unknown_reason, cause="; ".join(causes)
+        )
 
 
-def _repeated(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
+def _find_duplicates(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
     """Each element that a read had more than once, with the first such read."""
     first: dict[Any, Call] = {}
     for read in reads:
@@ -122,31 +163,35 @@ def _repeated(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
     return first.items()
 
 
-def _gone(code: Code, count: str, how: str, first: _Element) -> Violation:
+def _explain_missing(
+    code: FindingCode, count_text: str, status: str, element: _AnomalousElement
+) -> Violation:
     """An element that was acknowledged, and is in none of some last reads."""
-    added, text = first.added, formatting.value(first.value)
-    assert added is not None
-    rule = Rule(code, f"{text} is missing", f"{count} {how}")
-    edges = [edge(added, read, "rt", rule.name) for read in first.reads]
-    words = f"{count} are {how}: {text} was the first"
-    return Violation(rule, words, first.reads[0], [added, *first.reads[1:]], edges, lost=added)
-
-
-def _twice(headline: str, first: _Element) -> Violation:
-    """A read that had an element more than once."""
-    text, (read,) = formatting.value(first.value), first.reads
-    rule = Rule(Code.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
-    added = [first.added] if first.added else []
-    edges = [edge(add, read, "seen", rule.name) for add in added]
-    words = f"{text} was added once, and is there more than once"
-    return Violation(rule, words, read, added, edges)
-
-
-def _listed(elements: Sequence[_Element]) -> str:
-    """The first few, and since when they were acknowledged."""
-    ordered = sorted(elements, key=lambda one: one.since)
-    since, has_sets = ordered[0].since, len({one.key for one in ordered}) > 1
-    text = formatting.few(
-        formatting.value(e.value) + f" of set {e.key}" * has_sets for e in ordered
+    add, text = element.add, formatting.format_value(element.value)
+    assert add is not None
+    rule = ConsistencyRule(code, f"{text} is missing", f"{count_text} {status}")
+    edges = [make_edge(add, read, "rt", rule.name) for read in element.reads]
+    message = f"{count_text} are {status}: {text} was the first"
+    return Violation(
+        rule, message, element.reads[0], [add, *element.reads[1:]], edges, lost_write=add
     )
-    return text if since < 0 else f"{text}, acknowledged from {show(since)} on"
+
+
+def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
+    """A read that had an element more than once."""
+    text, (read,) = formatting.format_value(element.value), element.reads
+    rule = ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
+    adds = [element.add] if element.add else []
+    edges = [make_edge(add, read, "seen", rule.name) for add in adds]
+    message = f"{text} was added once, and is there more than once"
+    return Violation(rule, message, read, adds, edges)
+
+
+def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
+    """The first few, and since when they were acknowledged."""
+    ordered = sorted(elements, key=lambda element: element.acked_at)
+    acked_at, has_many_sets = ordered[0].acked_at, len({element.key for element in ordered}) > 1
+    text = formatting.join_truncated(
+        formatting.format_value(e.value) + f" of set {e.key}" * has_many_sets for e in ordered
+    )
+    return text if acked_at < 0 else f"{text}, acknowledged from {format_duration(acked_at)} on"

@@ -14,57 +14,72 @@ import msgspec
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import grouped
-from weaklink.harness.analysis.fault_intervals import events, fault_words, intervals, role_of
-from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.checker import Budget, Checker, Quote, Result, Verdict
-from weaklink.harness.contracts.findings import Code, Finding
-from weaklink.harness.history.assertions import (
+from weaklink.checker.base.op_queries import group_by
+from weaklink.harness.analysis.fault_intervals import (
+    find_fault_intervals,
+    format_fault_context,
+    nemesis_events,
+    parse_role_report,
+)
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    Checker,
+    CheckResult,
+    LogExcerpt,
+    Verdict,
+)
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.history.antithesis_assertions import (
     ALWAYS_OR_UNREACHABLE,
     NEVER_REACHED,
     NEVER_TRUE,
     SEEN,
     SOMETIMES,
     UNREACHABLE,
-    Assertion,
-    Reached,
-    add,
-    unseen,
+    AssertionCoverage,
+    AssertionReport,
+    find_uncovered_assertions,
+    merge_coverage,
 )
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import ASSERTION, LOGGED, NO_TERM, Op
+from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NO_TERM, Op
 
 T = TypeVar("T")
 
-ROLES, LOGS, ASSERTIONS = "single-leader", "logs", "assertions"  # the checkers' names
-NOTHING = {  # why one of them had nothing to judge
-    ROLES: "no node said that it leads a term",
+SINGLE_LEADER, LOGS, ASSERTIONS = "single-leader", "logs", "assertions"  # the checkers' names
+NO_DATA_REASONS = {  # why one of them had nothing to judge
+    SINGLE_LEADER: "no node said that it leads a term",
     LOGS: "no line is forbidden: say which with `logs: {forbid: [...]}`",
     ASSERTIONS: "no node wrote an assertion",
 }
-MOST = 20  # quotes of one checker
+MAX_EXCERPTS = 20  # quotes of one checker
 
 
-class _Report(NamedTuple):
+class _NodeFinding(NamedTuple):
     finding: Finding
-    quote: Quote
+    excerpt: LogExcerpt
 
 
-def beside(
+def add_node_report_checkers(
     checkers: Mapping[str, Checker], history: History, *, has_patterns: bool = False
 ) -> dict[str, Checker]:
     """These checkers, and after them those for which nodes have said something. A run that
     `has_patterns` for its logs is judged by them even if none matched."""
-    due: list[tuple[Checker, object]] = [
-        (Roles(), _claims(history)),
-        (Logs(), has_patterns or history.watched(LOGGED)),
-        (Assertions(), history.watched(ASSERTION)),
+    candidates: list[tuple[Checker, object]] = [
+        (SingleLeaderChecker(), _leadership_claims(history)),
+        (ForbiddenLogChecker(), has_patterns or history.observations(LOGGED_F)),
+        (AssertionChecker(), history.observations(ASSERTION_F)),
     ]
-    more = {one.name: one for one, is_due in due if is_due and one.name not in checkers}
-    return {**checkers, **more}
+    extra = {
+        checker.name: checker
+        for checker, applies in candidates
+        if applies and checker.name not in checkers
+    }
+    return {**checkers, **extra}
 
 
-class Roles:
+class SingleLeaderChecker:
     """No two nodes lead the same term of the same group, whenever they say so. A node that leads an
     old term may not have heard of the new one yet: that is no error.
 
@@ -72,49 +87,56 @@ class Roles:
     a fault is not held against what is said after it.
     """
 
-    name = ROLES
+    name = SINGLE_LEADER
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first term that had a second leader."""
-        forgets = [
-            (event.asked, history.end if event.done is None else event.done)
-            for event in events(history)
-            if event.f == "restore" or event.proof.get("wiped")
+        resets = [
+            (
+                event.invoked_at,
+                history.end_time if event.completed_at is None else event.completed_at,
+            )
+            for event in nemesis_events(history)
+            if event.f == "restore" or event.evidence.get("wiped")
         ]
         terms: dict[tuple[int, int, int], dict[str, Op]] = {}  # each leader's first claim
-        for op in _claims(history):
-            if not any(start <= op.time <= end for start, end in forgets):
-                age = sum(end < op.time for _, end in forgets)
-                _, term, group = role_of(op) or ("", 0, 0)
-                terms.setdefault((age, group, term), {}).setdefault(str(op.node), op)
-        twice = [(term, [*ops.values()]) for (_, _, term), ops in terms.items() if len(ops) > 1]
-        reports = [_two_leaders(history, term, *ops[:2]) for term, ops in twice[:1]]
-        return _result(history, reports, {"terms": len(terms), "with_two_leaders": len(twice)})
+        for op in _leadership_claims(history):
+            if not any(start <= op.time <= end for start, end in resets):
+                generation = sum(end < op.time for _, end in resets)
+                _, term, group = parse_role_report(op) or ("", 0, 0)
+                terms.setdefault((generation, group, term), {}).setdefault(str(op.node), op)
+        conflicts = [(term, [*ops.values()]) for (_, _, term), ops in terms.items() if len(ops) > 1]
+        reports = [_explain_two_leaders(history, term, *ops[:2]) for term, ops in conflicts[:1]]
+        return _build_result(
+            history, reports, {"terms": len(terms), "with_two_leaders": len(conflicts)}
+        )
 
 
-def _claims(history: History) -> list[Op]:
+def _leadership_claims(history: History) -> list[Op]:
     """The lines in which a node says that it won the election of a term. Term 0 is no term."""
     return [
         op
-        for op in history.watched("role")
-        if (role := role_of(op)) and role[0] == "leader" and role[1]
+        for op in history.observations("role")
+        if (role := parse_role_report(op)) and role[0] == "leader" and role[1]
         if op.node is not UNSET and NO_TERM not in op.value
     ]
 
 
-def _two_leaders(history: History, term: int, first: Op, second: Op) -> _Report:
-    def said(op: Op) -> str:
-        when = f"at {show(op.time)}, " * history.timed
+def _explain_two_leaders(history: History, term: int, first: Op, second: Op) -> _NodeFinding:
+    def format_claim(op: Op) -> str:
+        when = f"at {format_duration(op.time)}, " * history.is_timed
         return f"{when}{op.node} said that it leads term {term}"
 
-    sentence = f"{first.node} and {second.node} both led term {term}"
-    return _Report(
-        Code.TWO_LEADERS.finding(sentence, term=term, nodes=[first.node, second.node]),
-        Quote(sentence, str(second.node), second.time, (said(first), said(second))),
+    message = f"{first.node} and {second.node} both led term {term}"
+    return _NodeFinding(
+        FindingCode.TWO_LEADERS.finding(message, term=term, nodes=[first.node, second.node]),
+        LogExcerpt(
+            message, str(second.node), second.time, (format_claim(first), format_claim(second))
+        ),
     )
 
 
-class _Match(Struct):
+class _LogMatch(Struct):
     """The first line of a node's log that matches a pattern, and how many do."""
 
     pattern: str
@@ -126,121 +148,142 @@ class _Match(Struct):
     count: int
 
 
-class Logs:
+class ForbiddenLogChecker:
     """No node has logged a line that its plan or its system forbids."""
 
     name = LOGS
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first match of each pattern; unknown where a log could not be read."""
-        lines = history.watched(LOGGED)
-        reports = [_logged(str(op.node), match) for op, match in _values(lines, _Match)]
-        return _result(history, reports, {}, lines)
+        ops = history.observations(LOGGED_F)
+        reports = [
+            _explain_log_match(str(op.node), match) for op, match in _decode_values(ops, _LogMatch)
+        ]
+        return _build_result(history, reports, {}, ops)
 
 
-def _logged(node: str, match: _Match) -> _Report:
-    first = match.number - len(match.before)
+def _explain_log_match(node: str, match: _LogMatch) -> _NodeFinding:
+    first_line_no = match.number - len(match.before)
     lines = [
-        f"{'>' if number == match.number else ' '} {number:>4}  {text}"
-        for number, text in enumerate([*match.before, match.text, *match.after], first)
+        f"{'>' if line_no == match.number else ' '} {line_no:>4}  {text}"
+        for line_no, text in enumerate([*match.before, match.text, *match.after], first_line_no)
     ]
-    often = f", the first of {match.count:,} lines that match" if match.count > 1 else ""
-    is_plain = re.fullmatch(r"[^\\.^$*+?()\[\]{}|]*", match.pattern)
-    what = f'"{match.pattern}"' if is_plain else f'a line that matches "{match.pattern}"'
-    sentence, source = f"{node} logged {what}", f"{node}/node.log, line {match.number}{often}:"
+    count_text = f", the first of {match.count:,} lines that match" if match.count > 1 else ""
+    is_literal = re.fullmatch(r"[^\\.^$*+?()\[\]{}|]*", match.pattern)
+    matched = f'"{match.pattern}"' if is_literal else f'a line that matches "{match.pattern}"'
+    message, source = (
+        f"{node} logged {matched}",
+        f"{node}/node.log, line {match.number}{count_text}:",
+    )
     fields = {"pattern": match.pattern, "line": match.number, "count": match.count}
-    return _Report(
-        Code.FORBIDDEN_LOG_LINE.finding(sentence, **fields),
-        Quote(sentence, node, match.at, (source, *lines)),
+    return _NodeFinding(
+        FindingCode.FORBIDDEN_LOG_LINE.finding(message, **fields),
+        LogExcerpt(message, node, match.at, (source, *lines)),
     )
 
 
-class _Asserted(Assertion, frozen=True):
+class _TimedAssertion(AssertionReport, frozen=True):
     at: Nanos = 0
 
 
-class Assertions:
+class AssertionChecker:
     """No `always` was false, and no `unreachable` was reached. What was never true or never reached
     is no error, since another run may get there: it is in the figures."""
 
     name = ASSERTIONS
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first failure of each assertion."""
-        lines = history.watched(ASSERTION)
-        said = _values(lines, _Asserted)
-        reports = [_failed(str(op.node), one) for op, one in said if one.has_failed]
-        data = {"assertions": len({one.message for _, one in said}), **unseen(reached(history))}
-        return _result(history, reports, data, lines)
+        ops = history.observations(ASSERTION_F)
+        decoded = _decode_values(ops, _TimedAssertion)
+        reports = [
+            _explain_failed_assertion(str(op.node), assertion)
+            for op, assertion in decoded
+            if assertion.has_failed
+        ]
+        data = {
+            "assertions": len({assertion.message for _, assertion in decoded}),
+            **find_uncovered_assertions(assertion_coverage(history)),
+        }
+        return _build_result(history, reports, data, ops)
 
 
-def _failed(node: str, one: _Asserted) -> _Report:
-    what = "was reached" if one.kind == UNREACHABLE else "failed"
-    name = f'the {"unreachable code" if one.kind == UNREACHABLE else "assertion"} "{one.message}"'
-    lines = [f"{one.kind} at {one.where}"] * bool(one.where)
-    lines += [f"details: {one.details}"] * bool(one.details)
-    code = Code.UNREACHABLE_REACHED if one.kind == UNREACHABLE else Code.ASSERTION_FAILED
-    sentence = f"{name} {what} on {node}"
-    return _Report(
-        code.finding(sentence, assertion=one.message), Quote(sentence, node, one.at, tuple(lines))
+def _explain_failed_assertion(node: str, assertion: _TimedAssertion) -> _NodeFinding:
+    outcome = "was reached" if assertion.kind == UNREACHABLE else "failed"
+    name = f'the {"unreachable code" if assertion.kind == UNREACHABLE else "assertion"} "{assertion.message}"'
+    lines = [f"{assertion.kind} at {assertion.where}"] * bool(assertion.where)
+    lines += [f"details: {assertion.details}"] * bool(assertion.details)
+    code = (
+        FindingCode.UNREACHABLE_REACHED
+        if assertion.kind == UNREACHABLE
+        else FindingCode.ASSERTION_FAILED
+    )
+    message = f"{name} {outcome} on {node}"
+    return _NodeFinding(
+        code.finding(message, assertion=assertion.message),
+        LogExcerpt(message, node, assertion.at, tuple(lines)),
     )
 
 
-def reached(history: History) -> dict[str, Reached]:
+def assertion_coverage(history: History) -> dict[str, AssertionCoverage]:
     """How far a run got with each assertion that has to be reached, by its message: SEEN,
     NEVER_TRUE or NEVER_REACHED."""
-    states: dict[str, Reached] = {}
-    for _, one in _values(history.watched(ASSERTION), _Asserted):
-        if one.kind not in (ALWAYS_OR_UNREACHABLE, UNREACHABLE):
-            state = NEVER_TRUE if one.kind == SOMETIMES and not one.holds else SEEN
-            add(states, {one.message: NEVER_REACHED if one.holds is None else state})
+    states: dict[str, AssertionCoverage] = {}
+    for _, assertion in _decode_values(history.observations(ASSERTION_F), _TimedAssertion):
+        if assertion.kind not in (ALWAYS_OR_UNREACHABLE, UNREACHABLE):
+            state = NEVER_TRUE if assertion.kind == SOMETIMES and not assertion.holds else SEEN
+            merge_coverage(
+                states, {assertion.message: NEVER_REACHED if assertion.holds is None else state}
+            )
     return states
 
 
-def _values(lines: Iterable[Op], type: type[T]) -> list[tuple[Op, T]]:
+def _decode_values(ops: Iterable[Op], value_type: type[T]) -> list[tuple[Op, T]]:
     """The lines with their values. Others may have lines of the same f, which are left out."""
-    found = []
-    for op in lines:
+    decoded = []
+    for op in ops:
         with suppress(msgspec.ValidationError):
-            found.append((op, msgspec.convert(op.value, type)))
-    return found
+            decoded.append((op, msgspec.convert(op.value, value_type)))
+    return decoded
 
 
-def _result(
-    history: History, reports: Iterable[_Report], data: dict[str, Any], lines: Iterable[Op] = ()
-) -> Result:
+def _build_result(
+    history: History, reports: Iterable[_NodeFinding], data: dict[str, Any], ops: Iterable[Op] = ()
+) -> CheckResult:
     """Return an invalid result with the earliest report of each failure.
 
-    Without reports, the verdict is unknown if one of `lines` records a read error.
+    Without reports, the verdict is unknown if one of `ops` records a read error.
     """
-    by_failure = grouped(
-        sorted(reports, key=lambda report: report.quote.time),
+    by_failure = group_by(
+        sorted(reports, key=lambda report: report.excerpt.time),
         lambda report: (report.finding.code, *report.finding.identity.values()),
     )
-    findings, quotes = [], []
-    for group in [*by_failure.values()][:MOST]:
-        finding, quote = group[0]
-        details = {**finding.details, "node": quote.node, "time_ns": quote.time}
+    findings, excerpts = [], []
+    for group in [*by_failure.values()][:MAX_EXCERPTS]:
+        finding, excerpt = group[0]
+        details = {**finding.details, "node": excerpt.node, "time_ns": excerpt.time}
         findings.append(replace(finding, details=details))
-        quotes.append(_in_full(history, *(report.quote for report in group)))
+        excerpts.append(_add_excerpt_context(history, *(report.excerpt for report in group)))
     if findings:
-        return Result(
+        return CheckResult(
             Verdict.INVALID,
-            quotes[0].sentence,
+            excerpts[0].sentence,
             data,
             headline=findings[0].message,
-            quotes=tuple(quotes),
+            quotes=tuple(excerpts),
             findings=tuple(findings),
         )
-    if error := next((str(op.error) for op in lines if op.error is not UNSET), None):
-        return Result.unknown(Code.NODE_REPORT_UNREADABLE.finding(error), data)
-    return Result(Verdict.VALID, None, data)
+    if error := next((str(op.error) for op in ops if op.error is not UNSET), None):
+        return CheckResult.unknown(FindingCode.NODE_REPORT_UNREADABLE.finding(error), data)
+    return CheckResult(Verdict.VALID, None, data)
 
 
-def _in_full(history: History, quote: Quote, *later: Quote) -> Quote:
+def _add_excerpt_context(history: History, excerpt: LogExcerpt, *repeats: LogExcerpt) -> LogExcerpt:
     """A quote with its time, the fault in force then, and the other nodes that said the same."""
-    when = f" at {show(quote.time)}" if quote.time else " while the nodes started"
-    when += fault_words(intervals(history), quote.time, quote.time, node=quote.node)
-    others = [f"the same on {', '.join(one.node for one in later)}"] * bool(later)
-    sentence = quote.sentence + when * history.timed
-    return replace(quote, sentence=sentence, lines=(*quote.lines, *others))
+    when = f" at {format_duration(excerpt.time)}" if excerpt.time else " while the nodes started"
+    when += format_fault_context(
+        find_fault_intervals(history), excerpt.time, excerpt.time, node=excerpt.node
+    )
+    others = [f"the same on {', '.join(repeat.node for repeat in repeats)}"] * bool(repeats)
+    sentence = excerpt.sentence + when * history.is_timed
+    return replace(excerpt, sentence=sentence, lines=(*excerpt.lines, *others))

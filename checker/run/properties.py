@@ -6,139 +6,168 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from weaklink.checker.base.op_queries import by_end, calls_of
-from weaklink.checker.base.violation import Rule, Violation, result_of
-from weaklink.harness.analysis.fault_intervals import background, fault_words
-from weaklink.harness.base.durations import show
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.base.op_queries import filter_calls, sort_by_completion
+from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.harness.analysis.fault_intervals import (
+    find_fault_and_epoch_intervals,
+    format_fault_context,
+)
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.properties import (
-    LISTED,
-    Broken,
+    MAX_LISTED_VALUES,
+    AcknowledgedOps,
     PropertyKind,
+    PropertyViolation,
     QueryProperty,
-    Told,
-    in_words,
+    format_query_value,
 )
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import PROMISE
+from weaklink.harness.history.op import PROPERTY_F
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
-IDENTIFIES = 3  # operations that may share a value which tells who touched something
+MAX_OPS_PER_ID = 3  # operations that may share a value which tells who touched something
 
 
-class Kept:
+class QueryPropertyChecker:
     """The checker of one promise."""
 
-    def __init__(self, promise: QueryProperty) -> None:
-        self.name = promise.name
-        self._promise = promise
+    def __init__(self, prop: QueryProperty) -> None:
+        self.name = prop.name
+        self._property = prop
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid at the first answer that breaks the promise, unknown where there was none."""
-        asked = failed = 0
-        why = ""
-        for line, told in self._lines(history):
-            if line.get("error"):
-                failed, why = failed + 1, str(line["error"])
+        evaluated = failed = 0
+        last_error = ""
+        for evaluation, acked in self._iter_evaluations(history):
+            if evaluation.get("error"):
+                failed, last_error = failed + 1, str(evaluation["error"])
                 continue
-            asked += 1
-            if broken := self._promise.broken(line.get("answer"), told):
-                return self._told(history, line, broken, {"asked": asked, "not answered": failed})
-        data = {"asked": asked, "not answered": failed}
-        if not asked:
-            reason = f"it could never be asked: {why}" if failed else "nobody asked"
-            code = Code.PROPERTY_QUERY_FAILED if failed else Code.PROPERTY_NOT_EVALUATED
-            return Result.unknown(code.finding(reason), data)
-        return Result(Verdict.VALID, None, data)
+            evaluated += 1
+            if failure := self._property.find_violation(evaluation.get("answer"), acked):
+                return self._explain_violation(
+                    history, evaluation, failure, {"asked": evaluated, "not answered": failed}
+                )
+        data = {"asked": evaluated, "not answered": failed}
+        if not evaluated:
+            reason = f"it could never be asked: {last_error}" if failed else "nobody asked"
+            code = (
+                FindingCode.PROPERTY_QUERY_FAILED if failed else FindingCode.PROPERTY_NOT_EVALUATED
+            )
+            return CheckResult.unknown(code.finding(reason), data)
+        return CheckResult(Verdict.VALID, None, data)
 
-    def _lines(self, history: History) -> Iterator[tuple[Mapping[str, Any], Told]]:
+    def _iter_evaluations(
+        self, history: History
+    ) -> Iterator[tuple[Mapping[str, Any], AcknowledgedOps]]:
         """The answers to this promise's question, each with what clients had been told when it was
         asked, and what they had asked when it was answered."""
         calls = history.calls
-        begins = sorted(calls, key=lambda call: call.invoke.time)
-        over = by_end(call for call in calls if call.completion)
-        told, begun, done = Told(), 0, 0
+        by_start = sorted(calls, key=lambda call: call.invoke.time)
+        completed = sort_by_completion(call for call in calls if call.completion)
+        acked, start_i, end_i = AcknowledgedOps(), 0, 0
         for op in history.ops:
-            if op.f != PROMISE or not isinstance(op.value, dict):
+            if op.f != PROPERTY_F or not isinstance(op.value, dict):
                 continue
-            if op.value.get("promise") != self._promise.name:
+            if op.value.get("promise") != self._property.name:
                 continue
-            while begun < len(begins) and begins[begun].invoke.time <= op.time:
-                asked = begins[begun].invoke
-                told.note(asked.f, asked.index, asked.value, sure=False)
-                begun += 1
-            while done < len(over) and over[done].end <= op.value.get("asked", op.time):
-                _hear(told, over[done])
-                done += 1
-            yield op.value | {"at": op.time}, told
+            while start_i < len(by_start) and by_start[start_i].invoke.time <= op.time:
+                invoke = by_start[start_i].invoke
+                acked.record(invoke.f, invoke.index, invoke.value, is_acknowledged=False)
+                start_i += 1
+            while end_i < len(completed) and completed[end_i].end_time <= op.value.get(
+                "asked", op.time
+            ):
+                _record_completion(acked, completed[end_i])
+                end_i += 1
+            yield op.value | {"at": op.time}, acked
 
-    def _told(
-        self, history: History, line: Mapping[str, Any], broken: Broken, data: dict[str, Any]
-    ) -> Result:
+    def _explain_violation(
+        self,
+        history: History,
+        evaluation: Mapping[str, Any],
+        failure: PropertyViolation,
+        data: dict[str, Any],
+    ) -> CheckResult:
         """The broken promise, with the operations that have to do with it, drawn."""
-        at = int(line["at"])
-        is_late = self._promise.kind is PropertyKind.EVENTUALLY
-        when = f"still after {show(self._promise.within)}" if is_late else f"at {show(at)}"
-        cause = f"{broken.words}, {when}"
-        said = f'"{self.name}" is broken: {broken.words}'
-        if broken.counted:
-            said = f'{broken.counted}, which breaks "{self.name}"'
-        rule, touched = (
-            Rule(broken.code, broken.name, said),
-            _touching(history.calls, broken.touched),
+        time = int(evaluation["at"])
+        is_eventual = self._property.kind is PropertyKind.EVENTUALLY
+        when = (
+            f"still after {format_duration(self._property.within)}"
+            if is_eventual
+            else f"at {format_duration(time)}"
+        )
+        cause = f"{failure.message}, {when}"
+        headline = f'"{self.name}" is broken: {failure.message}'
+        if failure.summary:
+            headline = f'{failure.summary}, which breaks "{self.name}"'
+        rule, related = (
+            ConsistencyRule(failure.code, failure.label, headline),
+            _find_related_calls(history.calls, failure.related_values),
         )
         fields = {
-            "found": broken.found and normalize_message(broken.found),
-            "missing": broken.missing or None,
-            "time_ns": at,
+            "found": failure.found and normalize_message(failure.found),
+            "missing": failure.missing_count or None,
+            "time_ns": time,
         }
-        if not touched:
-            words = fault_words(background(history), int(line.get("asked", at)), at)
-            return result_of(history, [Violation(rule, cause + words, fields=fields)], data)
-        first, *others = touched[: LISTED + 1]
-        alike = [call.invoke.index for call in calls_of(others, first.invoke.f)]
+        if not related:
+            fault_context = format_fault_context(
+                find_fault_and_epoch_intervals(history), int(evaluation.get("asked", time)), time
+            )
+            return result_from_violations(
+                history, [Violation(rule, cause + fault_context, fields=fields)], data
+            )
+        first, *others = related[: MAX_LISTED_VALUES + 1]
+        similar = [call.invoke.index for call in filter_calls(others, first.invoke.f)]
         lost = first if first.is_ok else None
-        violation = Violation(rule, cause, first, others, lost=lost, alike=alike, fields=fields)
-        return result_of(history, [violation], data)
+        violation = Violation(
+            rule, cause, first, others, lost_write=lost, alike=similar, fields=fields
+        )
+        return result_from_violations(history, [violation], data)
 
 
-class Judged:
+class FunctionPropertyChecker:
     """The checker of a promise that a function judges: given the history, it says what is wrong, or
     nothing. There is none where nobody may import it."""
 
-    def __init__(self, sentence: str, function: Callable[[History], Any] | None) -> None:
-        self.name, self._function = sentence, function
+    def __init__(self, name: str, function: Callable[[History], Any] | None) -> None:
+        self.name, self._function = name, function
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with what it says."""
         if self._function is None:
             message = "it is judged by code of one's own, which only a run imports"
-            return Result.unknown(Code.PROPERTY_NOT_EVALUATED.finding(message))
-        said = self._function(history)
-        if not said:
-            return Result(Verdict.VALID)
-        rule = Rule(Code.PROPERTY_FUNCTION_FAILED, self.name, f'"{self.name}" is broken: {said}')
-        fields = {"message": normalize_summary(str(said))}
-        return result_of(history, [Violation(rule, str(said), fields=fields)], {})
+            return CheckResult.unknown(FindingCode.PROPERTY_NOT_EVALUATED.finding(message))
+        problem = self._function(history)
+        if not problem:
+            return CheckResult(Verdict.VALID)
+        rule = ConsistencyRule(
+            FindingCode.PROPERTY_FUNCTION_FAILED, self.name, f'"{self.name}" is broken: {problem}'
+        )
+        fields = {"message": normalize_summary(str(problem))}
+        return result_from_violations(history, [Violation(rule, str(problem), fields=fields)], {})
 
 
-def _hear(told: Told, call: Call) -> None:
+def _record_completion(acked: AcknowledgedOps, call: Call) -> None:
     if call.is_failed:
-        told.forget(call.invoke.f, call.invoke.index)
+        acked.discard(call.invoke.f, call.invoke.index)
     elif call.is_ok:
-        told.note(call.invoke.f, call.invoke.index, call.result, sure=True)
+        acked.record(call.invoke.f, call.invoke.index, call.result, is_acknowledged=True)
 
 
-def _touching(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
+def _find_related_calls(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
     """The operations that have one of these values, which few others have."""
-    wanted = {in_words(value) for value in values if value is not None}
-    found: dict[str, list[Call]] = {}
+    wanted = {format_query_value(value) for value in values if value is not None}
+    by_value: dict[str, list[Call]] = {}
     for call in calls:
-        done = call.result if call.is_ok else call.invoke.value
-        if isinstance(done, dict):
-            for text in {in_words(value) for value in done.values()} & wanted:
-                found.setdefault(text, []).append(call)
-    few = [call for some in found.values() if len(some) <= IDENTIFIES for call in some]
-    unique = {call.invoke.index: call for call in few}
+        payload = call.result if call.is_ok else call.invoke.value
+        if isinstance(payload, dict):
+            for text in {format_query_value(value) for value in payload.values()} & wanted:
+                by_value.setdefault(text, []).append(call)
+    related = [
+        call for group in by_value.values() if len(group) <= MAX_OPS_PER_ID for call in group
+    ]
+    unique = {call.invoke.index: call for call in related}
     return [unique[index] for index in sorted(unique)]

@@ -7,56 +7,60 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.base.op_queries import grouped
-from weaklink.checker.base.violation import Rule, Violation
-from weaklink.harness.analysis.fault_intervals import events, intervals
-from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.base.violation import ConsistencyRule, Violation
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals, nemesis_events
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK
 
-ENOUGH = 5  # operations in vain, before it is said that something does not work
-SOME = 3  # operations at a node, before it is said that it serves
+MIN_FAILED_ATTEMPTS = 5  # operations in vain, before it is said that something does not work
+MIN_BASELINE_OPS = 3  # operations at a node, before it is said that it serves
 
-READS = ("read", "get", "exists", "getData", "getChildren")
+READ_OPS = ("read", "get", "exists", "getData", "getChildren")
 # What a system that works never refuses for good, as it may refuse a compare-and-set, a lock that
 # is held or an element of an empty queue.
-STEADY = frozenset(
-    {*READS, "elements", "write", "put", "set", "add", "append", "insert", "increment", "enqueue",
+UNCONDITIONAL_OPS = frozenset(
+    {*READ_OPS, "elements", "write", "put", "set", "add", "append", "insert", "increment", "enqueue",
      "push", "send"}
 )  # fmt: skip
 # Errors that say what was found, and so are answers.
-FOUND = frozenset(
+APPLICATION_ERRORS = frozenset(
     {"precondition-failed", "bad-version", "empty", "present", "absent", "no-node", "node-exists",
      "not-empty", "no-children-for-ephemerals", "too-large"}
 )  # fmt: skip
 # Of these a client may wait in vain, since another has the lock or the queue is empty.
-WAITING = frozenset({"acquire", "lock", "take", "dequeue", "pop", "poll", "receive", "reserve"})
-BROKEN = ("connection-lost", "unavailable", "status-5")  # how an error begins that is no answer
-NOT_ASKED = "not-asked"  # the error of a client that gave up by itself, as one without the lock
+BLOCKING_OPS = frozenset(
+    {"acquire", "lock", "take", "dequeue", "pop", "poll", "receive", "reserve"}
+)
+# how an error begins that is no answer
+OUTAGE_ERROR_PREFIXES = ("connection-lost", "unavailable", "status-5")
+# the error of a client that gave up by itself, as one without the lock
+NOT_SENT_ERROR = "not-asked"
 
 
 def is_served(call: Call) -> bool:
     """Whether a client got an answer: an ok, or what a system that works may say or do instead."""
-    done = call.completion
-    if done is None or done.type == OK:
-        return done is not None
-    why = str(done.code)
-    if why == "timeout":
-        return done.f in WAITING
-    if done.f in STEADY:
-        return why in FOUND
-    return done.type == FAIL and not why.startswith(BROKEN)
+    completion = call.completion
+    if completion is None or completion.type == OK:
+        return completion is not None
+    error_code = str(completion.code)
+    if error_code == "timeout":
+        return completion.f in BLOCKING_OPS
+    if completion.f in UNCONDITIONAL_OPS:
+        return error_code in APPLICATION_ERRORS
+    return completion.type == FAIL and not error_code.startswith(OUTAGE_ERROR_PREFIXES)
 
 
-class Clients(Struct, frozen=True):
+class ClientPlacement(Struct, frozen=True):
     """Where a run's clients sit: those of thread i at node i mod n, of so many threads."""
 
     nodes: Sequence[NodeId] = ()
     threads: int = 0
 
-    def by_node(self, history: History) -> dict[NodeId, list[Call]]:
+    def group_calls_by_node(self, history: History) -> dict[NodeId, list[Call]]:
         """The calls of the clients at each node, and of others those that name it."""
         calls: dict[NodeId, list[Call]] = {node: [] for node in self.nodes}
         for call in history.calls:
@@ -69,90 +73,119 @@ class Clients(Struct, frozen=True):
         return calls
 
 
-ANYWHERE = Clients()
+UNKNOWN_PLACEMENT = ClientPlacement()
 
 
-def not_served_again(history: History, clients: Clients, patience: Nanos) -> Violation | None:
+def find_recovery_failure(
+    history: History, placement: ClientPlacement, recovery_time: Nanos
+) -> Violation | None:
     """What has stopped working for good, and since when; None for nothing.
 
-    Only what was tried often enough is judged, from `patience` (ns) after the last fault on.
+    Only what was tried often enough is judged, from `recovery_time` (ns) after the last fault on.
     """
-    faults = intervals(history)
+    faults = find_fault_intervals(history)
     if not all(fault.ended for fault in faults):
         return None
-    over = max((fault.end for fault in faults), default=0)
-    if kinds := _silent(_by_f(history.calls), over, patience):
-        since = max(kinds.values())
-        is_all = not any(call.end > since for call in history.calls if is_served(call))
-        what = "operation" if is_all else " or ".join(kinds)
-        fields = {"operations": None if is_all else ",".join(sorted(kinds)), "time_ns": since}
-        message = f"no {what} was answered ok after {show(since)}"
-        return _for_good(Code.SERVICE_STOPPED, message, over, fields)
-    begin = min((fault.start for fault in faults), default=history.end + 1)
-    for node, f, since in _silent_nodes(history, clients, (begin, over), patience):
-        what = f"no {f} done" if f else "no answer"
+    faults_end = max((fault.end for fault in faults), default=0)
+    if unserved := _find_unserved_groups(
+        _group_sent_calls(history.calls), faults_end, recovery_time
+    ):
+        since = max(unserved.values())
+        is_total = not any(call.end_time > since for call in history.calls if is_served(call))
+        subject = "operation" if is_total else " or ".join(unserved)
+        fields = {"operations": None if is_total else ",".join(sorted(unserved)), "time_ns": since}
+        message = f"no {subject} was answered ok after {format_duration(since)}"
+        return _explain_permanent_outage(FindingCode.SERVICE_STOPPED, message, faults_end, fields)
+    faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
+    for node, f, since in _find_unserved_nodes(
+        history, placement, (faults_start, faults_end), recovery_time
+    ):
+        subject = f"no {f} done" if f else "no answer"
         fields = {"operations": f or None, "node": node, "time_ns": since}
-        message = f"clients at {node} got {what} after {show(since)}"
-        return _for_good(Code.NODE_STOPPED_SERVING, message, over, fields)
+        message = f"clients at {node} got {subject} after {format_duration(since)}"
+        return _explain_permanent_outage(
+            FindingCode.NODE_STOPPED_SERVING, message, faults_end, fields
+        )
     return None
 
 
-def _for_good(code: Code, what: str, over: Nanos, fields: Mapping[str, Any]) -> Violation:
-    """`over` is when the last fault ended; 0 if there was none."""
-    name = "never recovered" if over else "stopped working"
-    why = f"the last fault was over at {show(over)}" if over else "there was no fault"
-    rule = Rule(code, name, f"the system {name}: {what}")
-    return Violation(rule, f"{what}, though {why}", fields={**fields, "after_faults": bool(over)})
+def _explain_permanent_outage(
+    code: FindingCode, message: str, faults_end: Nanos, fields: Mapping[str, Any]
+) -> Violation:
+    """`faults_end` is when the last fault ended; 0 if there was none."""
+    name = "never recovered" if faults_end else "stopped working"
+    context = (
+        f"the last fault was over at {format_duration(faults_end)}"
+        if faults_end
+        else "there was no fault"
+    )
+    rule = ConsistencyRule(code, name, f"the system {name}: {message}")
+    return Violation(
+        rule, f"{message}, though {context}", fields={**fields, "after_faults": bool(faults_end)}
+    )
 
 
-def _by_f(calls: Iterable[Call]) -> dict[str, list[Call]]:
+def _group_sent_calls(calls: Iterable[Call]) -> dict[str, list[Call]]:
     """The calls for which a node was asked."""
-    asked = (call for call in calls if call.last.code != NOT_ASKED)
-    return grouped(asked, lambda call: call.invoke.f)
+    sent = (call for call in calls if call.last_op.code != NOT_SENT_ERROR)
+    return group_by(sent, lambda call: call.invoke.f)
 
 
-def _silent(groups: Mapping[str, Sequence[Call]], over: Nanos, patience: Nanos) -> dict[str, Nanos]:
+def _find_unserved_groups(
+    groups: Mapping[str, Sequence[Call]], faults_end: Nanos, recovery_time: Nanos
+) -> dict[str, Nanos]:
     """The groups of calls that had been served, and were only tried in vain once there had been no
-    answer for `patience`, nor a fault since `over`; with the time of the last answer."""
-    silent = {}
+    answer for `recovery_time`, nor a fault since `faults_end`; with the time of the last answer."""
+    unserved = {}
     for name, calls in groups.items():
         served = [call for call in calls if is_served(call)]
-        last = max((call.end for call in served), default=None)
-        if last is None:
+        last_served = max((call.end_time for call in served), default=None)
+        if last_served is None:
             continue
-        late = max(over, last) + patience
-        asked = [c.invoke.node for c in calls if c.invoke.time >= late and c.completion]
-        nodes = {call.last.node for call in served} - {UNSET}
-        if len(asked) >= ENOUGH and (UNSET in asked or nodes <= {*asked}):  # else some may serve
-            silent[name] = last
-    return silent
+        deadline = max(faults_end, last_served) + recovery_time
+        tried = [c.invoke.node for c in calls if c.invoke.time >= deadline and c.completion]
+        nodes = {call.last_op.node for call in served} - {UNSET}
+        # else some may serve
+        if len(tried) >= MIN_FAILED_ATTEMPTS and (UNSET in tried or nodes <= {*tried}):
+            unserved[name] = last_served
+    return unserved
 
 
-def _silent_nodes(
-    history: History, clients: Clients, faults: tuple[Nanos, Nanos], patience: Nanos
+def _find_unserved_nodes(
+    history: History,
+    placement: ClientPlacement,
+    fault_span: tuple[Nanos, Nanos],
+    recovery_time: Nanos,
 ) -> Iterator[tuple[NodeId, str, Nanos]]:
     """Nodes that serve no more, or not all that they did, while others do; each with the operation
     that it stopped serving ("" for all), and the time of the last answer.
 
     Where only a leader serves, or a spare takes a node's place, that is as it should be. So only
-    what every node served before the `faults` began is judged: each answered more than half of what
+    what every node served before the `fault_span` began is judged: each answered more than half of what
     it was asked, which no two can do where one serves at a time.
     """
-    begin, over = faults
-    proofs = [event.proof for event in events(history)]
-    if sum(proof.get("removed", 0) - proof.get("added", 0) for proof in proofs) > 0:
+    faults_start, faults_end = fault_span
+    evidence = [event.evidence for event in nemesis_events(history)]
+    if sum(counts.get("removed", 0) - counts.get("added", 0) for counts in evidence) > 0:
         return  # a node that is no member any more does not serve
-    by_node = {node: _by_f(calls) for node, calls in clients.by_node(history).items()}
+    by_node = {
+        node: _group_sent_calls(calls)
+        for node, calls in placement.group_calls_by_node(history).items()
+    }
 
-    def serves(calls: Sequence[Call]) -> bool:
-        early = [is_served(call) for call in calls if call.end < begin]
-        return len(early) >= SOME and sum(early) > len(early) / 2
+    def served_before_faults(calls: Sequence[Call]) -> bool:
+        baseline = [is_served(call) for call in calls if call.end_time < faults_start]
+        return len(baseline) >= MIN_BASELINE_OPS and sum(baseline) > len(baseline) / 2
 
-    asked = _by_f(call for call in history.calls if call.invoke.f not in WAITING)
-    of_all = [f for f in asked if all(serves(fs.get(f, [])) for fs in by_node.values())]
+    sent = _group_sent_calls(call for call in history.calls if call.invoke.f not in BLOCKING_OPS)
+    common_fs = [
+        f
+        for f in sent
+        if all(served_before_faults(node_calls.get(f, [])) for node_calls in by_node.values())
+    ]
     for node, by_f in by_node.items():
-        judged = {f: by_f[f] for f in of_all}
-        whole = {"": [call for calls in judged.values() for call in calls]}
-        for groups in (whole, judged):
-            for f, since in _silent(groups, over, patience).items():
+        per_f = {f: by_f[f] for f in common_fs}
+        combined = {"": [call for calls in per_f.values() for call in calls]}
+        for groups in (combined, per_f):
+            for f, since in _find_unserved_groups(groups, faults_end, recovery_time).items():
                 yield node, f, since

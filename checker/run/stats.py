@@ -4,36 +4,38 @@ from __future__ import annotations
 
 from msgspec import UNSET
 
-from weaklink.checker.base.op_queries import grouped, tally
-from weaklink.checker.base.violation import result_of
-from weaklink.harness.contracts.checker import Budget, Result
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.base.op_queries import count_sorted, group_by
+from weaklink.checker.base.violation import result_from_violations
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK
 
-OPEN = "open"  # never completed
+INCOMPLETE = "open"  # never completed
 
 
-class Stats:
+class StatsChecker:
     """The checker `stats`: valid with figures; unknown where nothing was answered ok."""
 
     name = "stats"
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Counts by f and outcome, by answering node, by error code."""
-        by_f = grouped(history.calls, lambda call: call.invoke.f)
-        done = [call.completion for call in history.calls if call.completion]
+        by_f = group_by(history.calls, lambda call: call.invoke.f)
+        completions = [call.completion for call in history.calls if call.completion]
         data = {
             "count": len(history.calls),
-            **tally(map(_outcome, history.calls)),
-            "by_f": {f: tally(map(_outcome, by_f[f])) for f in sorted(by_f)},
-            "by_node": tally(str(op.node) for op in done if op.node is not UNSET and op.type == OK),
-            "by_error": tally(str(op.code) for op in done if op.error is not UNSET),
+            **count_sorted(map(_outcome_type, history.calls)),
+            "by_f": {f: count_sorted(map(_outcome_type, by_f[f])) for f in sorted(by_f)},
+            "by_node": count_sorted(
+                str(op.node) for op in completions if op.node is not UNSET and op.type == OK
+            ),
+            "by_error": count_sorted(str(op.code) for op in completions if op.error is not UNSET),
         }
-        none_ok = Code.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered ok")
-        return result_of(history, [], data, None if OK in data else none_ok)
+        none_ok = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered ok")
+        return result_from_violations(history, [], data, None if OK in data else none_ok)
 
 
-def _outcome(call: Call) -> str:
+def _outcome_type(call: Call) -> str:
     """ok, fail, info, or open for what never completed."""
-    return OPEN if call.completion is None else call.completion.type
+    return INCOMPLETE if call.completion is None else call.completion.type

@@ -5,6 +5,6 @@ by name. `judge` looks for an order that explains every read: `events` is the gr
 comes together in, `precedence` its loops. `proof` says why there is none, `explanation` in words.
 """
 
-from weaklink.checker.transactions.checker import STRICTEST, Transactions
+from weaklink.checker.transactions.checker import DEFAULT_LEVEL, TransactionChecker
 
-__all__ = ["STRICTEST", "Transactions"]
+__all__ = ["DEFAULT_LEVEL", "TransactionChecker"]

@@ -10,37 +10,53 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.base.op_queries import Unfit
-from weaklink.checker.base.violation import DRAWN, Violation, result_of, with_others
-from weaklink.checker.transactions.cycle_proof import Proof
-from weaklink.checker.transactions.explanation import Explanation
-from weaklink.checker.transactions.isolation_levels import (
-    KEYS,
-    LEVELS,
-    STRICT,
-    Level,
-    implied,
-    level as named,
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.base.violation import (
+    MAX_PLOTTED_VIOLATIONS,
+    Violation,
+    result_from_violations,
+    with_remaining_count,
 )
-from weaklink.checker.transactions.micro_ops import Parts, key_by_key, parts, starting
-from weaklink.checker.transactions.reads_from import BREAKS, Flaw, Observed, observed, sifted
-from weaklink.checker.transactions.solver import LevelResult, judge, judge_all
-from weaklink.harness.base.errors import nearest
-from weaklink.harness.contracts.checker import Budget, Result, Verdict, worst
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.transactions.cycle_proof import CycleProof
+from weaklink.checker.transactions.explanation import AnomalyExplainer
+from weaklink.checker.transactions.isolation_levels import (
+    LEVELS,
+    LINEARIZABLE_KEYS,
+    STRICT_SERIALIZABLE,
+    IsolationLevel,
+    implied_levels,
+    parse_level as named,
+)
+from weaklink.checker.transactions.micro_ops import (
+    TransactionTable,
+    apply_initial_values,
+    parse_transactions,
+    split_by_key,
+)
+from weaklink.checker.transactions.reads_from import (
+    WEAKEST_VIOLATED_LEVEL,
+    ReadAnomaly,
+    ReadsFrom,
+    build_reads_from,
+    drop_allowed_elements,
+)
+from weaklink.checker.transactions.solver import LevelResult, check_all_levels, check_level
+from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict, worst_verdict
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, OK, TYPES
+from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
-STRICTEST = STRICT.name  # the level that is asked for where none is named
-WAYS = 200  # ways that are tried to take the reads that may be of a first value
-MOST = 50  # a proof that needs more transactions than this is not made any smaller
+DEFAULT_LEVEL = STRICT_SERIALIZABLE.name  # the level that is asked for where none is named
+MAX_READ_INTERPRETATIONS = 200  # ways that are tried to take the reads that may be of a first value
+MAX_TXNS_TO_MINIMIZE = 50  # a proof that needs more transactions than this is not made any smaller
 
 # Reads that show no one version of their key: with them, there would be cycles that say the same.
-TORN = ("unrepeatable", "duplicate-elements", "incompatible-order")
+INCONSISTENT_READ_ANOMALIES = ("unrepeatable", "duplicate-elements", "incompatible-order")
 # What cannot be allowed by its name, and the strongest level that allows it.
-CYCLES = {
+LEVEL_ALLOWING_CYCLE = {
     "G2-item": "snapshot-isolation",
     "G-nonadjacent": "parallel-snapshot-isolation",
     "lost-update": "prefix",
@@ -49,7 +65,7 @@ CYCLES = {
 }
 
 
-class Transactions:
+class TransactionChecker:
     """The checker `transactions`: does the history keep `level`, by any of its names
     (checker.transactions.level), or each of several, separated by commas? `linearizable-keys` may
     be among them. Operations are transactions over lists or registers (checker.transactions.parts).
@@ -66,212 +82,261 @@ class Transactions:
     name = "transactions"
 
     def __init__(
-        self, level: str = STRICTEST, *, initial: Any = None, allow: str | Sequence[str] = ()
+        self, level: str = DEFAULT_LEVEL, *, initial: Any = None, allow: str | Sequence[str] = ()
     ) -> None:
         if not isinstance(level, str):
             raise ValueError(f"a level of isolation has a name, not {level!r}")
         self._levels = tuple(dict.fromkeys(map(named, level.split(","))))
         self._initial = initial
         names = allow if isinstance(allow, (list, tuple)) else str(allow).split(",")
-        self._allowed = {_allowable(str(name).strip()) for name in names if name}
+        self._allowed = {_parse_allowed_anomaly(str(name).strip()) for name in names if name}
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Valid, invalid with the reads or the cycles that rule the level out, or unknown."""
         try:
-            asked = parts(history)
+            txns = parse_transactions(history)
             if self._initial is None:
-                return self._judged(asked, budget)
-            if asked.over_lists and (len(asked.elements) or asked.is_write.any()):
+                return self._check_transactions(txns, budget)
+            if txns.is_list_append and (len(txns.elements) or txns.is_write.any()):
                 message = "lists are empty at first: a first value is for registers"
-                return Result.unknown(Code.MALFORMED_HISTORY.finding(message))
-            return self._from_first(replace(asked, over_lists=False), budget)
-        except Unfit as error:
-            return Result.unknown(error.finding(history))
+                return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
+            return self._check_with_initial_values(replace(txns, is_list_append=False), budget)
+        except MalformedHistoryError as error:
+            return CheckResult.unknown(error.finding(history))
 
-    def _from_first(self, asked: Parts, budget: Budget) -> Result:
+    def _check_with_initial_values(
+        self, txns: TransactionTable, budget: CheckBudget
+    ) -> CheckResult:
         """Where a first value is written again, a read of it may be of either. The history is
         invalid if it is so without those reads, or whichever way they are taken."""
-        likely, doubtful = starting(asked, self._initial)
-        certain = self._judged(likely.without(list(doubtful)), budget)
-        if certain.verdict != Verdict.VALID or not doubtful:
+        likely, ambiguous = apply_initial_values(txns, self._initial)
+        certain = self._check_transactions(likely.without_reads(list(ambiguous)), budget)
+        if certain.verdict != Verdict.VALID or not ambiguous:
             return certain
-        ways = chain.from_iterable(combinations(doubtful, n) for n in range(len(doubtful) + 1))
+        interpretations = chain.from_iterable(
+            combinations(ambiguous, n) for n in range(len(ambiguous) + 1)
+        )
         results = []
-        for others in map(list, islice(ways, WAYS)):
+        for flipped in map(list, islice(interpretations, MAX_READ_INTERPRETATIONS)):
             value = likely.value.copy()
-            value[others] = [doubtful[read] for read in others]
-            results.append(self._judged(replace(likely, value=value), budget))
+            value[flipped] = [ambiguous[read] for read in flipped]
+            results.append(self._check_transactions(replace(likely, value=value), budget))
             if results[-1].verdict == Verdict.VALID:
                 return results[-1]
-            if budget.expired():
+            if budget.exceeded_limit():
                 break
-        reads = "some reads may be of the first value, or of a write of the same value"
-        if [result.verdict for result in results].count(Verdict.INVALID) < 2 ** len(doubtful):
-            message = f"{reads}; of {len(results)} ways to take them, none fits"
-            return Result.unknown(Code.AMBIGUOUS_HISTORY.finding(message, tried=len(results)))
-        note = f"{reads}: it is invalid whichever way they are taken"
+        reason = "some reads may be of the first value, or of a write of the same value"
+        if [result.verdict for result in results].count(Verdict.INVALID) < 2 ** len(ambiguous):
+            message = f"{reason}; of {len(results)} ways to take them, none fits"
+            return CheckResult.unknown(
+                FindingCode.AMBIGUOUS_HISTORY.finding(message, tried=len(results))
+            )
+        note = f"{reason}: it is invalid whichever way they are taken"
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
-    def _judged(self, asked: Parts, budget: Budget) -> Result:
-        asked, counts = sifted(asked, self._allowed)
-        seen = observed(asked)
-        untorn = _untorn(asked, seen.flaws)
-        allowed = [flaw for flaw in seen.flaws if flaw.name in self._allowed]
-        flaws = [flaw for flaw in seen.flaws if flaw.name not in self._allowed]
+    def _check_transactions(self, txns: TransactionTable, budget: CheckBudget) -> CheckResult:
+        txns, counts = drop_allowed_elements(txns, self._allowed)
+        reads_from = build_reads_from(txns)
+        consistent = _drop_inconsistent_reads(txns, reads_from.anomalies)
+        allowed = [anomaly for anomaly in reads_from.anomalies if anomaly.name in self._allowed]
+        anomalies = [
+            anomaly for anomaly in reads_from.anomalies if anomaly.name not in self._allowed
+        ]
         if allowed:
-            seen = replace(observed(_untorn(asked, allowed)), flaws=flaws)
-        levels = [level for level in self._levels if level != KEYS]
-        weaker = {weaker for level in levels for weaker in implied(level)}
-        verdicts = judge_all(seen, budget, levels)
-        if KEYS not in self._levels:  # which forbids them all
-            flaws = [flaw for flaw in flaws if Level(BREAKS[flaw.name]) in weaker]
-        behind = _sound(untorn) if flaws else seen  # a wrong read must not hide a cycle
-        found = judge_all(behind, budget, levels) if flaws else verdicts
-        cycles = _cycles(asked, behind, found, weaker, budget)
-        if KEYS in self._levels:
-            each, of_keys = _each_key(untorn, found, budget)
-            verdicts[KEYS] = LevelResult(Verdict.INVALID) if flaws else each
-            cycles += of_keys
-        verdict = worst(verdicts[level].verdict for level in self._levels)
-        data = _counted(asked, seen) | _held(verdicts, self._levels)
-        if counts := counts + Counter(flaw.name for flaw in allowed):
+            reads_from = replace(
+                build_reads_from(_drop_inconsistent_reads(txns, allowed)), anomalies=anomalies
+            )
+        levels = [level for level in self._levels if level != LINEARIZABLE_KEYS]
+        weaker = {weaker for level in levels for weaker in implied_levels(level)}
+        results = check_all_levels(reads_from, budget, levels)
+        if LINEARIZABLE_KEYS not in self._levels:  # which forbids them all
+            anomalies = [
+                anomaly
+                for anomaly in anomalies
+                if IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name]) in weaker
+            ]
+        # a wrong read must not hide a cycle
+        clean = _reads_from_without_anomalies(consistent) if anomalies else reads_from
+        clean_results = check_all_levels(clean, budget, levels) if anomalies else results
+        cycles = _explain_cycles(txns, clean, clean_results, weaker, budget)
+        if LINEARIZABLE_KEYS in self._levels:
+            per_key, key_cycles = _check_per_key(consistent, clean_results, budget)
+            results[LINEARIZABLE_KEYS] = LevelResult(Verdict.INVALID) if anomalies else per_key
+            cycles += key_cycles
+        verdict = worst_verdict(results[level].verdict for level in self._levels)
+        data = _count_transactions(txns, reads_from) | _summarize_levels(results, self._levels)
+        if counts := counts + Counter(anomaly.name for anomaly in allowed):
             data["allowed"] = dict(counts)
             data["statement"] += f" (allowed: {', '.join(f'{n:,} {k}' for k, n in counts.items())})"
         if verdict == Verdict.VALID:
-            return Result(Verdict.VALID, None, data)
+            return CheckResult(Verdict.VALID, None, data)
         if verdict == Verdict.UNKNOWN:
-            causes = (verdicts[level].cause for level in self._levels)
-            return Result.unknown(next(filter(None, causes)), data)
-        return _invalid(asked, flaws, cycles, data)
+            causes = (results[level].cause for level in self._levels)
+            return CheckResult.unknown(next(filter(None, causes)), data)
+        return _invalid_result(txns, anomalies, cycles, data)
 
 
-def _allowable(name: str) -> str:
+def _parse_allowed_anomaly(name: str) -> str:
     """The name of an anomaly that can be allowed, as BREAKS has it. Raises ValueError."""
-    known = {each.lower(): each for each in (*BREAKS, *CYCLES)}.get(name.lower())
-    if known in CYCLES:
-        raise ValueError(f"to allow {known}, ask for a weaker level, such as {CYCLES[known]}")
-    if known is None:
-        raise ValueError(f"cannot allow {name!r}: {nearest(name, list(BREAKS))}")
-    return known
+    canonical = {
+        anomaly.lower(): anomaly for anomaly in (*WEAKEST_VIOLATED_LEVEL, *LEVEL_ALLOWING_CYCLE)
+    }.get(name.lower())
+    if canonical in LEVEL_ALLOWING_CYCLE:
+        raise ValueError(
+            f"to allow {canonical}, ask for a weaker level, such as {LEVEL_ALLOWING_CYCLE[canonical]}"
+        )
+    if canonical is None:
+        raise ValueError(
+            f"cannot allow {name!r}: {suggest_spelling(name, list(WEAKEST_VIOLATED_LEVEL))}"
+        )
+    return canonical
 
 
-def _untorn(asked: Parts, flaws: Sequence[Flaw]) -> Parts:
-    return asked.without([flaw.read for flaw in flaws if flaw.name in TORN])
+def _drop_inconsistent_reads(
+    txns: TransactionTable, anomalies: Sequence[ReadAnomaly]
+) -> TransactionTable:
+    return txns.without_reads(
+        [anomaly.read for anomaly in anomalies if anomaly.name in INCONSISTENT_READ_ANOMALIES]
+    )
 
 
-def _sound(asked: Parts) -> Observed:
+def _reads_from_without_anomalies(txns: TransactionTable) -> ReadsFrom:
     """What came of transactions, as if no read were wrong by itself."""
-    return replace(observed(asked), flaws=())
+    return replace(build_reads_from(txns), anomalies=())
 
 
-def _cycles(
-    asked: Parts,
-    seen: Observed,
-    verdicts: Mapping[Level, LevelResult],
-    levels: Collection[Level],
-    budget: Budget,
+def _explain_cycles(
+    txns: TransactionTable,
+    reads_from: ReadsFrom,
+    results: Mapping[IsolationLevel, LevelResult],
+    levels: Collection[IsolationLevel],
+    budget: CheckBudget,
 ) -> list[Violation]:
     """A cycle for each of the weakest of these levels that are broken."""
     cycles = [
-        Explanation(asked).cycle(_smallest(seen, verdict.proof, level, budget), level)
-        for level, verdict in verdicts.items()
-        if level in levels and verdict.proof
-        if all(verdicts[weaker].verdict != Verdict.INVALID for weaker in implied(level)[1:])
+        AnomalyExplainer(txns).explain_cycle(
+            _minimize_proof(reads_from, result.proof, level, budget), level
+        )
+        for level, result in results.items()
+        if level in levels and result.proof
+        if all(results[weaker].verdict != Verdict.INVALID for weaker in implied_levels(level)[1:])
     ]
-    return list({(one.kind, *one.edges): one for one in reversed(cycles)}.values())[::-1]
+    return list({(cycle.kind, *cycle.edges): cycle for cycle in reversed(cycles)}.values())[::-1]
 
 
-def _each_key(
-    asked: Parts, verdicts: Mapping[Level, LevelResult], budget: Budget
+def _check_per_key(
+    txns: TransactionTable, results: Mapping[IsolationLevel, LevelResult], budget: CheckBudget
 ) -> tuple[LevelResult, list[Violation]]:
     """Whether each key by itself is linearizable, and a cycle where one is not."""
-    if verdicts[STRICT].verdict == Verdict.VALID:
-        return verdicts[STRICT], []
-    apart = key_by_key(asked)
-    seen = _sound(apart)
-    verdict = judge(seen, STRICT, budget)
-    proof = verdict.proof and _smallest(seen, verdict.proof, STRICT, budget)
-    return verdict, [Explanation(apart).cycle(proof, KEYS)] if proof else []
+    if results[STRICT_SERIALIZABLE].verdict == Verdict.VALID:
+        return results[STRICT_SERIALIZABLE], []
+    split = split_by_key(txns)
+    reads_from = _reads_from_without_anomalies(split)
+    result = check_level(reads_from, STRICT_SERIALIZABLE, budget)
+    proof = result.proof and _minimize_proof(reads_from, result.proof, STRICT_SERIALIZABLE, budget)
+    return result, [
+        AnomalyExplainer(split).explain_cycle(proof, LINEARIZABLE_KEYS)
+    ] if proof else []
 
 
-def _smallest(seen: Observed, proof: Proof, level: Level, budget: Budget) -> Proof:
+def _minimize_proof(
+    reads_from: ReadsFrom, proof: CycleProof, level: IsolationLevel, budget: CheckBudget
+) -> CycleProof:
     """A proof of which no transaction can be left out, unless time is short or there are many."""
 
-    def are_enough(some: list[int]) -> bool:
+    def is_sufficient(subset: list[int]) -> bool:
         nonlocal proof
-        kept = proof.transactions().intersection(some)
-        if kept != proof.transactions() and not budget.expired():
-            proof = judge(seen.only(sorted(kept)), level, budget).proof or proof
+        kept = proof.transactions().intersection(subset)
+        if kept != proof.transactions() and not budget.exceeded_limit():
+            proof = check_level(reads_from.restrict_to(sorted(kept)), level, budget).proof or proof
         return proof.transactions() <= kept
 
-    fewest(sorted(proof.transactions(), reverse=True), are_enough, MOST)  # the latest go first
+    # the latest go first
+    minimize_subset(sorted(proof.transactions(), reverse=True), is_sufficient, MAX_TXNS_TO_MINIMIZE)
     return proof
 
 
-def _invalid(
-    asked: Parts, flaws: Sequence[Flaw], cycles: Sequence[Violation], data: dict[str, Any]
-) -> Result:
+def _invalid_result(
+    txns: TransactionTable,
+    anomalies: Sequence[ReadAnomaly],
+    cycles: Sequence[Violation],
+    data: dict[str, Any],
+) -> CheckResult:
     """All anomalies counted by name, and some of them told: first a read of each kind that is wrong
     by itself, then the cycles."""
-    firsts = list({flaw.name: flaw for flaw in reversed(flaws)}.values())
-    others = [flaw for flaw in flaws if flaw not in firsts]
-    rest = others[: max(DRAWN - len(firsts) - len(cycles), 0)]
-    reads = [Explanation(asked).flaw(flaw) for flaw in (*firsts, *rest)]
-    told = (*reads[: len(firsts)], *cycles, *reads[len(firsts) :])
-    names = Counter([*(flaw.name for flaw in flaws), *(cycle.kind for cycle in cycles)])
-    result = result_of(asked.history, told, data | {"names": dict(names)} | _hints(asked, flaws))
-    return with_others(result, names.total() - 1, "anomaly", "anomalies")
+    representatives = list({anomaly.name: anomaly for anomaly in reversed(anomalies)}.values())
+    others = [anomaly for anomaly in anomalies if anomaly not in representatives]
+    rest = others[: max(MAX_PLOTTED_VIOLATIONS - len(representatives) - len(cycles), 0)]
+    reads = [AnomalyExplainer(txns).explain_read(anomaly) for anomaly in (*representatives, *rest)]
+    reported = (*reads[: len(representatives)], *cycles, *reads[len(representatives) :])
+    names = Counter([*(anomaly.name for anomaly in anomalies), *(cycle.kind for cycle in cycles)])
+    result = result_from_violations(
+        txns.history, reported, data | {"names": dict(names)} | _suggest_options(txns, anomalies)
+    )
+    return with_remaining_count(result, names.total() - 1, "anomaly", "anomalies")
 
 
-def _hints(asked: Parts, flaws: Sequence[Flaw]) -> dict[str, list[str]]:
+def _suggest_options(
+    txns: TransactionTable, anomalies: Sequence[ReadAnomaly]
+) -> dict[str, list[str]]:
     """What else can be asked, where the history looks as if that was meant."""
     hints = []
-    unwritten = [flaw.read for flaw in flaws if flaw.name in ("phantom", "future-read")]
-    if unwritten and not asked.over_lists and not asked.first:
-        keys = asked.key[unwritten]
-        nulls = asked.is_read & (asked.value == 0)
-        seen = {(asked.key[read], formatting.value(asked.told(read))) for read in unwritten}
-        over = asked.is_write & (asked.ret[asked.txn] < asked.call[asked.txn[unwritten[0]]])
-        is_refuted = keys[0] in asked.key[over] or np.isin(keys, asked.key[nulls]).any()
-        if len(seen) == len(set(keys)) and not is_refuted:
-            first, *others = {value for _, value in seen}
-            what = "had first values, give them" if others else f"held {first} at first, give it"
-            hints.append(f"if registers {what} with --initial")
-    if any(flaw.name == "internal" for flaw in flaws):
+    unwritten = [
+        anomaly.read for anomaly in anomalies if anomaly.name in ("phantom", "future-read")
+    ]
+    if unwritten and not txns.is_list_append and not txns.initial_values:
+        keys = txns.key[unwritten]
+        nulls = txns.is_read & (txns.value == 0)
+        observed = {
+            (txns.key[read], formatting.format_value(txns.raw_value(read))) for read in unwritten
+        }
+        completed_writes = txns.is_write & (txns.ret[txns.txn] < txns.call[txns.txn[unwritten[0]]])
+        is_refuted = keys[0] in txns.key[completed_writes] or np.isin(keys, txns.key[nulls]).any()
+        if len(observed) == len(set(keys)) and not is_refuted:
+            first, *others = {value for _, value in observed}
+            advice = "had first values, give them" if others else f"held {first} at first, give it"
+            hints.append(f"if registers {advice} with --initial")
+    if any(anomaly.name == "internal" for anomaly in anomalies):
         hints.append("if transactions need not see their own writes, say --allow internal")
     return {"hints": hints} if hints else {}
 
 
-def _counted(asked: Parts, seen: Observed) -> dict[str, Any]:
+def _count_transactions(txns: TransactionTable, reads_from: ReadsFrom) -> dict[str, Any]:
     """How many transactions there are."""
-    counts = np.bincount(asked.outcome, minlength=len(TYPES)).tolist()
-    ok, failed = counts[TYPES.index(OK)], counts[TYPES.index(FAIL)]
+    counts = np.bincount(txns.outcome, minlength=len(OP_TYPES)).tolist()
+    ok, failed = counts[OP_TYPES.index(OK)], counts[OP_TYPES.index(FAIL)]
     return {
-        "transactions": len(asked),
+        "transactions": len(txns),
         "ok": ok,
         "failed": failed,
-        "unknown": len(asked) - ok - failed,
-        "unknown_but_seen": int(seen.happened.sum()) - ok,
-        "keys": seen.keys,
+        "unknown": len(txns) - ok - failed,
+        "unknown_but_seen": int(reads_from.committed.sum()) - ok,
+        "keys": reads_from.key_count,
         "names": {},
     }
 
 
-def _held(verdicts: Mapping[Level, LevelResult], asked: Sequence[Level]) -> dict[str, Any]:
+def _summarize_levels(
+    results: Mapping[IsolationLevel, LevelResult], requested: Sequence[IsolationLevel]
+) -> dict[str, Any]:
     """Which levels held, see Transactions."""
-    held = [level for level in LEVELS if verdicts[level].verdict == Verdict.VALID]
-    below = {weaker for level in held for weaker in implied(level)[1:]}
+    held = [level for level in LEVELS if results[level].verdict == Verdict.VALID]
+    below = {weaker for level in held for weaker in implied_levels(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")
-    words = {Verdict.INVALID: "not {}", Verdict.UNKNOWN: "whether {} is not known"}
-    missed = [level for level in asked if verdicts[level].verdict != Verdict.VALID]
-    denials = [words[verdicts[level].verdict].format(level.name) for level in missed]
-    kept = " and ".join(level.name for level in asked if level not in missed) or strongest
-    statement = ", ".join([*denials, *([f"but {kept}"] if held else [])]) if denials else strongest
-    if KEYS in asked and not denials and strongest != STRICTEST:
-        statement = f"{strongest} and {KEYS.name}" if held else KEYS.name
+    templates = {Verdict.INVALID: "not {}", Verdict.UNKNOWN: "whether {} is not known"}
+    not_valid = [level for level in requested if results[level].verdict != Verdict.VALID]
+    denials = [templates[results[level].verdict].format(level.name) for level in not_valid]
+    satisfied = (
+        " and ".join(level.name for level in requested if level not in not_valid) or strongest
+    )
+    statement = (
+        ", ".join([*denials, *([f"but {satisfied}"] if held else [])]) if denials else strongest
+    )
+    if LINEARIZABLE_KEYS in requested and not denials and strongest != DEFAULT_LEVEL:
+        statement = f"{strongest} and {LINEARIZABLE_KEYS.name}" if held else LINEARIZABLE_KEYS.name
     decided = {
-        level.name: verdict.verdict
-        for level, verdict in verdicts.items()
-        if verdict.verdict != Verdict.UNKNOWN
+        level.name: result.verdict
+        for level, result in results.items()
+        if result.verdict != Verdict.UNKNOWN
     }
     return {"strongest": strongest, "statement": statement, "models": decided}

@@ -15,44 +15,44 @@ from msgspec import Struct
 
 from weaklink.checker.transactions import dependency_graph, graph_kernels
 from weaklink.checker.transactions.dependency_graph import (
-    AT_ONCE,
-    INSIDE,
-    READ,
+    DIRECT_VISIBILITY_LEVELS,
+    READS_FROM,
+    REAL_TIME,
     SESSION,
-    TIME,
-    Events,
+    WITHIN_TXN,
+    DependencyGraph,
 )
-from weaklink.checker.transactions.graph_kernels import ANTI, APART, ORDER
-from weaklink.checker.transactions.isolation_levels import ATOMIC
-from weaklink.checker.transactions.reads_from import NOBODY
+from weaklink.checker.transactions.graph_kernels import ANTI_DEPENDENCY, NO_CONFLICT, WRITE_ORDER
+from weaklink.checker.transactions.isolation_levels import READ_ATOMIC
+from weaklink.checker.transactions.reads_from import INITIAL_WRITER
 
-STEPS = {  # the kind and the rule of a step, by the kind of its edge
-    READ: ("wr", ""),
+STEP_KIND_AND_RULE = {  # the kind and the rule of a step, by the kind of its edge
+    READS_FROM: ("wr", ""),
     SESSION: ("session", ""),
-    TIME: ("time", ""),
-    dependency_graph.KNOWN: ("ww", ""),
-    ORDER: ("ww", "order"),
-    ANTI: ("rw", "overwritten"),
-    APART: ("ww", "apart"),
+    REAL_TIME: ("time", ""),
+    dependency_graph.VERSION_ORDER: ("ww", ""),
+    WRITE_ORDER: ("ww", "order"),
+    ANTI_DEPENDENCY: ("rw", "overwritten"),
+    NO_CONFLICT: ("ww", "apart"),
     dependency_graph.GUESS: ("ww", "guess"),
     dependency_graph.REFUTED: ("ww", "refuted"),
 }
 
 
-class Step(Struct, frozen=True):
+class ProofStep(Struct, frozen=True):
     """Transaction `source` comes before `target`. `kind`: ww, wr, rw, session or time; a wr,
     session or time step leads from an end to a start, a rw step from a start to an end, a ww step
     from an end to a start (in prefix: to an end). Why, by `rule`:
 
     ""           the history says so.
-    order        `reader` read `key` from `target`, and `because` leads to it from `source`, which
+    order        `reader` read `key` from `target`, and `premises` leads to it from `source`, which
                  wrote `key` too.
-    overwritten  `source` read `key` from `writer` (or the first value), and `because` leads from
+    overwritten  `source` read `key` from `writer` (or the first value), and `premises` leads from
                  there to `target`, which wrote `key` too.
-    apart        `because` leads from the start of `source` to the end of `target`, and both wrote
+    apart        `premises` leads from the start of `source` to the end of `target`, and both wrote
                  `key`.
     guess        tried, within a proof that refutes it.
-    refuted      the other order of these writers leads to the cycle of `refuted`.
+    refuted      the other order of these writers leads to the cycle of `refutation`.
 
     Transactions have the numbers that they have in the whole history."""
 
@@ -62,42 +62,42 @@ class Step(Struct, frozen=True):
     rule: str = ""
     key: int = -1
     reader: int = -1
-    writer: int = NOBODY
-    because: tuple[Step, ...] = ()
-    refuted: Proof | None = None
+    writer: int = INITIAL_WRITER
+    premises: tuple[ProofStep, ...] = ()
+    refutation: CycleProof | None = None
 
 
-class Proof(Struct, frozen=True):
+class CycleProof(Struct, frozen=True):
     """A cycle, each step of which leads to where the next one begins. `steps` has these and all
     that they follow from, each after its reasons."""
 
-    cycle: tuple[Step, ...]
-    steps: tuple[Step, ...]
+    cycle: tuple[ProofStep, ...]
+    steps: tuple[ProofStep, ...]
 
-    def guesses(self) -> set[tuple[int, int]]:
+    def open_guesses(self) -> set[tuple[int, int]]:
         """The writers whose order is assumed and not refuted within."""
         guesses = set()
         for step in self.steps:
             if step.rule == "guess":
                 guesses.add((step.source, step.target))
-            elif step.refuted is not None:
-                guesses |= step.refuted.guesses() - {(step.target, step.source)}
+            elif step.refutation is not None:
+                guesses |= step.refutation.open_guesses() - {(step.target, step.source)}
         return guesses
 
-    def every_step(self) -> Iterator[Step]:
+    def all_steps(self) -> Iterator[ProofStep]:
         """All steps, also those of refuted guesses."""
         for step in self.steps:
             yield step
-            if step.refuted is not None:
-                yield from step.refuted.every_step()
+            if step.refutation is not None:
+                yield from step.refutation.all_steps()
 
     def transactions(self) -> set[int]:
         """The transactions that its steps name."""
-        steps = self.every_step()
+        steps = self.all_steps()
         ids = {txn for s in steps for txn in (s.source, s.target, s.reader, s.writer)}
-        return ids - {NOBODY}
+        return ids - {INITIAL_WRITER}
 
-    def plainest(self) -> Sequence[Step]:
+    def simplified_cycle(self) -> Sequence[ProofStep]:
         """The cycle as it is told.
 
         Where `order` says that W2 comes before W1, the rest of the cycle leads from W1 to W2. So
@@ -107,132 +107,161 @@ class Proof(Struct, frozen=True):
         while inferred := [step for step in cycle if step.rule == "order"]:
             step = max(inferred, key=self.steps.index)
             rest = tuple(other for other in cycle if other is not step)
-            names = step.key, step.reader, step.target
-            cycle = (Step(step.reader, step.source, *STEPS[ANTI], *names, rest), *step.because)
+            fields = step.key, step.reader, step.target
+            cycle = (
+                ProofStep(
+                    step.reader, step.source, *STEP_KIND_AND_RULE[ANTI_DEPENDENCY], *fields, rest
+                ),
+                *step.premises,
+            )
         return cycle
 
 
-def prove(events: Events, refuted: Sequence[Proof] = ()) -> Proof:
-    """The proof of the cycle that the events have; `refuted` are the proofs that edges name."""
-    return _Prover(events, refuted).proof()
+def prove_cycle(graph: DependencyGraph, refutations: Sequence[CycleProof] = ()) -> CycleProof:
+    """The proof of the cycle that the events have; `refutations` are the proofs that edges name."""
+    return _CycleProver(graph, refutations).build_proof()
 
 
-class _Prover:
+class _CycleProver:
     """Looks for the paths that edges follow from, and makes steps of them."""
 
-    def __init__(self, events: Events, refuted: Sequence[Proof]) -> None:
-        self._events, self._refuted = events, refuted
-        self._ids = np.arange(events.count, dtype=np.int32)
-        self._leaving = events.linked(events.edges.source, self._ids)
-        self._is_at_once = events.level.isolation in AT_ONCE
-        self._steps: list[Step] = []
-        self._of_edge: dict[int, Step] = {}
+    def __init__(self, graph: DependencyGraph, refutations: Sequence[CycleProof]) -> None:
+        self._graph, self._refutations = graph, refutations
+        self._edge_ids = np.arange(graph.edge_count, dtype=np.int32)
+        self._out_edges = graph.adjacency(graph.edges.source, self._edge_ids)
+        self._uses_direct_visibility = graph.level.isolation in DIRECT_VISIBILITY_LEVELS
+        self._steps: list[ProofStep] = []
+        self._step_by_edge: dict[int, ProofStep] = {}
 
-    def proof(self) -> Proof:
-        events = self._events
-        last = self._closing()
-        source, target, kind, row = self._edge(last)
-        is_direct = self._is_at_once and kind == ANTI
-        limit = events.given if kind == ANTI and not events.shape.is_searched else last
-        cycle = [last] if is_direct else [last, *self._path(target, source, limit)]
+    def build_proof(self) -> CycleProof:
+        graph = self._graph
+        closing = self._find_closing_edge()
+        source, target, kind, row = self._edge_fields(closing)
+        is_direct = self._uses_direct_visibility and kind == ANTI_DEPENDENCY
+        limit = (
+            graph.base_edge_count
+            if kind == ANTI_DEPENDENCY and not graph.semantics.needs_search
+            else closing
+        )
+        cycle = [closing] if is_direct else [closing, *self._shortest_path(target, source, limit)]
         premises: dict[int, list[int]] = {}
         todo = list(cycle)
         for edge in todo:
-            if edge not in premises and events.edges.kind[edge] not in (INSIDE, TIME):
-                premises[edge] = self._premise(edge)
+            if edge not in premises and graph.edges.kind[edge] not in (WITHIN_TXN, REAL_TIME):
+                premises[edge] = self._premise_path(edge)
                 todo += premises[edge]
         for edge, path in sorted(premises.items()):
-            a, b, kind, cause = self._edge(edge)
-            is_seen = self._is_at_once and kind == ORDER
-            because = (self._direct(a, cause),) if is_seen else tuple(self._along(path))
-            self._of_edge[edge] = self._step(a, b, kind, cause, because)
-        steps = (*self._along(cycle), *([self._direct(target, row)] if is_direct else []))
-        return Proof(steps, tuple(self._steps))
+            a, b, kind, cause = self._edge_fields(edge)
+            is_seen = self._uses_direct_visibility and kind == WRITE_ORDER
+            reasons = (
+                (self._visibility_step(a, cause),) if is_seen else tuple(self._path_steps(path))
+            )
+            self._step_by_edge[edge] = self._add_step(a, b, kind, cause, reasons)
+        steps = (
+            *self._path_steps(cycle),
+            *([self._visibility_step(target, row)] if is_direct else []),
+        )
+        return CycleProof(steps, tuple(self._steps))
 
-    def _edge(self, edge: int) -> list[int]:
-        return [int(column[edge]) for column in self._events.edges]
+    def _edge_fields(self, edge: int) -> list[int]:
+        return [int(column[edge]) for column in self._graph.edges]
 
-    def _closing(self) -> int:
+    def _find_closing_edge(self) -> int:
         """An edge that closes a cycle with edges before it."""
-        events, source = self._events, self._events.edges.source
-        if events.is_closed:
-            return events.count - 1
-        _, _, order, count = events.sorted()
-        is_left = np.ones(events.nodes, np.bool_)
-        is_left[order[:count]] = False
-        first, into = events.linked(events.edges.target, self._ids)
+        graph, source = self._graph, self._graph.edges.source
+        if graph.has_cycle:
+            return graph.edge_count - 1
+        _, _, order, count = graph.topological_sort()
+        is_unsorted = np.ones(graph.node_count, np.bool_)
+        is_unsorted[order[:count]] = False
+        offsets, in_edges = graph.adjacency(graph.edges.target, self._edge_ids)
         edges: dict[int, int] = {}
-        v = int(is_left.argmax())
+        v = int(is_unsorted.argmax())
         while v not in edges:  # each that has no place in the order comes after such a one
-            edges[v] = next(int(e) for e in into[first[v] : first[v + 1]] if is_left[source[e]])
+            edges[v] = next(
+                int(e) for e in in_edges[offsets[v] : offsets[v + 1]] if is_unsorted[source[e]]
+            )
             v = int(source[edges[v]])
         return max([*edges.values()][[*edges].index(v) :])
 
-    def _path(self, start: int, end: int, limit: int) -> list[int]:
+    def _shortest_path(self, start: int, end: int, limit: int) -> list[int]:
         """A shortest path from one event to another, of the edges before number `limit`."""
-        events, edges = self._events, self._events.edges
-        by = events.loop(graph_kernels.reach)(*self._leaving, edges.target, start, end, limit)
+        graph, edges = self._graph, self._graph.edges
+        parent_edge = graph.select_kernel(graph_kernels.breadth_first_search)(
+            *self._out_edges, edges.target, start, end, limit
+        )
         path = []
         while end != start:
-            assert by[end] >= 0, "an edge that follows from nothing"
-            path.append(int(by[end]))
-            end = edges.source[by[end]]
+            assert parent_edge[end] >= 0, "an edge that follows from nothing"
+            path.append(int(parent_edge[end]))
+            end = edges.source[parent_edge[end]]
         return path[::-1]
 
-    def _premise(self, edge: int) -> list[int]:
+    def _premise_path(self, edge: int) -> list[int]:
         """The path that an edge follows from."""
-        events = self._events
-        source, target, kind, cause = self._edge(edge)
-        half = events.halves - 1
-        limit = edge if events.shape.is_searched else events.given
-        reader, _, writer = events.observed.reads
-        if kind == ORDER and not self._is_at_once:
-            return self._path(source, events.halves * reader[cause], limit)
-        if kind == ANTI and writer[cause] != NOBODY:
-            to = target if events.shape.to_end else target - half
-            return self._path(events.end(writer[cause]), to, limit)
-        if kind == APART:
-            return self._path(source - half, target + half, limit)
+        graph = self._graph
+        source, target, kind, cause = self._edge_fields(edge)
+        end_offset = graph.events_per_txn - 1
+        limit = edge if graph.semantics.needs_search else graph.base_edge_count
+        reader, _, writer = graph.reads_from.reads
+        if kind == WRITE_ORDER and not self._uses_direct_visibility:
+            return self._shortest_path(source, graph.events_per_txn * reader[cause], limit)
+        if kind == ANTI_DEPENDENCY and writer[cause] != INITIAL_WRITER:
+            goal = target if graph.semantics.ww_end_to_end else target - end_offset
+            return self._shortest_path(graph.end_event(writer[cause]), goal, limit)
+        if kind == NO_CONFLICT:
+            return self._shortest_path(source - end_offset, target + end_offset, limit)
         return []
 
-    def _along(self, path: list[int]) -> Iterator[Step]:
+    def _path_steps(self, path: list[int]) -> Iterator[ProofStep]:
         """The steps of a path. What is inside a transaction is none, and a way through moments is
         one."""
-        moments = self._events.halves * self._events.txns  # the first of them
+        first_time_node = self._graph.events_per_txn * self._graph.txn_count  # the first of them
         for edge in path:
-            source, target, kind, _ = self._edge(edge)
-            if source < moments:
-                since = source
-            if kind == TIME and target < moments:
-                yield self._step(since, target, TIME)
-            elif edge in self._of_edge:
-                yield self._of_edge[edge]
+            source, target, kind, _ = self._edge_fields(edge)
+            if source < first_time_node:
+                origin = source
+            if kind == REAL_TIME and target < first_time_node:
+                yield self._add_step(origin, target, REAL_TIME)
+            elif edge in self._step_by_edge:
+                yield self._step_by_edge[edge]
 
-    def _direct(self, writer: int, row: int) -> Step:
+    def _visibility_step(self, writer: int, row: int) -> ProofStep:
         """How the reader of a row saw a writer at once."""
-        seen = self._events.observed
-        reader = int(seen.reads[0][row])
-        end = seen.first_read[reader + 1] if self._events.level.isolation == ATOMIC else row
-        for other in range(seen.first_read[reader], end):
-            if seen.reads[2][other] == writer:
-                return self._step(writer, reader, READ, other)
-        is_own = seen.process[writer] == seen.process[reader]
-        return self._step(writer, reader, SESSION if is_own else TIME)
-
-    def _step(
-        self, source: int, target: int, kind: int, cause: int = -1, because: tuple[Step, ...] = ()
-    ) -> Step:
-        """Add the step for such an edge to the proof."""
-        seen, halves = self._events.observed, self._events.halves
-        key, reader, writer = (
-            cause if kind in (APART, dependency_graph.KNOWN) else -1,
-            NOBODY,
-            NOBODY,
+        reads_from = self._graph.reads_from
+        reader = int(reads_from.reads[0][row])
+        end = (
+            reads_from.first_read[reader + 1] if self._graph.level.isolation == READ_ATOMIC else row
         )
-        if kind in (READ, ORDER, ANTI):
-            reader, key, writer = (int(column[cause]) for column in seen.reads)
-        txns = source // halves, target // halves, reader, writer
-        a, b, reader, writer = (NOBODY if t == NOBODY else int(seen.number[t]) for t in txns)
-        refuted = self._refuted[cause] if kind == dependency_graph.REFUTED else None
-        self._steps.append(Step(a, b, *STEPS[kind], key, reader, writer, because, refuted))
+        for other in range(reads_from.first_read[reader], end):
+            if reads_from.reads[2][other] == writer:
+                return self._add_step(writer, reader, READS_FROM, other)
+        is_same_session = reads_from.process[writer] == reads_from.process[reader]
+        return self._add_step(writer, reader, SESSION if is_same_session else REAL_TIME)
+
+    def _add_step(
+        self,
+        source: int,
+        target: int,
+        kind: int,
+        cause: int = -1,
+        premises: tuple[ProofStep, ...] = (),
+    ) -> ProofStep:
+        """Add the step for such an edge to the proof."""
+        reads_from, per_txn = self._graph.reads_from, self._graph.events_per_txn
+        key, reader, writer = (
+            cause if kind in (NO_CONFLICT, dependency_graph.VERSION_ORDER) else -1,
+            INITIAL_WRITER,
+            INITIAL_WRITER,
+        )
+        if kind in (READS_FROM, WRITE_ORDER, ANTI_DEPENDENCY):
+            reader, key, writer = (int(column[cause]) for column in reads_from.reads)
+        txns = source // per_txn, target // per_txn, reader, writer
+        a, b, reader, writer = (
+            INITIAL_WRITER if t == INITIAL_WRITER else int(reads_from.txn_id[t]) for t in txns
+        )
+        refutation = self._refutations[cause] if kind == dependency_graph.REFUTED else None
+        self._steps.append(
+            ProofStep(a, b, *STEP_KIND_AND_RULE[kind], key, reader, writer, premises, refutation)
+        )
         return self._steps[-1]

@@ -13,302 +13,390 @@ from typing import Any
 import numpy as np
 from msgspec import Struct
 
-from weaklink.checker.base.jit import Kernel, compiled
+from weaklink.checker.base.jit import Kernel, maybe_compile
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions import graph_kernels, isolation_levels
-from weaklink.checker.transactions.graph_kernels import ANTI, APART, NEVER, ORDER, Edges, Writers
-from weaklink.checker.transactions.isolation_levels import PLAIN, STRONG, Level
+from weaklink.checker.transactions.graph_kernels import (
+    ANTI_DEPENDENCY,
+    NO_CONFLICT,
+    NO_POSITION,
+    WRITE_ORDER,
+    EdgeColumns,
+    WriterIndex,
+)
+from weaklink.checker.transactions.isolation_levels import NO_ORDER, REAL_TIME_ORDER, IsolationLevel
 from weaklink.checker.transactions.micro_ops import Column
-from weaklink.checker.transactions.reads_from import NOBODY, Observed, Table, last_before
+from weaklink.checker.transactions.reads_from import (
+    INITIAL_WRITER,
+    ReadsFrom,
+    VectorizedIntMap,
+    previous_marked_row,
+)
 
 # The kinds of edges beside those that a rule forces: their numbers come after ORDER, ANTI, APART.
-INSIDE, READ, KNOWN, SESSION, TIME, GUESS, REFUTED = range(3, 10)
+WITHIN_TXN, READS_FROM, VERSION_ORDER, SESSION, REAL_TIME, GUESS, REFUTED = range(3, 10)
 
-WORK = 20  # microseconds that a loop takes for a row in plain Python
-COVERS = 4  # rounds after which chains stay, where they are looked for
-CHAINS = 100  # beyond so many, chains are looked for that are longer than sessions
-MOST = 1 << 27  # numbers in the clocks, of which there are two, of 4 bytes each
+PYTHON_US_PER_ROW = 20  # microseconds that a loop takes for a row in plain Python
+MAX_CHAIN_COVER_ROUNDS = 4  # rounds after which chains stay, where they are looked for
+MAX_SESSION_CHAINS = 100  # beyond so many, chains are looked for that are longer than sessions
+MAX_CLOCK_ENTRIES = 1 << 27  # numbers in the clocks, of which there are two, of 4 bytes each
 
 
-class TooWide(Exception):
+class ClocksTooLargeError(Exception):
     """The clocks would not fit into memory."""
 
 
-class Shape(Struct, frozen=True):
-    """What a level makes of transactions: `halves` is 2 where start and end are apart, `rules` are
-    those that hold, and with `to_end` the writers of a key are only in the order of their ends.
-    Where an order `is_searched`, what is inferred is a premise for more."""
+class LevelSemantics(Struct, frozen=True):
+    """What a level makes of transactions: `events_per_txn` is 2 where start and end are apart, `rules` are
+    those that hold, and with `ww_end_to_end` the writers of a key are only in the order of their ends.
+    Where an order `needs_search`, what is inferred is a premise for more."""
 
-    halves: int = 1
+    events_per_txn: int = 1
     rules: tuple[int, ...] = ()
-    to_end: bool = False
-    is_searched: bool = True
+    ww_end_to_end: bool = False
+    needs_search: bool = True
 
 
-AT_ONCE = (
-    isolation_levels.VIEW,
-    isolation_levels.ATOMIC,
-)  # where only what a transaction saw itself is a premise
-SHAPES = {
+# where only what a transaction saw itself is a premise
+DIRECT_VISIBILITY_LEVELS = (isolation_levels.MONOTONIC_ATOMIC_VIEW, isolation_levels.READ_ATOMIC)
+LEVEL_SEMANTICS = {
     **dict.fromkeys(
-        (isolation_levels.UNCOMMITTED, isolation_levels.COMMITTED, *AT_ONCE),
-        Shape(is_searched=False),
+        (
+            isolation_levels.READ_UNCOMMITTED,
+            isolation_levels.READ_COMMITTED,
+            *DIRECT_VISIBILITY_LEVELS,
+        ),
+        LevelSemantics(needs_search=False),
     ),
-    isolation_levels.CAUSAL: Shape(1, (ORDER,), is_searched=False),
-    isolation_levels.PARALLEL: Shape(1, (ORDER,)),
-    isolation_levels.PREFIX: Shape(2, (ORDER, ANTI), to_end=True),
-    isolation_levels.SNAPSHOT: Shape(2, (ORDER, ANTI, APART)),
+    isolation_levels.CAUSAL: LevelSemantics(1, (WRITE_ORDER,), needs_search=False),
+    isolation_levels.PARALLEL_SNAPSHOT: LevelSemantics(1, (WRITE_ORDER,)),
+    isolation_levels.PREFIX: LevelSemantics(2, (WRITE_ORDER, ANTI_DEPENDENCY), ww_end_to_end=True),
+    isolation_levels.SNAPSHOT: LevelSemantics(2, (WRITE_ORDER, ANTI_DEPENDENCY, NO_CONFLICT)),
     **dict.fromkeys(
-        (isolation_levels.REPEATABLE, isolation_levels.SERIALIZABLE), Shape(1, (ORDER, ANTI))
+        (isolation_levels.REPEATABLE_READ, isolation_levels.SERIALIZABLE),
+        LevelSemantics(1, (WRITE_ORDER, ANTI_DEPENDENCY)),
     ),
 }
 
 
-class Events:
+class DependencyGraph:
     """The graph, which grows as more is known. Edges are numbered in the order in which they were
     added; one that follows from others follows from edges before it."""
 
-    def __init__(self, observed: Observed, asked: Level) -> None:
-        self.observed, self.level, self.shape = observed, asked, SHAPES[asked.isolation]
-        self.halves, self.txns = self.shape.halves, len(observed.happened)
-        reader, key, writer = observed.reads
-        self.reads = observed.first_read, key, writer
-        self.edges = Edges(*np.empty((4, 0), np.int32))
-        self.count = self.moments = 0
-        self.is_closed = False  # whether the last edge closes a cycle
-        self.is_covered = False  # whether chains are other than sessions
-        if self.halves == 2:
-            ids = np.flatnonzero(observed.happened)
-            self._add(2 * ids, 2 * ids + 1, INSIDE)
-        if asked.order != PLAIN:
+    def __init__(self, reads_from: ReadsFrom, level: IsolationLevel) -> None:
+        self.reads_from, self.level, self.semantics = (
+            reads_from,
+            level,
+            LEVEL_SEMANTICS[level.isolation],
+        )
+        self.events_per_txn, self.txn_count = (
+            self.semantics.events_per_txn,
+            len(reads_from.committed),
+        )
+        reader, key, writer = reads_from.reads
+        self.reads = reads_from.first_read, key, writer
+        self.edges = EdgeColumns(*np.empty((4, 0), np.int32))
+        self.edge_count = self.time_node_count = 0
+        self.has_cycle = False  # whether the last edge closes a cycle
+        self.uses_chain_cover = False  # whether chains are other than sessions
+        if self.events_per_txn == 2:
+            ids = np.flatnonzero(reads_from.committed)
+            self._add_edges(2 * ids, 2 * ids + 1, WITHIN_TXN)
+        if level.order != NO_ORDER:
             # whoever never returned comes after those before it in its session, and before none
-            last = last_before(_by_session(observed), observed.process, observed.ret != FOREVER)
-            self._follow(last[last >= 0], np.flatnonzero(last >= 0), SESSION)
-        if asked.order == STRONG:
-            self._time()
-        if asked.isolation != isolation_levels.UNCOMMITTED:
-            rows = np.flatnonzero(writer != NOBODY)
-            self._follow(writer[rows], reader[rows], READ, rows)
-        self.nodes = self.halves * self.txns + self.moments
-        self.given = self.count  # edges that are no order of writers
+            last = previous_marked_row(
+                _sort_by_session(reads_from), reads_from.process, reads_from.ret != FOREVER
+            )
+            self._add_precedence(last[last >= 0], np.flatnonzero(last >= 0), SESSION)
+        if level.order == REAL_TIME_ORDER:
+            self._add_real_time_edges()
+        if level.isolation != isolation_levels.READ_UNCOMMITTED:
+            rows = np.flatnonzero(writer != INITIAL_WRITER)
+            self._add_precedence(writer[rows], reader[rows], READS_FROM, rows)
+        self.node_count = self.events_per_txn * self.txn_count + self.time_node_count
+        self.base_edge_count = self.edge_count  # edges that are no order of writers
 
-    def loop(self, kernel: Kernel) -> Kernel:
+    def select_kernel(self, kernel: Kernel) -> Kernel:
         """One of the loops of `precedence`, for one run over these events."""
-        rows = self.txns + len(self.observed.reads[0]) + len(self.observed.writes[0])
-        return compiled(kernel, WORK * rows)
+        rows = self.txn_count + len(self.reads_from.reads[0]) + len(self.reads_from.writes[0])
+        return maybe_compile(kernel, PYTHON_US_PER_ROW * rows)
 
-    def end(self, txn: Any) -> Any:
+    def end_event(self, txn: Any) -> Any:
         """The end of a transaction, or those of several. The start is `halves * txn`."""
-        return self.halves * txn + self.halves - 1
+        return self.events_per_txn * txn + self.events_per_txn - 1
 
-    def _add(self, source: Any, target: Any, kind: int, cause: Any = -1) -> None:
-        count = self.count + np.size(source)
+    def _add_edges(self, source: Any, target: Any, kind: int, cause: Any = -1) -> None:
+        count = self.edge_count + np.size(source)
         if count > len(self.edges.source):
             self._grow(count)
         for column, new in zip(self.edges, (source, target, kind, cause), strict=True):
-            column[self.count : count] = new
-        self.count = count
+            column[self.edge_count : count] = new
+        self.edge_count = count
 
-    def _follow(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
+    def _add_precedence(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
         """Transactions a ended before transactions b started."""
-        self._add(self.end(a), self.halves * b, kind, cause)
+        self._add_edges(self.end_event(a), self.events_per_txn * b, kind, cause)
 
-    def before(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
+    def add_write_order(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
         """Writer a of some key comes before writer b; or several such."""
-        self._add(self.end(a), self.end(b) if self.shape.to_end else self.halves * b, kind, cause)
+        self._add_edges(
+            self.end_event(a),
+            self.end_event(b) if self.semantics.ww_end_to_end else self.events_per_txn * b,
+            kind,
+            cause,
+        )
 
-    def _grow(self, least: int = 0) -> None:
+    def _grow(self, min_capacity: int = 0) -> None:
         """Make room for twice as many edges."""
-        edges = np.empty((4, max(2 * len(self.edges.source), least, 64)), np.int32)
-        edges[:, : self.count] = [column[: self.count] for column in self.edges]
-        self.edges = Edges(*edges)
+        edges = np.empty((4, max(2 * len(self.edges.source), min_capacity, 64)), np.int32)
+        edges[:, : self.edge_count] = [column[: self.edge_count] for column in self.edges]
+        self.edges = EdgeColumns(*edges)
 
-    def _time(self) -> None:
+    def _add_real_time_edges(self) -> None:
         """What returned before another was called, by way of moments: one for each call that has
         returns between it and the call before."""
-        seen = self.observed
-        done = np.flatnonzero(seen.happened & (seen.ret != FOREVER))
-        done = done[np.argsort(seen.ret[done], kind="stable")]
-        ids = np.flatnonzero(seen.happened)
-        over = np.searchsorted(seen.ret[done], seen.call[ids])  # returns before each call
-        moments = np.flatnonzero(np.bincount(over, minlength=1)[1:]) + 1
-        base = self.halves * self.txns
-        self.moments = len(moments)
-        next_moment = np.searchsorted(moments, np.arange(len(done)), side="right")
-        is_followed = next_moment < len(moments)
-        self._add(self.end(done[is_followed]), base + next_moment[is_followed], TIME)
-        line = base + np.arange(len(moments))
-        self._add(line[:-1], line[1:], TIME)
-        late = over > 0
-        self._add(base + np.searchsorted(moments, over[late]), self.halves * ids[late], TIME)
+        reads_from = self.reads_from
+        returned = np.flatnonzero(reads_from.committed & (reads_from.ret != FOREVER))
+        returned = returned[np.argsort(reads_from.ret[returned], kind="stable")]
+        ids = np.flatnonzero(reads_from.committed)
+        # returns before each call
+        returns_before = np.searchsorted(reads_from.ret[returned], reads_from.call[ids])
+        points = np.flatnonzero(np.bincount(returns_before, minlength=1)[1:]) + 1
+        base = self.events_per_txn * self.txn_count
+        self.time_node_count = len(points)
+        next_point = np.searchsorted(points, np.arange(len(returned)), side="right")
+        is_followed = next_point < len(points)
+        self._add_edges(
+            self.end_event(returned[is_followed]), base + next_point[is_followed], REAL_TIME
+        )
+        time_nodes = base + np.arange(len(points))
+        self._add_edges(time_nodes[:-1], time_nodes[1:], REAL_TIME)
+        has_predecessor = returns_before > 0
+        self._add_edges(
+            base + np.searchsorted(points, returns_before[has_predecessor]),
+            self.events_per_txn * ids[has_predecessor],
+            REAL_TIME,
+        )
 
-    def see_at_once(self) -> None:
+    def add_direct_visibility_edges(self) -> None:
         """Add the order of writers that follows from what each reader saw itself: by its reads
         before, or with read atomic by all its reads, and by sessions and real time."""
-        seen, order = self.observed, self.level.order
-        is_atomic = self.level.isolation == isolation_levels.ATOMIC
-        chain, place, _ = _chains(seen, order == STRONG, by_reads=False)
-        writers = _writers(seen, chain, place)
-        times = chain, place, seen.call, seen.ret[writers.txn]
-        while not self._extend(
-            graph_kernels.at_once, is_atomic, is_atomic and order != PLAIN, order == STRONG, times,
-            seen.versions, self.reads, writers,
+        reads_from, order = self.reads_from, self.level.order
+        is_atomic = self.level.isolation == isolation_levels.READ_ATOMIC
+        chain, position, _ = _session_chains(reads_from, order == REAL_TIME_ORDER, by_reads=False)
+        writers = _index_writers(reads_from, chain, position)
+        times = chain, position, reads_from.call, reads_from.ret[writers.txn]
+        while not self._run_edge_kernel(
+            graph_kernels.infer_direct_visibility, is_atomic, is_atomic and order != NO_ORDER, order == REAL_TIME_ORDER, times,
+            reads_from.versions, self.reads, writers,
         ):  # fmt: skip
-            self.count = self.given
+            self.edge_count = self.base_edge_count
 
-    def _extend(self, kernel: Kernel, *arguments: Any) -> bool:
+    def _run_edge_kernel(self, kernel: Kernel, *args: Any) -> bool:
         """Run a loop that adds edges. False where it ran out of room: then there is more."""
-        self.count, ended = self.loop(kernel)(*arguments, self.edges, self.count)
-        self.is_closed = ended == graph_kernels.CLOSED
-        if ended == graph_kernels.FULL:
+        self.edge_count, status = self.select_kernel(kernel)(*args, self.edges, self.edge_count)
+        self.has_cycle = status == graph_kernels.CYCLE
+        if status == graph_kernels.FULL:
             self._grow()
-        return bool(ended != graph_kernels.FULL)
+        return bool(status != graph_kernels.FULL)
 
-    def order_known(self) -> None:
+    def add_version_order_edges(self) -> None:
         """Add what lists tell: which writer came next, and which one overwrote what was read."""
-        key, writer = self.observed.lines
-        keys = self.observed.keys
-        previous = np.where(np.diff(key, prepend=-1) == 0, np.roll(writer, 1), NOBODY)
-        is_next = (previous != writer) & (previous != NOBODY)
-        self.before(previous[is_next], writer[is_next], KNOWN, key[is_next])
-        last = np.full(keys, NOBODY)
+        key, writer = self.reads_from.version_order
+        keys = self.reads_from.key_count
+        previous = np.where(np.diff(key, prepend=-1) == 0, np.roll(writer, 1), INITIAL_WRITER)
+        is_next = (previous != writer) & (previous != INITIAL_WRITER)
+        self.add_write_order(previous[is_next], writer[is_next], VERSION_ORDER, key[is_next])
+        last = np.full(keys, INITIAL_WRITER)
         last[key] = writer
-        txn, written = self.observed.writes
-        is_late = (last[written] != NOBODY) & ~np.isin(txn * keys + written, writer * keys + key)
-        self.before(last[written[is_late]], txn[is_late], KNOWN, written[is_late])
-        if ANTI in self.shape.rules:
-            reader, read, origin = self.observed.reads
+        txn, write_key = self.reads_from.writes
+        is_unread = (last[write_key] != INITIAL_WRITER) & ~np.isin(
+            txn * keys + write_key, writer * keys + key
+        )
+        self.add_write_order(
+            last[write_key[is_unread]], txn[is_unread], VERSION_ORDER, write_key[is_unread]
+        )
+        if ANTI_DEPENDENCY in self.semantics.rules:
+            reader, read_key, read_writer = self.reads_from.reads
             is_new = previous != writer
-            next_ = Table((previous * keys + key)[is_new], writer[is_new])[origin * keys + read]
-            rows = np.flatnonzero((next_ >= 0) & (next_ != reader))
-            self._add(self.halves * reader[rows], self.end(next_[rows]), ANTI, rows)
+            overwriter = VectorizedIntMap((previous * keys + key)[is_new], writer[is_new])[
+                read_writer * keys + read_key
+            ]
+            rows = np.flatnonzero((overwriter >= 0) & (overwriter != reader))
+            self._add_edges(
+                self.events_per_txn * reader[rows],
+                self.end_event(overwriter[rows]),
+                ANTI_DEPENDENCY,
+                rows,
+            )
 
-    def linked(self, by: Column, values: Column) -> Any:
+    def adjacency(self, endpoints: Column, values: Column) -> Any:
         """Values of the edges, by their source or target: see precedence.linked."""
-        return self.loop(graph_kernels.linked)(self.nodes, by, values, self.count)
+        return self.select_kernel(graph_kernels.build_adjacency)(
+            self.node_count, endpoints, values, self.edge_count
+        )
 
-    def sorted(self) -> tuple[Any, Any, Any, int]:
+    def topological_sort(self) -> tuple[Any, Any, Any, int]:
         """The edges by source, all events in an order that keeps them, and how many have one."""
-        first, after = self.linked(self.edges.source, self.edges.target)
-        return first, after, *self.loop(graph_kernels.in_order)(self.nodes, first, after)
+        offsets, successors = self.adjacency(self.edges.source, self.edges.target)
+        return (
+            offsets,
+            successors,
+            *self.select_kernel(graph_kernels.topological_sort)(
+                self.node_count, offsets, successors
+            ),
+        )
 
-    def backwards(self) -> Any:
+    def predecessors(self) -> Any:
         """The edges by target."""
-        return self.linked(self.edges.target, self.edges.source)
+        return self.adjacency(self.edges.target, self.edges.source)
 
     # Clocks: for each event and chain, what is known to come before (`last`) and after (`next`).
     # `later` and `sooner` mark the events whose clocks have changed since rules were applied.
 
-    later: Column
-    sooner: Column
-    last: Column
-    next: Column
+    before_changed: Column
+    after_changed: Column
+    last_before: Column
+    first_after: Column
 
-    def infer(self, *, anew: bool = True) -> bool:
-        """Add all edges that are forced, round by round; false where they make a cycle. Not `anew`:
+    def saturate(self, *, reset: bool = True) -> bool:
+        """Add all edges that are forced, round by round; false where they make a cycle. Not `reset`:
         one edge was added since this was done last, and only what follows from it is looked at."""
-        if not anew:
-            a, b = self.edges.source[self.count - 1], self.edges.target[self.count - 1]
-            self.last[b] = np.maximum(self.last[a], self.last[b])
-            self.next[a] = np.minimum(self.next[a], self.next[b])
-            self.later[b] = self.sooner[a] = 1
+        if not reset:
+            a, b = self.edges.source[self.edge_count - 1], self.edges.target[self.edge_count - 1]
+            self.last_before[b] = np.maximum(self.last_before[a], self.last_before[b])
+            self.first_after[a] = np.minimum(self.first_after[a], self.first_after[b])
+            self.before_changed[b] = self.after_changed[a] = 1
         rounds = 0
-        while self.look(anew=anew and (rounds == 0 or (self.is_covered and rounds < COVERS))):
-            later, sooner = self.later, self.sooner
-            self.later, self.sooner = np.zeros_like(later), np.zeros_like(sooner)
-            before = self.count
-            for rule in self.shape.rules:
-                if not self.force(rule, self.last, sooner if rule == ANTI else later):
+        while self.update_clocks(
+            reset=reset
+            and (rounds == 0 or (self.uses_chain_cover and rounds < MAX_CHAIN_COVER_ROUNDS))
+        ):
+            before_changed, after_changed = self.before_changed, self.after_changed
+            self.before_changed, self.after_changed = (
+                np.zeros_like(before_changed),
+                np.zeros_like(after_changed),
+            )
+            old_count = self.edge_count
+            for rule in self.semantics.rules:
+                if not self.apply_rule(
+                    rule,
+                    self.last_before,
+                    after_changed if rule == ANTI_DEPENDENCY else before_changed,
+                ):
                     return False
-            if self.count == before:
+            if self.edge_count == old_count:
                 return True
             rounds += 1
         return False
 
-    def look(self, *, anew: bool) -> bool:
+    def update_clocks(self, *, reset: bool) -> bool:
         """Bring the clocks up to date, or begin them anew; false where there is a cycle."""
-        first, after, order, count = self.sorted()
-        self.is_closed = False
-        if count < self.nodes:
+        offsets, successors, order, count = self.topological_sort()
+        self.has_cycle = False
+        if count < self.node_count:
             return False
-        if anew:
-            self._lay_chains(order)
-        self.loop(graph_kernels.spread)(
-            order, first, after, self.last, self.next, self.later, self.sooner
+        if reset:
+            self._assign_chains(order)
+        self.select_kernel(graph_kernels.propagate_clocks)(
+            order,
+            offsets,
+            successors,
+            self.last_before,
+            self.first_after,
+            self.before_changed,
+            self.after_changed,
         )
         return True
 
-    def force(self, rule: int, seen: Any, marked: Any) -> bool:
+    def apply_rule(self, rule: int, clocks: Any, changed: Any) -> bool:
         """Apply one rule to the premises at marked events; false where the last edge closes a
         cycle."""
         txn, key = self.writers.txn, self.writers.key
-        rows = (txn, key, txn) if rule == APART else self.observed.reads
-        while not self._extend(
-            graph_kernels.infer, rule, self.halves, self.shape.to_end, rows, self.writers,
-            (self.chain, self.place), seen, self.last, self.next, marked, self.later, self.sooner,
+        rows = (txn, key, txn) if rule == NO_CONFLICT else self.reads_from.reads
+        while not self._run_edge_kernel(
+            graph_kernels.infer_edges, rule, self.events_per_txn, self.semantics.ww_end_to_end, rows, self.writers,
+            (self.chain, self.position), clocks, self.last_before, self.first_after, changed, self.before_changed, self.after_changed,
         ):  # fmt: skip
             pass
-        return not self.is_closed
+        return not self.has_cycle
 
-    def _lay_chains(self, order: Any) -> None:
+    def _assign_chains(self, order: Any) -> None:
         """Put all events into chains, and begin their clocks: sessions, or where these do not count
         or are too many, whatever follows one from the other so far."""
-        chain, place, count = _chains(self.observed, self.level.order == STRONG)
-        if self.level.order == PLAIN or count > CHAINS:
-            is_there = np.append(np.repeat(self.observed.happened, self.halves), self.moments * [0])
-            there = order[is_there[order] > 0]
-            covered = self.loop(graph_kernels.cover)(
-                there, self.txns, self.halves, *self.backwards()
+        chain, position, count = _session_chains(
+            self.reads_from, self.level.order == REAL_TIME_ORDER
+        )
+        if self.level.order == NO_ORDER or count > MAX_SESSION_CHAINS:
+            is_present = np.append(
+                np.repeat(self.reads_from.committed, self.events_per_txn),
+                self.time_node_count * [0],
             )
-            self.is_covered = self.level.order == PLAIN or covered[2] < count
-            chain, place, count = covered if self.is_covered else (chain, place, count)
-        self.writers = _writers(self.observed, chain, place)
-        self.chain = np.append(np.repeat(chain, self.halves), np.full(self.moments, count))
-        places = self.halves * place[:, None] + np.arange(self.halves)
-        self.place = np.append(places, np.arange(self.moments))
-        self.chains = max(count, 1) + (self.moments > 0)
-        if self.nodes * self.chains > MOST:
-            raise TooWide(
-                f"{self.txns} transactions, of which {count} could have come in any order"
+            present = order[is_present[order] > 0]
+            cover = self.select_kernel(graph_kernels.greedy_chain_cover)(
+                present, self.txn_count, self.events_per_txn, *self.predecessors()
             )
-        ids = np.arange(self.nodes)
-        self.last = np.full((self.nodes, self.chains), -1, np.int32)
-        self.next = np.full((self.nodes, self.chains), NEVER, np.int32)
-        self.last[ids, self.chain] = self.next[ids, self.chain] = self.place
-        self.later, self.sooner = np.ones((2, self.nodes), np.uint8)
+            self.uses_chain_cover = self.level.order == NO_ORDER or cover[2] < count
+            chain, position, count = cover if self.uses_chain_cover else (chain, position, count)
+        self.writers = _index_writers(self.reads_from, chain, position)
+        self.chain = np.append(
+            np.repeat(chain, self.events_per_txn), np.full(self.time_node_count, count)
+        )
+        positions = self.events_per_txn * position[:, None] + np.arange(self.events_per_txn)
+        self.position = np.append(positions, np.arange(self.time_node_count))
+        self.chain_count = max(count, 1) + (self.time_node_count > 0)
+        if self.node_count * self.chain_count > MAX_CLOCK_ENTRIES:
+            raise ClocksTooLargeError(
+                f"{self.txn_count} transactions, of which {count} could have come in any order"
+            )
+        ids = np.arange(self.node_count)
+        self.last_before = np.full((self.node_count, self.chain_count), -1, np.int32)
+        self.first_after = np.full((self.node_count, self.chain_count), NO_POSITION, np.int32)
+        self.last_before[ids, self.chain] = self.first_after[ids, self.chain] = self.position
+        self.before_changed, self.after_changed = np.ones((2, self.node_count), np.uint8)
 
 
-def _by_session(observed: Observed) -> Column:
+def _sort_by_session(reads_from: ReadsFrom) -> Column:
     """The transactions that happened, by process and in order."""
-    ids = np.flatnonzero(observed.happened)
-    return ids[np.lexsort((observed.call[ids], observed.process[ids]))]
+    ids = np.flatnonzero(reads_from.committed)
+    return ids[np.lexsort((reads_from.call[ids], reads_from.process[ids]))]
 
 
-def _chains(seen: Observed, by_time: bool, *, by_reads: bool = True) -> tuple[Column, Column, int]:
+def _session_chains(
+    reads_from: ReadsFrom, by_time: bool, *, by_reads: bool = True
+) -> tuple[Column, Column, int]:
     """The chain of each transaction, the place in it, and how many there are. With `by_time` a
     session may go on the chain of one that was over before it began: that had returned, or with
     `by_reads`, whose reader had. With read atomic one may see the reader and not what it read."""
-    ids = _by_session(seen)
-    done, lost = ids[seen.ret[ids] != FOREVER], ids[seen.ret[ids] == FOREVER]
-    runs = [*np.split(done, np.flatnonzero(np.diff(seen.process[done])) + 1), *lost[:, None]]
-    reader, _, writer = seen.reads
-    over = seen.ret.copy()
+    ids = _sort_by_session(reads_from)
+    returned, indeterminate = (
+        ids[reads_from.ret[ids] != FOREVER],
+        ids[reads_from.ret[ids] == FOREVER],
+    )
+    runs = [
+        *np.split(returned, np.flatnonzero(np.diff(reads_from.process[returned])) + 1),
+        *indeterminate[:, None],
+    ]
+    reader, _, writer = reads_from.reads
+    ended_by = reads_from.ret.copy()
     if by_reads:
-        np.minimum.at(over, writer[writer >= 0], over[reader[writer >= 0]])
-    chain, place = np.zeros((2, len(seen.happened)), np.int32)
+        np.minimum.at(ended_by, writer[writer >= 0], ended_by[reader[writer >= 0]])
+    chain, position = np.zeros((2, len(reads_from.committed)), np.int32)
     free: list[tuple[int, int, int]] = []  # when the chain's last returned, chain, its length
-    for run in sorted(filter(len, runs), key=lambda run: int(seen.call[run[0]])):
-        is_free = by_time and free and free[0][0] < seen.call[run[0]]
-        _, number, length = heappop(free) if is_free else (0, len(free), 0)
-        heappush(free, (int(over[run[-1]]), number, length + len(run)))
-        chain[run], place[run] = number, length + np.arange(len(run))
-    return chain, place, max(len(free), 1)
+    for run in sorted(filter(len, runs), key=lambda run: int(reads_from.call[run[0]])):
+        is_free = by_time and free and free[0][0] < reads_from.call[run[0]]
+        _, chain_id, length = heappop(free) if is_free else (0, len(free), 0)
+        heappush(free, (int(ended_by[run[-1]]), chain_id, length + len(run)))
+        chain[run], position[run] = chain_id, length + np.arange(len(run))
+    return chain, position, max(len(free), 1)
 
 
-def _writers(observed: Observed, chain: Column, place: Column) -> Writers:
-    txn, key = observed.writes
-    order = np.lexsort((place[txn], chain[txn], key))
+def _index_writers(reads_from: ReadsFrom, chain: Column, position: Column) -> WriterIndex:
+    txn, key = reads_from.writes
+    order = np.lexsort((position[txn], chain[txn], key))
     txn, key = txn[order], key[order]
     begin = np.flatnonzero(np.diff(key, prepend=-1) | np.diff(chain[txn], prepend=-1))
-    first_group = np.searchsorted(key[begin], np.arange(observed.keys + 1))
-    return Writers(txn, key, place[txn], first_group, chain[txn[begin]], np.append(begin, len(txn)))
+    first_group = np.searchsorted(key[begin], np.arange(reads_from.key_count + 1))
+    return WriterIndex(
+        txn, key, position[txn], first_group, chain[txn[begin]], np.append(begin, len(txn))
+    )

@@ -14,80 +14,88 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import name_of, when_over
-from weaklink.checker.base.violation import Rule, Violation, edge
-from weaklink.checker.transactions.cycle_proof import Proof, Step
-from weaklink.checker.transactions.isolation_levels import REPEATABLE, SERIALIZABLE, Level
-from weaklink.checker.transactions.micro_ops import Parts
-from weaklink.checker.transactions.reads_from import BREAKS, Flaw
-from weaklink.harness.base.durations import show
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.base.op_queries import completion_order, value_key
+from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
+from weaklink.checker.transactions.isolation_levels import (
+    REPEATABLE_READ,
+    SERIALIZABLE,
+    IsolationLevel,
+)
+from weaklink.checker.transactions.micro_ops import TransactionTable
+from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadAnomaly
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 
-MOST_TOLD = 6  # steps of a cycle that are put into words and drawn
-MOST_SHOWN = 6  # elements of a list, the newest
+MAX_STEPS_SHOWN = 6  # steps of a cycle that are put into words and drawn
+MAX_ELEMENTS_SHOWN = 6  # elements of a list, the newest
 
-KINDS = {"time": "rt", "session": "process"}  # as pictures call them
-ORDERS = {"-realtime": " by real time", "-process": " by process order"}  # ends of names
-
-
-def _rule(name: str, headline: str) -> Rule:
-    return Rule(Code.TRANSACTION_ANOMALY, name, headline)
+PLOT_EDGE_KINDS = {"time": "rt", "session": "process"}  # as pictures call them
+ORDER_SUFFIXES = {"-realtime": " by real time", "-process": " by process order"}  # ends of names
 
 
-RULES = {  # by the name of the anomaly, or by what a cycle means where that says more
-    "phantom": _rule("a value from nowhere", "a transaction read a value that nobody wrote"),
-    "duplicate-elements": _rule("one append took effect twice", "one append took effect twice"),
-    "future-read": _rule(
+def _make_rule(name: str, headline: str) -> ConsistencyRule:
+    return ConsistencyRule(FindingCode.TRANSACTION_ANOMALY, name, headline)
+
+
+ANOMALY_RULES = {  # by the name of the anomaly, or by what a cycle means where that says more
+    "phantom": _make_rule("a value from nowhere", "a transaction read a value that nobody wrote"),
+    "duplicate-elements": _make_rule(
+        "one append took effect twice", "one append took effect twice"
+    ),
+    "future-read": _make_rule(
         "a read from the future", "a transaction read its own write before it made it"
     ),
-    "partial-append": _rule(
+    "partial-append": _make_rule(
         "an append without one before it in its transaction",
         "a transaction saw only part of another's appends",
     ),
-    "incompatible-order": _rule(
+    "incompatible-order": _make_rule(
         "two orders of one key", "two transactions saw the appends to a key in different orders"
     ),
-    "internal": _rule(
+    "internal": _make_rule(
         "a transaction contradicts itself", "a transaction did not see its own write"
     ),
-    "unrepeatable": _rule(
+    "unrepeatable": _make_rule(
         "two reads of one key differ", "a transaction read one key twice and got different values"
     ),
-    "lost-update": _rule(
+    "lost-update": _make_rule(
         "one of two writes did not see the other",
         "lost update: two transactions changed a key, and one did not see the other",
     ),
-    "G0": _rule("dirty write", "the writes of transactions took effect in contradictory orders"),
-    "G1a": _rule("aborted read", "a transaction read what an aborted one had written"),
-    "G1b": _rule("intermediate read", "a transaction read an intermediate value of another"),
-    "G1c": _rule(
+    "G0": _make_rule(
+        "dirty write", "the writes of transactions took effect in contradictory orders"
+    ),
+    "G1a": _make_rule("aborted read", "a transaction read what an aborted one had written"),
+    "G1b": _make_rule("intermediate read", "a transaction read an intermediate value of another"),
+    "G1c": _make_rule(
         "circular information flow", "transactions read each other's writes in an impossible order"
     ),
-    "G-single": _rule("read skew", "a transaction missed a write that it should have seen"),
-    "G-nonadjacent": _rule(
+    "G-single": _make_rule("read skew", "a transaction missed a write that it should have seen"),
+    "G-nonadjacent": _make_rule(
         "snapshots that do not fit", "transactions saw snapshots that contradict each other"
     ),
-    "G2-item": _rule("write skew", "write skew: transactions each missed what another wrote"),
-    "long-fork": _rule(
+    "G2-item": _make_rule("write skew", "write skew: transactions each missed what another wrote"),
+    "long-fork": _make_rule(
         "long fork", "long fork: two transactions saw two writes in opposite orders"
     ),
-    "stale-read": _rule(
+    "stale-read": _make_rule(
         "stale read", "stale read: a transaction missed a write committed before it began"
     ),
-    "own-write-missed": _rule(
+    "own-write-missed": _make_rule(
         "a process does not see what it did", "a client did not see its own earlier write"
     ),
-    "lost-write": _rule("a lost write", "a committed write was lost"),
+    "lost-write": _make_rule("a lost write", "a committed write was lost"),
 }
-WRITTEN = {
+WRITER_TEMPLATES = {
     "phantom": "which nobody wrote",
     "future-read": "before it wrote that itself",
     "partial-append": "which {other} wrote, and without the {before} that it wrote before that",
     "G1a": "which {other} wrote, and that failed for certain",
     "G1b": "which {other} wrote, and not what it wrote after that",
 }
-FLAWS = WRITTEN | {
+READ_ANOMALY_TEMPLATES = WRITER_TEMPLATES | {
     "duplicate-elements": "with {element} more than once, which was appended once",
     "incompatible-order": "and {other} as {before}: neither is the beginning of the other",
     "internal": "though it had written {before} before",
@@ -95,237 +103,281 @@ FLAWS = WRITTEN | {
 }
 
 
-class Explanation:
+class AnomalyExplainer:
     """Puts one thing that is wrong into words; transactions are T1, T2 and so on as they are
     mentioned."""
 
-    def __init__(self, parts: Parts) -> None:
-        self._parts, self._call = parts, parts.operation
-        self._named: dict[int, str] = {}
+    def __init__(self, txns: TransactionTable) -> None:
+        self._txns, self._call = txns, txns.get_call
+        self._labels: dict[int, str] = {}
 
-    def flaw(self, flaw: Flaw) -> Violation:
+    def explain_read(self, anomaly: ReadAnomaly) -> Violation:
         """A read that is wrong by itself."""
-        parts, read, other = self._parts, flaw.read, flaw.other
-        reader, key = int(parts.txn[read]), int(parts.key[read])
-        writer = int(parts.txn[other]) if other >= 0 else reader
-        at = parts.judged(read)[flaw.at] if flaw.at >= 0 else -1
-        value = _value(parts.told(read), *([at] if at >= 0 else []))
-        before = _value(parts.told(other)) if other >= 0 else ""
-        element = _value(parts.told(read)[at] if at >= 0 else self._last(read))
-        text = f"{self._name(reader)} read {self._key(key)} as {value}, "
-        if parts.over_lists and flaw.name in WRITTEN:
+        txns, read, other = self._txns, anomaly.read, anomaly.other
+        reader, key = int(txns.txn[read]), int(txns.key[read])
+        writer = int(txns.txn[other]) if other >= 0 else reader
+        index = (
+            txns.checked_indices(read)[anomaly.element_index] if anomaly.element_index >= 0 else -1
+        )
+        value = _format_value(txns.raw_value(read), *([index] if index >= 0 else []))
+        before = _format_value(txns.raw_value(other)) if other >= 0 else ""
+        element = _format_value(
+            txns.raw_value(read)[index] if index >= 0 else self._last_value(read)
+        )
+        text = f"{self._label(reader)} read {self._format_key(key)} as {value}, "
+        if txns.is_list_append and anomaly.name in WRITER_TEMPLATES:
             text += f"with {element}, "
-        text += FLAWS[flaw.name].format(other=self._name(writer), before=before, element=element)
+        text += READ_ANOMALY_TEMPLATES[anomaly.name].format(
+            other=self._label(writer), before=before, element=element
+        )
         edges = []
-        if writer != reader and flaw.name in WRITTEN:
-            edges = [(Step(writer, reader, "wr"), f"{self._key(key)}: {element}")]
-        return self._violation(flaw.name, Level(BREAKS[flaw.name]), text, edges, [reader])
+        if writer != reader and anomaly.name in WRITER_TEMPLATES:
+            edges = [(ProofStep(writer, reader, "wr"), f"{self._format_key(key)}: {element}")]
+        return self._make_violation(
+            anomaly.name,
+            IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name]),
+            text,
+            edges,
+            [reader],
+        )
 
-    def cycle(self, proof: Proof, level: Level) -> Violation:
+    def explain_cycle(self, proof: CycleProof, level: IsolationLevel) -> Violation:
         """Transactions each of which comes before the next, and the last before the first."""
-        cycle = proof.plainest()
-        first = min(range(len(cycle)), key=lambda i: self._parts.call[cycle[i].source])
+        cycle = proof.simplified_cycle()
+        first = min(range(len(cycle)), key=lambda i: self._txns.call[cycle[i].source])
         steps = [*cycle[first:], *cycle[:first]]  # who was called first comes first
-        told = steps[:MOST_TOLD]
-        for step in told:
-            self._name(step.source)
-        clauses, labels = zip(*map(self._say, told), strict=True)
+        shown = steps[:MAX_STEPS_SHOWN]
+        for step in shown:
+            self._label(step.source)
+        clauses, labels = zip(*map(self._describe_step, shown), strict=True)
         text = "; ".join(clauses)
-        if len(steps) > MOST_TOLD:
+        if len(steps) > MAX_STEPS_SHOWN:
             text += f"; and so on over {len(steps)} transactions back to T1"
-        called, meaning = self._cycle_name(steps)
-        missed = [step for step in told if step.kind == "rw"]
-        edges = list(zip(told, labels, strict=True))
-        suspects = [step.source for step in missed or told]
-        violation = self._violation(called, level, text, edges, suspects, meaning)
-        return replace(violation, notes=[self._reason(step) for step in missed if step.because])
+        anomaly, pattern = self._classify_cycle(steps)
+        rw_steps = [step for step in shown if step.kind == "rw"]
+        edges = list(zip(shown, labels, strict=True))
+        suspects = [step.source for step in rw_steps or shown]
+        violation = self._make_violation(anomaly, level, text, edges, suspects, pattern)
+        return replace(
+            violation, notes=[self._explain_overwrite(step) for step in rw_steps if step.premises]
+        )
 
-    def _cycle_name(self, steps: Sequence[Step]) -> tuple[str, str]:
+    def _classify_cycle(self, steps: Sequence[ProofStep]) -> tuple[str, str]:
         """What a cycle is called; and what it means, where its name does not say it well."""
         kinds = [step.kind for step in steps]
         suffix = "-realtime" if "time" in kinds else "-process" if "session" in kinds else ""
-        reads = [step for step in steps if step.kind == "rw"]
-        if len(steps) == 2 and not suffix and reads and "wr" not in kinds:
-            keys = [step.key for step in reads]
-            if all(keys[0] == key and self._wrote(reads[0].source, key) for key in keys):
+        rw_steps = [step for step in steps if step.kind == "rw"]
+        if len(steps) == 2 and not suffix and rw_steps and "wr" not in kinds:
+            keys = [step.key for step in rw_steps]
+            if all(
+                keys[0] == key and self._written_values(rw_steps[0].source, key) for key in keys
+            ):
                 return "lost-update", ""
-        if len(reads) > 1:
+        if len(rw_steps) > 1:
             if ("rw", "rw") in pairwise([*kinds, kinds[0]]):
                 return "G2-item" + suffix, ""
             is_fork = len(kinds) == 4 and kinds.count("wr") == 2
             return "G-nonadjacent" + suffix, "long-fork" if is_fork else ""
-        if reads:
-            meaning = {"-realtime": "stale-read", "-process": "own-write-missed"}
-            return "G-single" + suffix, meaning.get(suffix, "") if len(steps) == 2 else ""
+        if rw_steps:
+            patterns = {"-realtime": "stale-read", "-process": "own-write-missed"}
+            return "G-single" + suffix, patterns.get(suffix, "") if len(steps) == 2 else ""
         if "wr" in kinds:
             return "G1c" + suffix, ""
-        is_lost = any(step.kind == "ww" and self._shown(step)[2] < 0 for step in steps)
+        is_lost = any(step.kind == "ww" and self._find_ordering_read(step)[2] < 0 for step in steps)
         return "G0" + suffix, "lost-write" if is_lost else ""
 
-    def _reason(self, step: Step) -> str:
+    def _explain_overwrite(self, step: ProofStep) -> str:
         """Why a value was overwritten by the target of a step, and not the other way round."""
-        known = len(self._named)
-        writer, target = self._name(step.writer), self._name(step.target)
-        text = f"{writer} wrote {self._key(step.key)} before {target}: "
-        text += "; ".join(self._say(other)[0] for other in step.because)
-        return text + self._who(known)
+        label_count = len(self._labels)
+        writer, target = self._label(step.writer), self._label(step.target)
+        text = f"{writer} wrote {self._format_key(step.key)} before {target}: "
+        text += "; ".join(self._describe_step(other)[0] for other in step.premises)
+        return text + self._format_legend(label_count)
 
-    def _who(self, known: int = 0) -> str:
+    def _format_legend(self, skip: int = 0) -> str:
         """Which transactions the names stand for, but for the first ones, which are known."""
-        who = []
-        for txn, named in list(self._named.items())[known:]:
+        entries = []
+        for txn, label in list(self._labels.items())[skip:]:
             op = self._call(txn).invoke
-            when = f" at {show(op.time)}" if self._parts.history.timed else ""
-            who.append(f"{named} is process {op.process}{when}")
-        return f" ({', '.join(who)})" if who else ""
+            when = f" at {format_duration(op.time)}" if self._txns.history.is_timed else ""
+            entries.append(f"{label} is process {op.process}{when}")
+        return f" ({', '.join(entries)})" if entries else ""
 
-    def _violation(
+    def _make_violation(
         self,
-        called: str,
-        level: Level,
+        anomaly: str,
+        level: IsolationLevel,
         text: str,
-        steps: Sequence[tuple[Step, str]],
+        steps: Sequence[tuple[ProofStep, str]],
         suspects: Sequence[int],
-        meaning: str = "",
+        pattern: str = "",
     ) -> Violation:
         """The transactions that were mentioned, and why each comes before which. Of the `suspects`
         the last is marked: others may only have seen what happened."""
         edges = [
-            edge(self._call(s.source), self._call(s.target), KINDS.get(s.kind, s.kind), label)
+            make_edge(
+                self._call(s.source),
+                self._call(s.target),
+                PLOT_EDGE_KINDS.get(s.kind, s.kind),
+                label,
+            )
             for s, label in steps
         ]
-        broken = level if level.isolation != REPEATABLE else Level(SERIALIZABLE, level.order)
-        order = next((end for end in ORDERS if called.endswith(end)), "")
-        rule = RULES[meaning or called.removesuffix(order)]
-        title = rule.name if meaning else rule.name + ORDERS.get(order, "")
-        words = f"{called} ({title}), so not {broken.name}: {text}{self._who()}"
-        marked = max(map(self._call, suspects), key=when_over)
-        calls = sorted(map(self._call, self._named), key=when_over)
+        violated = (
+            level
+            if level.isolation != REPEATABLE_READ
+            else IsolationLevel(SERIALIZABLE, level.order)
+        )
+        order = next((suffix for suffix in ORDER_SUFFIXES if anomaly.endswith(suffix)), "")
+        rule = ANOMALY_RULES[pattern or anomaly.removesuffix(order)]
+        title = rule.name if pattern else rule.name + ORDER_SUFFIXES.get(order, "")
+        message = f"{anomaly} ({title}), so not {violated.name}: {text}{self._format_legend()}"
+        marked = max(map(self._call, suspects), key=completion_order)
+        calls = sorted(map(self._call, self._labels), key=completion_order)
         others = [call for call in calls if call != marked]
-        fields = {"anomaly": called, "pattern": meaning or None, "level": broken.name}
-        return Violation(rule, words, marked, others, edges, kind=called, fields=fields)
+        fields = {"anomaly": anomaly, "pattern": pattern or None, "level": violated.name}
+        return Violation(rule, message, marked, others, edges, kind=anomaly, fields=fields)
 
-    def _say(self, step: Step) -> tuple[str, str]:
+    def _describe_step(self, step: ProofStep) -> tuple[str, str]:
         """Why one comes before the other: in a sentence, and beside an arrow."""
-        a, b = self._name(step.source), self._name(step.target)
+        a, b = self._label(step.source), self._label(step.target)
         if step.kind == "session":
             return f"{a} was done before {b} by the same process", ""
         if step.kind == "time":
-            gap = self._call(step.target).invoke.time - self._call(step.source).end
-            when = f"{show(gap)} " if self._parts.history.timed else ""
+            gap = self._call(step.target).invoke.time - self._call(step.source).end_time
+            when = f"{format_duration(gap)} " if self._txns.history.is_timed else ""
             return f"{a} had returned {when}before {b} was called", when.strip()
         if step.kind == "ww":
-            return self._wrote_before(step, a, b), f"both wrote {self._shared(step)}"
-        key, over_lists = self._key(step.key), self._parts.over_lists
+            return self._describe_write_order(
+                step, a, b
+            ), f"both wrote {self._format_shared_key(step)}"
+        key, is_list_append = self._format_key(step.key), self._txns.is_list_append
         if step.kind == "wr":
-            value, element = self._read(step.target, step.key, step.source)
-            which = f"with {a}'s {element}" if over_lists else f"which {a} wrote"
-            return f"{b} read {key} as {value}, {which}", f"{key}: {element}"
-        value, _ = self._read(step.source, step.key, step.writer)
-        missed = _value(self._wrote(step.target, step.key)[0])
-        how = f", without {b}'s {missed}" if over_lists else f" before {b} overwrote it"
-        return f"{a} read {key} as {value}{how}", f"{key} was still {value}"
+            value, element = self._format_read(step.target, step.key, step.source)
+            origin = f"with {a}'s {element}" if is_list_append else f"which {a} wrote"
+            return f"{b} read {key} as {value}, {origin}", f"{key}: {element}"
+        value, _ = self._format_read(step.source, step.key, step.writer)
+        missed = _format_value(self._written_values(step.target, step.key)[0])
+        detail = f", without {b}'s {missed}" if is_list_append else f" before {b} overwrote it"
+        return f"{a} read {key} as {value}{detail}", f"{key} was still {value}"
 
-    def _wrote_before(self, step: Step, a: str, b: str) -> str:
+    def _describe_write_order(self, step: ProofStep, a: str, b: str) -> str:
         """Why a wrote a key before b."""
         if step.rule in ("guess", "refuted"):
-            text = f"{a} wrote {self._shared(step)} before {b}"
-            inner = step.refuted.plainest() if step.refuted else []
-            reasons = [self._say(other)[0] for other in inner if other.rule != "guess"]
+            text = f"{a} wrote {self._format_shared_key(step)} before {b}"
+            inner = step.refutation.simplified_cycle() if step.refutation else []
+            reasons = [self._describe_step(other)[0] for other in inner if other.rule != "guess"]
             return f"{text}, as {' and '.join(reasons)}" if reasons else text
-        key = self._key(step.key)
+        key = self._format_key(step.key)
         if step.rule == "apart":
             return f"{a} and {b} both wrote {key}, and {a} began before {b} was done"
         if step.rule == "order":
-            _, value = self._read(step.reader, step.key, step.target)
-            reader = self._name(step.reader)
+            _, value = self._format_read(step.reader, step.key, step.target)
+            reader = self._label(step.reader)
             return f"{a} wrote {key} before {b}, as {reader} came after {a} and read {b}'s {value}"
-        read, first, then = self._shown(step)
-        line, reader = self._others(read), self._name(int(self._parts.txn[read]))
-        seen = _value(line[first])
+        read, first, second = self._find_ordering_read(step)
+        elements, reader = self._elements_from_others(read), self._label(int(self._txns.txn[read]))
+        seen = _format_value(elements[first])
         text = f"{a} appended {seen} to {key} before {b}"
-        if then < 0:
-            late = _value(self._wrote(step.target, step.key)[-1])
-            return f"{text} appended {late}, as {reader} read {seen} and nobody read {late}"
-        return f"{text} did {_value(line[then])}, as {reader} read {_value(line, first, then)}"
+        if second < 0:
+            unread = _format_value(self._written_values(step.target, step.key)[-1])
+            return f"{text} appended {unread}, as {reader} read {seen} and nobody read {unread}"
+        return f"{text} did {_format_value(elements[second])}, as {reader} read {_format_value(elements, first, second)}"
 
-    def _shown(self, step: Step) -> tuple[int, int, int]:
+    def _find_ordering_read(self, step: ProofStep) -> tuple[int, int, int]:
         """The first read that shows two writers in this order, and where it has each. If no read
         has the second, the last read with the first, and -1 for the second."""
-        parts, key = self._parts, step.key
-        a, b = (set(map(name_of, self._wrote(txn, key))) for txn in (step.source, step.target))
-        reads = np.flatnonzero((parts.key == key) & ~parts.is_write)
-        shown = -1, -1, -1
-        for read in reads[np.argsort(parts.ret[parts.txn[reads]], kind="stable")].tolist():
-            line = [name_of(element) for element in self._others(read)]
-            first = next((i for i, element in enumerate(line) if element in a), -1)
+        txns, key = self._txns, step.key
+        a, b = (
+            set(map(value_key, self._written_values(txn, key)))
+            for txn in (step.source, step.target)
+        )
+        reads = np.flatnonzero((txns.key == key) & ~txns.is_write)
+        found = -1, -1, -1
+        for read in reads[np.argsort(txns.ret[txns.txn[reads]], kind="stable")].tolist():
+            elements = [value_key(element) for element in self._elements_from_others(read)]
+            first = next((i for i, element in enumerate(elements) if element in a), -1)
             if first >= 0:
-                shown = read, first, next((i for i in range(first, len(line)) if line[i] in b), -1)
-                if shown[2] >= 0:
+                found = (
+                    read,
+                    first,
+                    next((i for i in range(first, len(elements)) if elements[i] in b), -1),
+                )
+                if found[2] >= 0:
                     break
-        return shown
+        return found
 
     # what was done to a key
 
-    def _read(self, reader: int, key: int, writer: int) -> tuple[str, str]:
+    def _format_read(self, reader: int, key: int, writer: int) -> tuple[str, str]:
         """What a transaction read of a key from this writer: the value, and what that wrote."""
-        parts = self._parts
-        first = parts.first[key] if parts.first else None
-        wrote = set(map(name_of, self._wrote(writer, key) if writer >= 0 else [first]))
-        reads = [i for i in parts.of(reader) if parts.key[i] == key and not parts.is_write[i]]
+        txns = self._txns
+        initial = txns.initial_values[key] if txns.initial_values else None
+        written = set(
+            map(value_key, self._written_values(writer, key) if writer >= 0 else [initial])
+        )
+        reads = [i for i in txns.micro_ops(reader) if txns.key[i] == key and not txns.is_write[i]]
         for read in reads:
-            if name_of(element := self._last(read)) in wrote:
-                return _value(parts.told(read)), _value(element)
+            if value_key(element := self._last_value(read)) in written:
+                return _format_value(txns.raw_value(read)), _format_value(element)
         raise AssertionError("no such read")
 
-    def _last(self, read: int) -> Any:
+    def _last_value(self, read: int) -> Any:
         """The value that was read of a register. Of a list the last of `_others`, or None."""
-        parts = self._parts
-        return [None, *self._others(read)][-1] if parts.over_lists else parts.told(read)
+        txns = self._txns
+        return (
+            [None, *self._elements_from_others(read)][-1]
+            if txns.is_list_append
+            else txns.raw_value(read)
+        )
 
-    def _others(self, read: int) -> Sequence[Any]:
+    def _elements_from_others(self, read: int) -> Sequence[Any]:
         """What is judged of a list, without what its reader had appended itself."""
-        parts = self._parts
-        own = set(map(name_of, self._wrote(parts.txn[read], parts.key[read], read)))
-        told = parts.told(read)
-        return [told[at] for at in parts.judged(read) if name_of(told[at]) not in own]
+        txns = self._txns
+        own = set(map(value_key, self._written_values(txns.txn[read], txns.key[read], read)))
+        elements = txns.raw_value(read)
+        return [
+            elements[i] for i in txns.checked_indices(read) if value_key(elements[i]) not in own
+        ]
 
-    def _wrote(self, txn: int, key: int, before: float = inf) -> list[Any]:
+    def _written_values(self, txn: int, key: int, before: float = inf) -> list[Any]:
         """The values that a transaction wrote to a key, `before` some part."""
-        parts = self._parts
-        writes = [i for i in parts.of(txn) if parts.is_write[i] and parts.key[i] == key]
-        return [parts.told(i) for i in writes if i < before]
+        txns = self._txns
+        writes = [i for i in txns.micro_ops(txn) if txns.is_write[i] and txns.key[i] == key]
+        return [txns.raw_value(i) for i in writes if i < before]
 
-    def _shared(self, step: Step) -> str:
+    def _format_shared_key(self, step: ProofStep) -> str:
         """A key that both transactions wrote."""
-        parts = self._parts
-        keys = (int(parts.key[i]) for i in parts.of(step.source) if parts.is_write[i])
-        return self._key(min(key for key in keys if self._wrote(step.target, key)))
+        txns = self._txns
+        keys = (int(txns.key[i]) for i in txns.micro_ops(step.source) if txns.is_write[i])
+        return self._format_key(min(key for key in keys if self._written_values(step.target, key)))
 
-    def _key(self, key: int) -> str:
-        return formatting.value(self._parts.names[key])
+    def _format_key(self, key: int) -> str:
+        return formatting.format_value(self._txns.key_names[key])
 
-    def _name(self, txn: int) -> str:
-        return self._named.setdefault(txn, f"T{len(self._named) + 1}")
+    def _label(self, txn: int) -> str:
+        return self._labels.setdefault(txn, f"T{len(self._labels) + 1}")
 
 
-def _value(value: Any, *places: int) -> str:
+def _format_value(value: Any, *indices: int) -> str:
     """A value in words; of a long list only the stretch with these places, or else the end.
 
-    >>> _value(None), _value([1, 2]), _value(list(range(9)))
+    >>> _format_value(None), _format_value([1, 2]), _format_value(list(range(9)))
     ('null', '[1, 2]', '[.. 3, 4, 5, 6, 7, 8]')
-    >>> _value(list(range(20)), 2, 4), _value(list(range(20)), 2, 17)
+    >>> _format_value(list(range(20)), 2, 4), _format_value(list(range(20)), 2, 17)
     ('[.. 2, 3, 4 ..]', '[.. 2 .. 17 ..]')
     """
     if not isinstance(value, (list, tuple)):
-        return "null" if value is None else formatting.value(value)
-    if len(value) <= MOST_SHOWN:
-        return f"[{', '.join(map(formatting.value, value))}]"
+        return "null" if value is None else formatting.format_value(value)
+    if len(value) <= MAX_ELEMENTS_SHOWN:
+        return f"[{', '.join(map(formatting.format_value, value))}]"
     first, last = (
-        (min(places), max(places)) if places else (len(value) - MOST_SHOWN, len(value) - 1)
+        (min(indices), max(indices))
+        if indices
+        else (len(value) - MAX_ELEMENTS_SHOWN, len(value) - 1)
     )
-    if last - first >= MOST_SHOWN:
-        shown = f"{formatting.value(value[first])} .. {formatting.value(value[last])}"
+    if last - first >= MAX_ELEMENTS_SHOWN:
+        shown = f"{formatting.format_value(value[first])} .. {formatting.format_value(value[last])}"
     else:
-        shown = ", ".join(map(formatting.value, value[first : last + 1]))
+        shown = ", ".join(map(formatting.format_value, value[first : last + 1]))
     return f"[{'.. ' if first else ''}{shown}{' ..' if last < len(value) - 1 else ''}]"

@@ -29,111 +29,117 @@ from functools import cache
 
 from msgspec import Struct
 
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.errors import suggest_spelling
 
-UNCOMMITTED = "read uncommitted"
-COMMITTED = "read committed"
-VIEW = "monotonic atomic view"
-ATOMIC = "read atomic"
+READ_UNCOMMITTED = "read uncommitted"
+READ_COMMITTED = "read committed"
+MONOTONIC_ATOMIC_VIEW = "monotonic atomic view"
+READ_ATOMIC = "read atomic"
 CAUSAL = "causal"
-PARALLEL = "parallel snapshot isolation"
+PARALLEL_SNAPSHOT = "parallel snapshot isolation"
 PREFIX = "prefix"
 SNAPSHOT = "snapshot isolation"
-REPEATABLE = "repeatable read"
+REPEATABLE_READ = "repeatable read"
 SERIALIZABLE = "serializable"
 
 # each with the levels right below it: what holds for a level holds for these
-WEAKER = {
-    UNCOMMITTED: (),
-    COMMITTED: (UNCOMMITTED,),
-    VIEW: (COMMITTED,),
-    ATOMIC: (VIEW,),
-    CAUSAL: (ATOMIC,),
-    PARALLEL: (CAUSAL,),
+WEAKER_LEVELS = {
+    READ_UNCOMMITTED: (),
+    READ_COMMITTED: (READ_UNCOMMITTED,),
+    MONOTONIC_ATOMIC_VIEW: (READ_COMMITTED,),
+    READ_ATOMIC: (MONOTONIC_ATOMIC_VIEW,),
+    CAUSAL: (READ_ATOMIC,),
+    PARALLEL_SNAPSHOT: (CAUSAL,),
     PREFIX: (CAUSAL,),
-    SNAPSHOT: (PARALLEL, PREFIX),
-    REPEATABLE: (SNAPSHOT,),
-    SERIALIZABLE: (REPEATABLE,),
+    SNAPSHOT: (PARALLEL_SNAPSHOT, PREFIX),
+    REPEATABLE_READ: (SNAPSHOT,),
+    SERIALIZABLE: (REPEATABLE_READ,),
 }
 ALIASES = {
-    UNCOMMITTED: ("pl-1",),
-    COMMITTED: ("pl-2",),
-    VIEW: ("mav",),
-    ATOMIC: ("ra",),
+    READ_UNCOMMITTED: ("pl-1",),
+    READ_COMMITTED: ("pl-2",),
+    MONOTONIC_ATOMIC_VIEW: ("mav",),
+    READ_ATOMIC: ("ra",),
     CAUSAL: ("tcc", "causal cerone", "transactional causal consistency"),
-    PARALLEL: ("psi", "parallel si", "pl-2+", "consistent view"),
+    PARALLEL_SNAPSHOT: ("psi", "parallel si", "pl-2+", "consistent view"),
     PREFIX: ("consistent prefix", "pc"),
     SNAPSHOT: ("si", "pl-si", "snapshot"),
-    REPEATABLE: ("pl-2.99",),
+    REPEATABLE_READ: ("pl-2.99",),
     SERIALIZABLE: ("pl-3", "serializability", "conflict serializable"),
 }
 
-PLAIN, SESSION, STRONG = "", "strong session", "strong"
-ORDERS = (PLAIN, SESSION, STRONG)  # each implies those before it
+NO_ORDER, SESSION_ORDER, REAL_TIME_ORDER = "", "strong session", "strong"
+ORDERS = (NO_ORDER, SESSION_ORDER, REAL_TIME_ORDER)  # each implies those before it
 
 
-class Level(Struct, frozen=True):
+class IsolationLevel(Struct, frozen=True):
     """A level, and which order besides the data's counts: PLAIN none, SESSION that of each session,
     STRONG real time too."""
 
     isolation: str
-    order: str = PLAIN
+    order: str = NO_ORDER
 
     @property
     def name(self) -> str:
         """The level as users call it.
 
-        >>> Level(SERIALIZABLE, STRONG).name, Level(CAUSAL, SESSION).name
+        >>> IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER).name, IsolationLevel(CAUSAL, SESSION_ORDER).name
         ('strict serializable', 'strong session causal')
         """
-        return "strict serializable" if self == STRICT else f"{self.order} {self.isolation}".strip()
+        return (
+            "strict serializable"
+            if self == STRICT_SERIALIZABLE
+            else f"{self.order} {self.isolation}".strip()
+        )
 
 
-def _words(name: str) -> str:
+def _normalize_name(name: str) -> str:
     """A name without capitals, hyphens and underscores."""
     return " ".join(name.lower().replace("_", " ").replace("-", " ").split())
 
 
-LEVELS = tuple(Level(name, order) for order in ORDERS for name in WEAKER)
-STRICT = Level(SERIALIZABLE, STRONG)
+LEVELS = tuple(IsolationLevel(name, order) for order in ORDERS for name in WEAKER_LEVELS)
+STRICT_SERIALIZABLE = IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER)
 # This is none of LEVELS: it neither follows from serializable nor implies it.
-KEYS = Level("linearizable for each key")
+LINEARIZABLE_KEYS = IsolationLevel("linearizable for each key")
 
-_NAMES = {
-    _words(f"{one.order} {name}"): one
+_LEVELS_BY_NAME = {
+    _normalize_name(f"{one.order} {name}"): one
     for one in LEVELS
     for name in (one.isolation, *ALIASES[one.isolation])
 }
-_NAMES |= dict.fromkeys(("strict", STRICT.name, "strict serializability", "pl ss"), STRICT)
-_NAMES |= dict.fromkeys(("linearizable keys", KEYS.name), KEYS)
+_LEVELS_BY_NAME |= dict.fromkeys(
+    ("strict", STRICT_SERIALIZABLE.name, "strict serializability", "pl ss"), STRICT_SERIALIZABLE
+)
+_LEVELS_BY_NAME |= dict.fromkeys(("linearizable keys", LINEARIZABLE_KEYS.name), LINEARIZABLE_KEYS)
 
 
-def level(name: str) -> Level:
+def parse_level(name: str) -> IsolationLevel:
     """The level of this name, or of this alias in the words of SQL, Elle or Adya. Raises ValueError
     for any other.
 
-    >>> level("strict-serializable") == level("strong PL-3") == Level(SERIALIZABLE, STRONG)
+    >>> parse_level("strict-serializable") == parse_level("strong PL-3") == IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER)
     True
-    >>> level("strong-session-snapshot-isolation").name, level("REPEATABLE READ").name
+    >>> parse_level("strong-session-snapshot-isolation").name, parse_level("REPEATABLE READ").name
     ('strong session snapshot isolation', 'repeatable read')
     """
-    if _words(name) in _NAMES:
-        return _NAMES[_words(name)]
-    known = [*(each.name for each in LEVELS), "linearizable keys"]
-    raise ValueError(f"unknown level {name!r}: {nearest(name, known)}")
+    if _normalize_name(name) in _LEVELS_BY_NAME:
+        return _LEVELS_BY_NAME[_normalize_name(name)]
+    known_names = [*(level.name for level in LEVELS), "linearizable keys"]
+    raise ValueError(f"unknown level {name!r}: {suggest_spelling(name, known_names)}")
 
 
 @cache
-def implied(level: Level) -> tuple[Level, ...]:
+def implied_levels(level: IsolationLevel) -> tuple[IsolationLevel, ...]:
     """The levels that hold where this one does, itself first.
 
-    >>> [each.name for each in implied(Level(ATOMIC))]
+    >>> [each.name for each in implied_levels(IsolationLevel(READ_ATOMIC))]
     ['read atomic', 'monotonic atomic view', 'read committed', 'read uncommitted']
     """
     levels = {level: None}
-    for each in reversed(ORDERS[: ORDERS.index(level.order) + 1]):
+    for order in reversed(ORDERS[: ORDERS.index(level.order) + 1]):
         todo = [level.isolation]
         for name in todo:
-            levels[Level(name, each)] = None
-            todo += WEAKER[name]
+            levels[IsolationLevel(name, order)] = None
+            todo += WEAKER_LEVELS[name]
     return tuple(levels)

@@ -15,50 +15,50 @@ import numpy as np
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import Unfit, name_of
+from weaklink.checker.base.op_queries import MalformedHistoryError, value_key
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
 from weaklink.harness.history.columnar import HistoryColumns
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.interning import ABSENT, MOST, NULL
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, TYPES
+from weaklink.harness.history.integer_encoding import ABSENT, INLINE_INT_LIMIT, NULL
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES
 
 TXN = "txn"
 READ, APPEND, WRITE = "r", "append", "w"
 
 Column = np.ndarray[Any, np.dtype[Any]]
 
-SHAPE = '[["r", key, null], ["append", key, element], ...], or with w for append'
+EXPECTED_FORMAT = '[["r", key, null], ["append", key, element], ...], or with w for append'
 
-_READ = frozenset({list, tuple, type(None)})  # of a list
-_PLAIN = frozenset({int, str, type(None)})
+_LIST_READ_TYPES = frozenset({list, tuple, type(None)})  # of a list
+_SIMPLE_TYPES = frozenset({int, str, type(None)})
 
 
-class Parts(Struct, frozen=True):
+class TransactionTable(Struct, frozen=True):
     """The transactions of a history by number, as columns, and their parts one after the other.
 
-    Of each transaction: `at` and `done`, the places of its lines in the history's ops (`done` -1
+    Of each transaction: `invoke_index` and `completion_index`, the places of its lines in the history's ops (`completion_index` -1
     where there is none), its `process`, its `outcome` as a place in TYPES, and when it was: a was
     over before b in real time exactly if ret[a] < call[b]. What may yet happen returns FOREVER.
 
-    Of each part, as answered where the transaction came out ok, else as asked: its `place` in that
+    Of each part, as answered where the transaction came out ok, else as asked: its `position` in that
     line, whether it is a read that is judged (`is_read`), its transaction (`txn`), the number of
-    its key (one of `names`), whether it is a write, and the number of its value, below `values`, 0
-    being null. Where keys hold lists (`over_lists`) a read has the place of its first element among
-    all `elements`, which are such numbers, and how many it has (`size`). `first` has what each key
+    its key (one of `key_names`), whether it is a write, and the number of its value, below `value_count`, 0
+    being null. Where keys hold lists (`is_list_append`) a read has the place of its first element among
+    all `elements`, which are such numbers, and how many it has (`size`). `initial_values` has what each key
     holds at first, where that is not null: then number 0 stands for it. Where some elements are not
-    judged, `kept` has the place of each of `elements` in its list as that was read.
+    judged, `element_indices` has the place of each of `elements` in its list as that was read.
     """
 
     history: History
-    at: Column
-    done: Column
+    invoke_index: Column
+    completion_index: Column
     process: Column
     outcome: Column
     call: Column
     ret: Column
-    place: Column
+    position: Column
     is_read: Column
     txn: Column
     key: Column
@@ -66,236 +66,282 @@ class Parts(Struct, frozen=True):
     value: Column
     size: Column
     elements: Column
-    values: int
-    names: Sequence[Any]
-    over_lists: bool
-    first: Sequence[Any] = ()
-    kept: Column | None = None
+    value_count: int
+    key_names: Sequence[Any]
+    is_list_append: bool
+    initial_values: Sequence[Any] = ()
+    element_indices: Column | None = None
 
     def __len__(self) -> int:
-        return len(self.at)
+        return len(self.invoke_index)
 
-    def of(self, txn: int) -> range:
+    def micro_ops(self, txn: int) -> range:
         """The places of a transaction's parts."""
         return range(*np.searchsorted(self.txn, [txn, txn + 1]).tolist())
 
-    def operation(self, txn: int) -> Call:
+    def get_call(self, txn: int) -> Call:
         """A transaction as it stands in the history."""
-        ops, done = self.history.ops, int(self.done[txn])
-        return Call(ops[int(self.at[txn])], ops[done] if done >= 0 else None)
+        ops, completion = self.history.ops, int(self.completion_index[txn])
+        return Call(ops[int(self.invoke_index[txn])], ops[completion] if completion >= 0 else None)
 
-    def told(self, part: int) -> Any:
+    def raw_value(self, micro_op: int) -> Any:
         """The value of a part as it stands in the history."""
-        txn = self.txn[part]
-        lines = self.done if TYPES[self.outcome[txn]] == OK else self.at
-        return self.history.ops[int(lines[txn])].value[self.place[part]][2]
+        txn = self.txn[micro_op]
+        indices = self.completion_index if OP_TYPES[self.outcome[txn]] == OK else self.invoke_index
+        return self.history.ops[int(indices[txn])].value[self.position[micro_op]][2]
 
-    def judged(self, read: int) -> Sequence[int]:
+    def checked_indices(self, read: int) -> Sequence[int]:
         """The places of the elements that are judged, in a list as it was read."""
         size = self.size[read]
-        return range(size) if self.kept is None else self.kept[self.value[read] :][:size].tolist()
+        return (
+            range(size)
+            if self.element_indices is None
+            else self.element_indices[self.value[read] :][:size].tolist()
+        )
 
-    def without(self, reads: Sequence[int]) -> Parts:
+    def without_reads(self, reads: Sequence[int]) -> TransactionTable:
         """The same, but these reads are not judged."""
         is_read = self.is_read.copy()
         is_read[list(reads)] = False
         return replace(self, is_read=is_read)
 
 
-def parts(history: History) -> Parts:
+def parse_transactions(history: History) -> TransactionTable:
     """The transactions of a history, in the order of their lines. Raises Unfit for an operation
     that is none, or an answer to something else than was asked."""
     columns = history.columns
     if columns is None:
-        at, partner = np.array(history.invoked, np.int64), np.array(history.partner, np.int64)
-        process = np.array([history.ops[i].process for i in history.invoked], np.int64)
+        invokes, partner = (
+            np.array(history.invocation_indices, np.int64),
+            np.array(history.partner, np.int64),
+        )
+        process = np.array([history.ops[i].process for i in history.invocation_indices], np.int64)
     else:
-        at, partner = columns.invoked(), columns.partner
-        process = columns.process[at]
-    done = partner[at]
+        invokes, partner = columns.invocation_indices(), columns.partner
+        process = columns.process[invokes]
+    completions = partner[invokes]
     ranks = np.empty(len(partner), np.int64)  # calls before returns of the same time
-    order = np.lexsort((history.type_code != TYPES.index(INVOKE), history.time))
+    order = np.lexsort((history.type_column != OP_TYPES.index(INVOKE), history.time_column))
     ranks[order] = np.arange(len(order))
-    outcome = np.where(done >= 0, history.type_code[done], TYPES.index(INFO))
-    ret = np.where(outcome != TYPES.index(INFO), ranks[done], FOREVER)
-    is_ok = outcome == TYPES.index(OK)
-    told = np.where(is_ok, done, at)  # the line that says most
+    outcome = np.where(completions >= 0, history.type_column[completions], OP_TYPES.index(INFO))
+    ret = np.where(outcome != OP_TYPES.index(INFO), ranks[completions], FOREVER)
+    is_ok = outcome == OP_TYPES.index(OK)
+    sources = np.where(is_ok, completions, invokes)  # the line that says most
     with gc_paused():
-        rest = (columns and _of_columns(columns, at, told)) or _of_ops(history, at, told)
-    txn, _, is_write, *_ = rest
+        micro_op_columns = (columns and _parse_columns(columns, invokes, sources)) or _parse_ops(
+            history, invokes, sources
+        )
+    txn, _, is_write, *_ = micro_op_columns
     is_read = is_ok[txn] & ~is_write
-    return Parts(history, at, done, process, outcome, ranks[at], ret, places(txn), is_read, *rest)
-
-
-def key_by_key(whole: Parts) -> Parts:
-    """What each transaction did to one key, as a transaction by itself. These are strict
-    serializable exactly if each key is linearizable (Herlihy and Wing 1990, locality)."""
-    keys = len(whole.names)
-    order = np.lexsort((whole.key, whole.txn))
-    pairs, txn = np.unique((whole.txn * keys + whole.key)[order], return_inverse=True)
-    process = np.unique(whole.process, return_inverse=True)[1][pairs // keys] * keys + pairs % keys
-    of_txns = ("at", "done", "outcome", "call", "ret")
-    of_parts = ("place", "is_read", "key", "is_write", "value", "size")
-    return replace(
-        whole,
-        txn=txn,
-        process=process,  # one for each key: the parts of a transaction have no order
-        **{name: getattr(whole, name)[pairs // keys] for name in of_txns},
-        **{name: getattr(whole, name)[order] for name in of_parts},
+    return TransactionTable(
+        history,
+        invokes,
+        completions,
+        process,
+        outcome,
+        ranks[invokes],
+        ret,
+        positions_in_group(txn),
+        is_read,
+        *micro_op_columns,
     )
 
 
-def starting(asked: Parts, initial: Any) -> tuple[Parts, dict[int, int]]:
+def split_by_key(txns: TransactionTable) -> TransactionTable:
+    """What each transaction did to one key, as a transaction by itself. These are strict
+    serializable exactly if each key is linearizable (Herlihy and Wing 1990, locality)."""
+    key_count = len(txns.key_names)
+    order = np.lexsort((txns.key, txns.txn))
+    pairs, txn = np.unique((txns.txn * key_count + txns.key)[order], return_inverse=True)
+    process = (
+        np.unique(txns.process, return_inverse=True)[1][pairs // key_count] * key_count
+        + pairs % key_count
+    )
+    txn_fields = ("at", "done", "outcome", "call", "ret")
+    micro_op_fields = ("place", "is_read", "key", "is_write", "value", "size")
+    return replace(
+        txns,
+        txn=txn,
+        process=process,  # one for each key: the parts of a transaction have no order
+        **{name: getattr(txns, name)[pairs // key_count] for name in txn_fields},
+        **{name: getattr(txns, name)[order] for name in micro_op_fields},
+    )
+
+
+def apply_initial_values(
+    txns: TransactionTable, initial: Any
+) -> tuple[TransactionTable, dict[int, int]]:
     """The parts where registers hold `initial` at first, or what this map has for their key.
 
     Also the reads of a first value that another transaction wrote again. Each is taken to be of
     that write, unless it was over before that was called; the map has its other possible value.
     """
-    first = [
+    initial_values = [
         initial.get(name, initial.get(str(name))) if isinstance(initial, Mapping) else initial
-        for name in asked.names
+        for name in txns.key_names
     ]
-    tags = list(map(name_of, first))
-    txn, key = asked.txn.tolist(), asked.key.tolist()
-    value = np.where(asked.value == 0, asked.values, asked.value)  # null is a value like any other
-    places = [i for i in range(len(key)) if name_of(asked.told(i)) == tags[key[i]]]
+    initial_keys = list(map(value_key, initial_values))
+    txn, key = txns.txn.tolist(), txns.key.tolist()
+    # null is a value like any other
+    value = np.where(txns.value == 0, txns.value_count, txns.value)
+    matching = [i for i in range(len(key)) if value_key(txns.raw_value(i)) == initial_keys[key[i]]]
     writers: dict[int, dict[int, int]] = {}  # by key: the first such write of each transaction
-    for i in places:
-        if asked.is_write[i] and TYPES[asked.outcome[txn[i]]] != FAIL:
+    for i in matching:
+        if txns.is_write[i] and OP_TYPES[txns.outcome[txn[i]]] != FAIL:
             writers.setdefault(key[i], {}).setdefault(txn[i], i)
-    doubtful = {}
-    for i in places:
+    ambiguous = {}
+    for i in matching:
         writes = writers.get(key[i], {})
-        if asked.is_write[i] or writes.get(txn[i], i) < i:
+        if txns.is_write[i] or writes.get(txn[i], i) < i:
             continue
         others = [other for other in writes if other != txn[i]]
-        is_first = all(asked.ret[txn[i]] < asked.call[other] for other in others)
-        value[i], otherwise = (0, value[i]) if is_first else (value[i], 0)
-        if others and asked.is_read[i]:
-            doubtful[i] = int(otherwise)
-    return replace(asked, value=value, values=asked.values + 1, first=first), doubtful
+        reads_initial = all(txns.ret[txn[i]] < txns.call[other] for other in others)
+        value[i], alternative = (0, value[i]) if reads_initial else (value[i], 0)
+        if others and txns.is_read[i]:
+            ambiguous[i] = int(alternative)
+    return replace(
+        txns, value=value, value_count=txns.value_count + 1, initial_values=initial_values
+    ), ambiguous
 
 
-def places(group: Column) -> Column:
+def positions_in_group(group: Column) -> Column:
     """The place of each row in its group. Groups are sorted."""
     return np.arange(len(group)) - np.searchsorted(group, group)
 
 
-def _of_columns(columns: HistoryColumns, at: Column, told: Column) -> tuple[Any, ...] | None:
+def _parse_columns(
+    columns: HistoryColumns, invokes: Column, sources: Column
+) -> tuple[Any, ...] | None:
     """The last columns of Parts, from lines that were read as columns; None where there is more to
     it, or something is wrong."""
-    parts = columns.parts
+    micro_ops = columns.micro_ops
     if (
-        parts is None
-        or (columns.key[at] != ABSENT).any()
-        or {columns.fs[f] for f in np.unique(columns.f[at])} != {TXN}
+        micro_ops is None
+        or (columns.key[invokes] != ABSENT).any()
+        or {columns.f_names[f] for f in np.unique(columns.f[invokes])} != {TXN}
     ):
         return None
-    first = np.searchsorted(parts.line, np.arange(len(columns) + 1))
-    counts = np.diff(first)
-    txn = np.repeat(np.arange(len(at)), counts[told])
-    if (counts[told] != counts[at]).any() or not counts[at].all():
+    offsets = np.searchsorted(micro_ops.line, np.arange(len(columns) + 1))
+    counts = np.diff(offsets)
+    txn = np.repeat(np.arange(len(invokes)), counts[sources])
+    if (counts[sources] != counts[invokes]).any() or not counts[invokes].all():
         return None
-    asked, rows = first[np.stack((at, told))][:, txn] + places(txn)
-    f = parts.f[rows]
-    is_write = np.array(parts.fs)[f] != READ
-    is_list, value = parts.size[rows] >= 0, parts.value[rows]
+    invoked, rows = offsets[np.stack((invokes, sources))][:, txn] + positions_in_group(txn)
+    f = micro_ops.f[rows]
+    is_write = np.array(micro_ops.f_names)[f] != READ
+    is_list, value = micro_ops.size[rows] >= 0, micro_ops.value[rows]
     no_write = not is_write.any()
-    over_lists = APPEND in parts.fs or bool(no_write and (is_list | (value == NULL)).all())
-    is_right = (f == parts.f[asked]) & (parts.key[rows] == parts.key[asked])
-    is_right &= ~is_write | (value == parts.value[asked])
-    is_right &= is_list <= (over_lists & ~is_write)
-    if over_lists:
-        is_right &= is_write | is_list | (value == NULL)
-    if not is_right.all() or not {*parts.fs} <= {READ, APPEND if over_lists else WRITE}:
+    is_list_append = APPEND in micro_ops.f_names or bool(
+        no_write and (is_list | (value == NULL)).all()
+    )
+    is_valid = (f == micro_ops.f[invoked]) & (micro_ops.key[rows] == micro_ops.key[invoked])
+    is_valid &= ~is_write | (value == micro_ops.value[invoked])
+    is_valid &= is_list <= (is_list_append & ~is_write)
+    if is_list_append:
+        is_valid &= is_write | is_list | (value == NULL)
+    if not is_valid.all() or not {*micro_ops.f_names} <= {
+        READ,
+        APPEND if is_list_append else WRITE,
+    }:
         return None
-    names, key = np.unique(parts.key[rows], return_inverse=True)
-    numbers = np.concatenate([value[~is_list & (value != NULL)], parts.elements])
+    names, key = np.unique(micro_ops.key[rows], return_inverse=True)
+    numbers = np.concatenate([value[~is_list & (value != NULL)], micro_ops.elements])
     null = int(numbers.min(initial=0)) - 1
-    values = int(numbers.max(initial=0)) - null + 1
-    if values * len(names) > MOST:
+    value_count = int(numbers.max(initial=0)) - null + 1
+    if value_count * len(names) > INLINE_INT_LIMIT:
         return None
     value = np.where(is_list, value, np.where(value != NULL, value - null, 0))
-    size = np.where(is_list, parts.size[rows], 0)
-    elements = parts.elements - null
-    return txn, key, is_write, value, size, elements, values, names.tolist(), over_lists
+    size = np.where(is_list, micro_ops.size[rows], 0)
+    elements = micro_ops.elements - null
+    return txn, key, is_write, value, size, elements, value_count, names.tolist(), is_list_append
 
 
-def _of_ops(history: History, at: Column, told: Column) -> tuple[Any, ...]:
+def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any, ...]:
     """The last columns of Parts. Raises Unfit."""
     _validate(history, "")
-    answers = [history.ops[i].value for i in told.tolist()]
-    rows = list(chain.from_iterable(answers))
+    txn_values = [history.ops[i].value for i in sources.tolist()]
+    rows = list(chain.from_iterable(txn_values))
     fs, keys, cells = zip(*rows, strict=True) if rows else ((), (), ())
-    over_lists = APPEND in fs or (WRITE not in fs and _READ.issuperset(map(type, cells)))
+    is_list_append = APPEND in fs or (
+        WRITE not in fs and _LIST_READ_TYPES.issuperset(map(type, cells))
+    )
     is_write = np.array([f != READ for f in fs], np.bool_)
     size, lists = np.zeros(len(fs), np.int64), list[Any]()
-    if over_lists:
+    if is_list_append:
         lists = [cell if f == READ else None for f, cell in zip(fs, cells, strict=True)]
-        if not _READ.issuperset(map(type, lists)):
+        if not _LIST_READ_TYPES.issuperset(map(type, lists)):
             _validate(history, APPEND)  # it is a read before the first append
         lists = [cell or () for cell in lists]
         size[:] = list(map(len, lists))
         cells = tuple(cell if f != READ else None for f, cell in zip(fs, cells, strict=True))
-    numbers = _numbered([None, *cells, *chain.from_iterable(lists)])
+    numbers = _intern_values([None, *cells, *chain.from_iterable(lists)])
     _, value, elements = np.split(numbers, [1, 1 + len(cells)])
-    if over_lists:
+    if is_list_append:
         value = np.where(is_write, value, np.cumsum(size) - size)
-    txn = np.repeat(np.arange(len(at)), list(map(len, answers)))
-    key = _numbered(keys)
+    txn = np.repeat(np.arange(len(invokes)), list(map(len, txn_values)))
+    key = _intern_values(keys)
     names = tuple(dict(zip(key.tolist(), keys, strict=True)).values())
-    return txn, key, is_write, value, size, elements, len(numbers), names, over_lists
+    return txn, key, is_write, value, size, elements, len(numbers), names, is_list_append
 
 
-def _numbered(values: Sequence[Any]) -> Column:
+def _intern_values(values: Sequence[Any]) -> Column:
     """A number for each value, from 0 as they come. Equal values have the same; true is not 1."""
-    tags = values if _PLAIN.issuperset(map(type, values)) else list(map(name_of, values))
-    numbers = dict(zip(dict.fromkeys(tags), count(), strict=False))
-    return np.fromiter(map(numbers.__getitem__, tags), np.int64, len(tags))
+    keys = values if _SIMPLE_TYPES.issuperset(map(type, values)) else list(map(value_key, values))
+    ids = dict(zip(dict.fromkeys(keys), count(), strict=False))
+    return np.fromiter(map(ids.__getitem__, keys), np.int64, len(keys))
 
 
-def _validate(history: History, over: str) -> None:
-    """Raises Unfit for the first line that is wrong. `over` is the one kind of write that there is,
+def _validate(history: History, write_f: str) -> None:
+    """Raises Unfit for the first line that is wrong. `write_f` is the one kind of write that there is,
     once that is known."""
-    for at in history.invoked:
-        op, done = history.ops[at], history.partner[at]
+    for index in history.invocation_indices:
+        op, completion = history.ops[index], history.partner[index]
         if op.f != TXN:
-            raise Unfit(f"{op.f} is no transaction: the operation is called {TXN}", at)
+            raise MalformedHistoryError(
+                f"{op.f} is no transaction: the operation is called {TXN}", index
+            )
         if op.key is not UNSET:
-            named = f"key {formatting.value(op.key)}"
-            raise Unfit(f"{named}: a transaction names its keys in its value", at)
-        lines = [(at, op.value)]
-        if done >= 0 and history.ops[done].type == OK:
-            lines.append((done, history.ops[done].value))
+            key_text = f"key {formatting.format_value(op.key)}"
+            raise MalformedHistoryError(
+                f"{key_text}: a transaction names its keys in its value", index
+            )
+        lines = [(index, op.value)]
+        if completion >= 0 and history.ops[completion].type == OK:
+            lines.append((completion, history.ops[completion].value))
         for line, value in lines:
             if not isinstance(value, (list, tuple)):
-                raise Unfit(f"a transaction is {SHAPE}, not {formatting.value(value)}", line)
-            for part in value:
-                if why := _misshapen(part, over):
-                    raise Unfit(why, line)
-                over = over or (part[0] if part[0] != READ else "")
-        if len(lines) == 2 and (why := _no_answer(op.value, lines[1][1], over)):
-            raise Unfit(why, done)
+                raise MalformedHistoryError(
+                    f"a transaction is {EXPECTED_FORMAT}, not {formatting.format_value(value)}",
+                    line,
+                )
+            for micro_op in value:
+                if error := _micro_op_error(micro_op, write_f):
+                    raise MalformedHistoryError(error, line)
+                write_f = write_f or (micro_op[0] if micro_op[0] != READ else "")
+        if len(lines) == 2 and (error := _completion_error(op.value, lines[1][1], write_f)):
+            raise MalformedHistoryError(error, completion)
 
 
-def _misshapen(part: Any, over: str) -> str:
+def _micro_op_error(micro_op: Any, write_f: str) -> str:
     """Why something is no part of a transaction here, or nothing."""
-    if not isinstance(part, (list, tuple)) or len(part) != 3:
-        return f"a part of a transaction is [f, key, value], not {formatting.value(part)}"
-    if part[0] not in (READ, over or APPEND, over or WRITE):
-        known = f"r and {over}" if over else "r and append, or r and w"
-        return f"a transaction has {known} here, not {formatting.value(part[0])}"
+    if not isinstance(micro_op, (list, tuple)) or len(micro_op) != 3:
+        return (
+            f"a part of a transaction is [f, key, value], not {formatting.format_value(micro_op)}"
+        )
+    if micro_op[0] not in (READ, write_f or APPEND, write_f or WRITE):
+        expected = f"r and {write_f}" if write_f else "r and append, or r and w"
+        return f"a transaction has {expected} here, not {formatting.format_value(micro_op[0])}"
     return ""
 
 
-def _no_answer(asked: Sequence[Any], told: Sequence[Any], over: str) -> str:
+def _completion_error(invoked: Sequence[Any], completed: Sequence[Any], write_f: str) -> str:
     """Why an answer is none to what was asked, or nothing."""
-    if len(asked) != len(told):
-        return f"{len(told)} parts in the answer to {len(asked)} that were asked"
-    for part, reply in zip(asked, told, strict=True):
-        is_same = part[0] == reply[0] and part[1] == reply[1]
-        if not is_same or (part[0] != READ and part[2] != reply[2]):
-            return f"the answer has {formatting.value(reply)} for {formatting.value(part)}"
-        if part[0] == READ and over == APPEND and type(reply[2]) not in _READ:
-            return f"a read gives a list, not {formatting.value(reply[2])}"
+    if len(invoked) != len(completed):
+        return f"{len(completed)} parts in the answer to {len(invoked)} that were asked"
+    for micro_op, reply in zip(invoked, completed, strict=True):
+        is_same = micro_op[0] == reply[0] and micro_op[1] == reply[1]
+        if not is_same or (micro_op[0] != READ and micro_op[2] != reply[2]):
+            return f"the answer has {formatting.format_value(reply)} for {formatting.format_value(micro_op)}"
+        if micro_op[0] == READ and write_f == APPEND and type(reply[2]) not in _LIST_READ_TYPES:
+            return f"a read gives a list, not {formatting.format_value(reply[2])}"
     return ""

@@ -11,41 +11,56 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.base.op_queries import Unfit, answered, by_end, grouped
-from weaklink.checker.base.violation import Rule, Violation, edge, who
-from weaklink.checker.workloads.independent import NO_READS, KeyByKey, OfKey, shown
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.base.op_queries import (
+    MalformedHistoryError,
+    group_by,
+    ok_calls,
+    sort_by_completion,
+)
+from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, make_edge
+from weaklink.checker.workloads.independent import (
+    NO_READS,
+    IndependentChecker,
+    KeyResult,
+    serialize_op,
+)
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
-ACCOUNT, NULL, TOTAL, NEGATIVE = "unexpected-key", "nil-balance", "wrong-total", "negative-value"
-KINDS = {  # the name of the rule, and the field in which Jepsen reports the detail
-    ACCOUNT: ("unknown account", "unexpected"),
-    NULL: ("account without a balance", "nils"),
-    TOTAL: ("wrong total", "total"),
-    NEGATIVE: ("negative balance", "negative"),
+UNKNOWN_ACCOUNT, NULL_BALANCE, WRONG_TOTAL, NEGATIVE_BALANCE = (
+    "unexpected-key",
+    "nil-balance",
+    "wrong-total",
+    "negative-value",
+)
+ERROR_LABELS = {  # the name of the rule, and the field in which Jepsen reports the detail
+    UNKNOWN_ACCOUNT: ("unknown account", "unexpected"),
+    NULL_BALANCE: ("account without a balance", "nils"),
+    WRONG_TOTAL: ("wrong total", "total"),
+    NEGATIVE_BALANCE: ("negative balance", "negative"),
 }
-CODES = {
-    ACCOUNT: Code.BANK_UNKNOWN_ACCOUNT,
-    NULL: Code.BANK_MISSING_BALANCE,
-    TOTAL: Code.BANK_WRONG_TOTAL,
-    NEGATIVE: Code.BANK_NEGATIVE_BALANCE,
+ERROR_CODES = {
+    UNKNOWN_ACCOUNT: FindingCode.BANK_UNKNOWN_ACCOUNT,
+    NULL_BALANCE: FindingCode.BANK_MISSING_BALANCE,
+    WRONG_TOTAL: FindingCode.BANK_WRONG_TOTAL,
+    NEGATIVE_BALANCE: FindingCode.BANK_NEGATIVE_BALANCE,
 }
-MOST_FITTING = 3  # transfers that may explain a difference
+MAX_SUSPECT_TRANSFERS = 3  # transfers that may explain a difference
 
 
-class Error(Struct, frozen=True):
-    """A read that cannot be right. `detail` is what Jepsen reports, `badness` how far off it is,
-    and `found` what it found, in words."""
+class BadBankRead(Struct, frozen=True):
+    """A read that cannot be right. `detail` is what Jepsen reports, `severity` how far off it is,
+    and `description` what it found, in words."""
 
     type: str
     detail: Any
-    badness: float
+    severity: float
     read: Call
-    found: str
+    description: str
 
 
-class Bank(KeyByKey):
+class BankChecker(IndependentChecker):
     """The workload `bank`: `transfer` {from, to, amount}; `read`, answered {account: balance}.
 
     Invalid where a read shows an unknown account, a null, another total than `total`, or (unless
@@ -55,7 +70,7 @@ class Bank(KeyByKey):
     """
 
     name = "bank"
-    fs = ("transfer", "read")
+    operations = ("transfer", "read")
 
     def __init__(
         self,
@@ -68,52 +83,56 @@ class Bank(KeyByKey):
             raise ValueError(f"the total is a whole number, not {total!r}")
         self._total = total
         self._accounts = None if accounts is None else set(map(str, accounts))
-        self._negative = negative
+        self._allow_negative = negative
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` counts reads and errors of each kind, with the first, the worst and the last."""
-        reads = by_end(answered(calls, "read"))
-        balances = [_balances(read) for read in reads]
+        reads = sort_by_completion(ok_calls(calls, "read"))
+        balances = [_parse_balances(read) for read in reads]
         first = next(filter(None, balances), {})
         total = self._total
         if total is None:
             total = sum(balance for balance in first.values() if balance is not None)
         accounts = set(first) if self._accounts is None else self._accounts
-        look = partial(_error, accounts=accounts, total=total, negative=self._negative)
-        errors = [e for e in map(look, reads, balances) if e is not None]
+        check_read = partial(
+            _check_read, accounts=accounts, total=total, allow_negative=self._allow_negative
+        )
+        errors = [e for e in map(check_read, reads, balances) if e is not None]
         data: dict[str, Any] = {
             "read-count": len(reads),
             "error-count": len(errors),
             "total-amount": total,
-            "errors": _by_type(errors),
+            "errors": _summarize_errors(errors),
         }
         if self._total is None and first:
             data["assumed"] = [
                 f"the total is {total:,}, as in the first read (bank:{total} says so)"
             ]
         if not errors:
-            return OfKey(data, lacks=None if first else NO_READS)
-        data["first-error"] = _shown(errors[0])
-        return OfKey(data, _wrong(errors, total, calls))
+            return KeyResult(data, unknown_reason=None if first else NO_READS)
+        data["first-error"] = _serialize_error(errors[0])
+        return KeyResult(data, _explain_first_error(errors, total, calls))
 
 
-def _balances(read: Call) -> dict[str, int | None]:
+def _parse_balances(read: Call) -> dict[str, int | None]:
     """Balances by account; JSON has accounts as text. Raises Unfit where a read has none."""
     value = read.result
     if value is None:
         return {}
     if isinstance(value, (list, tuple)):
-        value = _by_account(value)
+        value = _rows_to_balances(value)
     if not isinstance(value, dict) or not {int, type(None)}.issuperset(map(type, value.values())):
-        why = f"a read returns whole numbers by account, not {formatting.value(read.result)}"
-        raise Unfit(why, read.last.index)
+        message = (
+            f"a read returns whole numbers by account, not {formatting.format_value(read.result)}"
+        )
+        raise MalformedHistoryError(message, read.last_op.index)
     return {str(account): balance for account, balance in value.items()}
 
 
-def _by_account(rows: Sequence[Any]) -> Any:
+def _rows_to_balances(rows: Sequence[Any]) -> Any:
     """Balances in the order of their accounts, or rows of an account and its balance, as a map.
 
-    >>> _by_account([5, 7]), _by_account([["a", 5], {"id": "b", "balance": 7}])
+    >>> _rows_to_balances([5, 7]), _rows_to_balances([["a", 5], {"id": "b", "balance": 7}])
     ({0: 5, 1: 7}, {'a': 5, 'b': 7})
     """
     pairs = [list(row.values()) if isinstance(row, dict) else row for row in rows]
@@ -122,66 +141,102 @@ def _by_account(rows: Sequence[Any]) -> Any:
     return {str(account): balance for account, balance in pairs}
 
 
-def _error(
-    read: Call, balances: dict[str, int | None], *, accounts: set[str], total: int, negative: bool
-) -> Error | None:
+def _check_read(
+    read: Call,
+    balances: dict[str, int | None],
+    *,
+    accounts: set[str],
+    total: int,
+    allow_negative: bool,
+) -> BadBankRead | None:
     """What is wrong with a read: the first that fits, as in Jepsen."""
     unknown = [account for account in balances if account not in accounts]
     if unknown and accounts:
-        found = f"accounts that do not exist: {', '.join(unknown)}"
-        return Error(ACCOUNT, unknown, len(unknown), read, found)
-    known = {account: balance for account, balance in balances.items() if balance is not None}
-    if len(known) < len(balances) and accounts:
-        empty = {account: None for account in balances if account not in known}
-        return Error(NULL, empty, len(empty), read, f"no balance of account {', '.join(empty)}")
-    seen = sum(known.values())
-    if seen != total:
-        return Error(TOTAL, seen, abs(seen - total), read, f"a total of {seen}, not {total}")
-    below = [balance for balance in known.values() if balance < 0]
-    if below and not negative:
-        return Error(NEGATIVE, below, -sum(below), read, f"a negative balance: {min(below)}")
+        description = f"accounts that do not exist: {', '.join(unknown)}"
+        return BadBankRead(UNKNOWN_ACCOUNT, unknown, len(unknown), read, description)
+    non_null = {account: balance for account, balance in balances.items() if balance is not None}
+    if len(non_null) < len(balances) and accounts:
+        nulls = {account: None for account in balances if account not in non_null}
+        return BadBankRead(
+            NULL_BALANCE, nulls, len(nulls), read, f"no balance of account {', '.join(nulls)}"
+        )
+    actual_total = sum(non_null.values())
+    if actual_total != total:
+        return BadBankRead(
+            WRONG_TOTAL,
+            actual_total,
+            abs(actual_total - total),
+            read,
+            f"a total of {actual_total}, not {total}",
+        )
+    negatives = [balance for balance in non_null.values() if balance < 0]
+    if negatives and not allow_negative:
+        return BadBankRead(
+            NEGATIVE_BALANCE,
+            negatives,
+            -sum(negatives),
+            read,
+            f"a negative balance: {min(negatives)}",
+        )
     return None
 
 
-def _by_type(errors: Sequence[Error]) -> dict[str, Any]:
+def _summarize_errors(errors: Sequence[BadBankRead]) -> dict[str, Any]:
     report: dict[str, Any] = {}
-    for name, group in grouped(errors, lambda error: error.type).items():
-        worst = max(group, key=lambda error: error.badness)
-        picked = {"first": group[0], "worst": worst, "last": group[-1]}
-        if name == TOTAL:
-            picked["lowest"] = min(group, key=lambda error: error.detail)
-            picked["highest"] = max(group, key=lambda error: error.detail)
-        report[name] = {"count": len(group)} | {key: _shown(e) for key, e in picked.items()}
+    for name, group in group_by(errors, lambda error: error.type).items():
+        worst = max(group, key=lambda error: error.severity)
+        examples = {"first": group[0], "worst": worst, "last": group[-1]}
+        if name == WRONG_TOTAL:
+            examples["lowest"] = min(group, key=lambda error: error.detail)
+            examples["highest"] = max(group, key=lambda error: error.detail)
+        report[name] = {"count": len(group)} | {
+            key: _serialize_error(e) for key, e in examples.items()
+        }
     return report
 
 
-def _shown(error: Error) -> dict[str, Any]:
-    return {"type": error.type, KINDS[error.type][1]: error.detail, "op": shown(error.read.last)}
+def _serialize_error(error: BadBankRead) -> dict[str, Any]:
+    return {
+        "type": error.type,
+        ERROR_LABELS[error.type][1]: error.detail,
+        "op": serialize_op(error.read.last_op),
+    }
 
 
-def _wrong(errors: Sequence[Error], total: int, calls: Sequence[Call]) -> Violation:
+def _explain_first_error(
+    errors: Sequence[BadBankRead], total: int, calls: Sequence[Call]
+) -> Violation:
     """The first error in words, with the transfers that it may have seen half of."""
     error, more = errors[0], len(errors) - 1
     read = error.read
-    halves = _fitting(error, total, calls) if error.type == TOTAL else []
-    text = f"{who(read)} read {error.found}"
-    if halves:
-        names = ", ".join(f"{who(half)}'s {formatting.value(half.invoke.value)}" for half in halves)
-        text += f"; it may have seen half of a transfer: {names}"
+    suspects = _find_suspect_transfers(error, total, calls) if error.type == WRONG_TOTAL else []
+    message = f"{format_process(read)} read {error.description}"
+    if suspects:
+        names = ", ".join(
+            f"{format_process(txn)}'s {formatting.format_value(txn.invoke.value)}"
+            for txn in suspects
+        )
+        message += f"; it may have seen half of a transfer: {names}"
     if more:
-        text += f" (and {formatting.several(more, 'more read')})"
-    edges = [edge(half, read, "seen", "one account after the transfer") for half in halves]
-    edges += [edge(read, half, "unseen", "the other before it") for half in halves]
-    rule = Rule(
-        CODES[error.type], KINDS[error.type][0], f"a read of the accounts found {error.found}"
+        message += f" (and {formatting.pluralize(more, 'more read')})"
+    edges = [make_edge(txn, read, "seen", "one account after the transfer") for txn in suspects]
+    edges += [make_edge(read, txn, "unseen", "the other before it") for txn in suspects]
+    rule = ConsistencyRule(
+        ERROR_CODES[error.type],
+        ERROR_LABELS[error.type][0],
+        f"a read of the accounts found {error.description}",
     )
-    fields = {KINDS[error.type][1]: error.detail, "expected_total": total, "count": len(errors)}
-    return Violation(rule, text, read, halves, edges, fields=fields)
+    fields = {
+        ERROR_LABELS[error.type][1]: error.detail,
+        "expected_total": total,
+        "count": len(errors),
+    }
+    return Violation(rule, message, read, suspects, edges, fields=fields)
 
 
-def _fitting(error: Error, total: int, calls: Sequence[Call]) -> list[Call]:
+def _find_suspect_transfers(error: BadBankRead, total: int, calls: Sequence[Call]) -> list[Call]:
     """The last transfers before the end of a read whose amount is the difference."""
-    amount, end = abs(error.detail - total), error.read.end
+    amount, end = abs(error.detail - total), error.read.end_time
     return [
         call
         for call in reversed(calls)
@@ -190,4 +245,4 @@ def _fitting(error: Error, total: int, calls: Sequence[Call]) -> list[Call]:
         and not call.is_failed
         and isinstance(call.invoke.value, dict)
         and call.invoke.value.get("amount") == amount
-    ][:MOST_FITTING]
+    ][:MAX_SUSPECT_TRANSFERS]

@@ -6,15 +6,26 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 
-from weaklink.checker.base.op_queries import answered, by_end
-from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.independent import NO_READS, KeyByKey, OfKey, amount
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.history.formatting import several
+from weaklink.checker.base.op_queries import ok_calls, sort_by_completion
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_process,
+    make_edge,
+    total_suffix,
+)
+from weaklink.checker.workloads.independent import (
+    NO_READS,
+    IndependentChecker,
+    KeyResult,
+    parse_amount,
+)
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 
 
-class Counter(KeyByKey):
+class CounterBoundsChecker(IndependentChecker):
     """The workload `counter`: `add` an amount; `read`, answered the number, null being 0.
 
     Invalid where a read is lower than the sum of what had been acknowledged before it was called,
@@ -24,31 +35,32 @@ class Counter(KeyByKey):
     """
 
     name = "counter"
-    fs = ("add", "read")
+    operations = ("add", "read")
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data`: all `reads`, and those that are `errors`, as [lowest, value, highest]."""
         adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
-        acked = answered(adds, "add")
-        more = _sum((amount(add.invoke), add.invoke.time) for add in adds)
-        more_acked = _sum((amount(add.invoke), add.end) for add in acked)
-        less = _sum((-amount(add.invoke), add.invoke.time) for add in adds)
-        less_acked = _sum((-amount(add.invoke), add.end) for add in acked)
-        reads = by_end(answered(calls, "read"))
+        acked = ok_calls(adds, "add")
+        inc_invoked = _cumulative_sum((parse_amount(add.invoke), add.invoke.time) for add in adds)
+        inc_acked = _cumulative_sum((parse_amount(add.invoke), add.end_time) for add in acked)
+        dec_invoked = _cumulative_sum((-parse_amount(add.invoke), add.invoke.time) for add in adds)
+        dec_acked = _cumulative_sum((-parse_amount(add.invoke), add.end_time) for add in acked)
+        reads = sort_by_completion(ok_calls(calls, "read"))
         rows = []
         for read in reads:
-            called, returned = read.invoke.time, read.end + 1  # what begins right then may count
-            lowest = more_acked(called) - less(returned)
-            highest = more(returned) - less_acked(called)
-            rows.append([lowest, amount(read.last), highest])
+            # what begins right then may count
+            called, returned = (read.invoke.time, read.end_time + 1)
+            lowest = inc_acked(called) - dec_invoked(returned)
+            highest = inc_invoked(returned) - dec_acked(called)
+            rows.append([lowest, parse_amount(read.last_op), highest])
         errors = [(read, row) for read, row in zip(reads, rows, strict=True) if row != sorted(row)]
         data = {"reads": rows, "errors": [row for _, row in errors]}
         if not errors:
-            return OfKey(data, lacks=None if reads else NO_READS)
-        return OfKey(data, _wrong(*errors[0], calls, len(errors)))
+            return KeyResult(data, unknown_reason=None if reads else NO_READS)
+        return KeyResult(data, _explain_out_of_bounds(*errors[0], calls, len(errors)))
 
 
-def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
+def _cumulative_sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
     """For a time, the sum of the positive ones among (amount, time) before it."""
     rows = sorted((time, n) for n, time in amounts if n > 0)
     times = [time for time, _ in rows]
@@ -56,25 +68,31 @@ def _sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
     return lambda time: sums[bisect_left(times, time)]
 
 
-def _wrong(read: Call, row: Sequence[int], calls: Sequence[Call], count: int) -> Violation:
-    lowest, value, highest = row
+def _explain_out_of_bounds(
+    read: Call, bounds: Sequence[int], calls: Sequence[Call], count: int
+) -> Violation:
+    lowest, value, highest = bounds
     fields = {"value": value, "lower_bound": lowest, "upper_bound": highest, "count": count}
-    more = in_all(count, "such reads")
+    suffix = total_suffix(count, "such reads")
     if lowest < highest:
-        more += f"; anything from {lowest} to {highest} was possible"
+        suffix += f"; anything from {lowest} to {highest} was possible"
     if value > highest:
-        text = f"{who(read)} read {value}, though at most {highest} can have been added by then"
-        said = f"the counter is too high: it read {value}, but at most {highest} had been added"
-        adds = (call for call in calls if call.invoke.f == "add" and call.invoke.time <= read.end)
-        failed = [add for add in adds if add.is_failed and amount(add.invoke) > 0]
-        if value <= highest + sum(amount(add.invoke) for add in failed):
-            text += f", not counting {several(len(failed), 'failed add')}"
-        rule = Rule(Code.COUNTER_TOO_HIGH, "too high", said)
-        return Violation(rule, text + more, read, fields=fields)
-    text = f"{who(read)} read {value}, though at least {lowest} had been added before it asked"
-    said = f"the counter is too low: it read {value}, but at least {lowest} had been added"
-    last = by_end(add for add in answered(calls, "add") if add.end < read.invoke.time)[-1:]
-    edges = [edge(add, read, "rt") for add in last]
-    edges += [edge(read, add, "unseen", f"{value} is below {lowest}") for add in last]
-    rule = Rule(Code.COUNTER_TOO_LOW, "too low", said)
-    return Violation(rule, text + more, read, last, edges, fields=fields)
+        message = f"{format_process(read)} read {value}, though at most {highest} can have been added by then"
+        headline = f"the counter is too high: it read {value}, but at most {highest} had been added"
+        adds = (
+            call for call in calls if call.invoke.f == "add" and call.invoke.time <= read.end_time
+        )
+        failed = [add for add in adds if add.is_failed and parse_amount(add.invoke) > 0]
+        if value <= highest + sum(parse_amount(add.invoke) for add in failed):
+            message += f", not counting {pluralize(len(failed), 'failed add')}"
+        rule = ConsistencyRule(FindingCode.COUNTER_TOO_HIGH, "too high", headline)
+        return Violation(rule, message + suffix, read, fields=fields)
+    message = f"{format_process(read)} read {value}, though at least {lowest} had been added before it asked"
+    headline = f"the counter is too low: it read {value}, but at least {lowest} had been added"
+    last_add = sort_by_completion(
+        add for add in ok_calls(calls, "add") if add.end_time < read.invoke.time
+    )[-1:]
+    edges = [make_edge(add, read, "rt") for add in last_add]
+    edges += [make_edge(read, add, "unseen", f"{value} is below {lowest}") for add in last_add]
+    rule = ConsistencyRule(FindingCode.COUNTER_TOO_LOW, "too low", headline)
+    return Violation(rule, message + suffix, read, last_add, edges, fields=fields)

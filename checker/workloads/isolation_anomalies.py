@@ -13,21 +13,33 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.checker.base.op_queries import Unfit, answered, by_end, calls_of, grouped
-from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.base.op_queries import (
+    MalformedHistoryError,
+    filter_calls,
+    group_by,
+    ok_calls,
+    sort_by_completion,
+)
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_process,
+    make_edge,
+    total_suffix,
+)
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.workloads.independent import (
-    LISTED,
+    MAX_LISTED_ERRORS,
     NO_READS,
-    KeyByKey,
-    OfKey,
-    element,
-    elements,
-    in_order,
-    shown,
+    IndependentChecker,
+    KeyResult,
+    freeze_element,
+    read_elements,
+    serialize_op,
+    sort_values,
 )
-from weaklink.harness.contracts.checker import Budget, Edge, Result
-from weaklink.harness.contracts.findings import Code
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
@@ -35,7 +47,7 @@ from weaklink.harness.history.op import Op
 # Long fork: two writes are seen in one order by some, and in the other by others.
 
 
-class LongFork(KeyByKey):
+class LongForkChecker(IndependentChecker):
     """The workload `long-fork`: `write` [["w", key, 1]], each key once; `read` [["r", key, null],
     ...] of all keys of a group.
 
@@ -44,100 +56,121 @@ class LongFork(KeyByKey):
     """
 
     name = "long-fork"
-    fs = ("read", "write", "txn")
+    operations = ("read", "write", "txn")
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` counts reads, those too early or too late to tell anything, and has the forks."""
-        writers, groups, repeated = _keys(calls)
-        reads = [(group, read) for group, some in groups.items() for read in some]
+        writers, groups, ambiguity = _index_txns(calls)
+        reads = [(group, read) for group, group_reads in groups.items() for read in group_reads]
         data: dict[str, Any] = {
             "reads-count": len(reads),
-            "early-read-count": sum(not read.seen for _, read in reads),
-            "late-read-count": sum(read.seen == group for group, read in reads),
+            "early-read-count": sum(not read.present_keys for _, read in reads),
+            "late-read-count": sum(read.present_keys == group for group, read in reads),
         }
-        if repeated:
-            return OfKey(data, lacks=Code.AMBIGUOUS_HISTORY.finding(repeated))
+        if ambiguity:
+            return KeyResult(data, unknown_reason=FindingCode.AMBIGUOUS_HISTORY.finding(ambiguity))
         if not reads:
-            return OfKey(data, lacks=NO_READS)
-        if forks := [fork for some in groups.values() for fork in _forks(some)]:
-            data["forks"] = [[shown(read.call.last) for read in fork] for fork in forks[:LISTED]]
-            return OfKey(data, _fork(*forks[0], writers, len(forks)))
+            return KeyResult(data, unknown_reason=NO_READS)
+        if forks := [fork for group_reads in groups.values() for fork in _find_forks(group_reads)]:
+            data["forks"] = [
+                [serialize_op(read.call.last_op) for read in fork]
+                for fork in forks[:MAX_LISTED_ERRORS]
+            ]
+            return KeyResult(data, _explain_fork(*forks[0], writers, len(forks)))
         if sum(map(len, groups)) > len(frozenset().union(*groups)):
             message = "reads of groups that overlap were not compared"
-            return OfKey(data, lacks=Code.MALFORMED_HISTORY.finding(message))
-        return OfKey(data)
+            return KeyResult(data, unknown_reason=FindingCode.MALFORMED_HISTORY.finding(message))
+        return KeyResult(data)
 
 
-class _Read(Struct, frozen=True):
+class _GroupRead(Struct, frozen=True):
     """What a read of a group saw: the keys that had a value."""
 
     call: Call
-    seen: frozenset[Hashable]
+    present_keys: frozenset[Hashable]
 
 
-def _keys(calls: Sequence[Call]) -> tuple[dict[Hashable, Call], dict[Any, list[_Read]], str]:
+def _index_txns(
+    calls: Sequence[Call],
+) -> tuple[dict[Hashable, Call], dict[Any, list[_GroupRead]], str]:
     """Who wrote each key, and the reads of each group of keys. Also which key was written more than
     once, if one was: then reads tell nothing."""
     writers: dict[Hashable, Call] = {}
-    groups: dict[frozenset[Hashable], list[_Read]] = {}
+    groups: dict[frozenset[Hashable], list[_GroupRead]] = {}
     values: dict[Hashable, Any] = {}
-    repeated = ""
+    ambiguity = ""
     for call in calls:
-        parts = _parts(call.last if call.is_ok else call.invoke)
-        if [f for f, _, _ in parts] == ["w"]:
-            key = element(parts[0][1])
+        mops = _parse_micro_ops(call.last_op if call.is_ok else call.invoke)
+        if [f for f, _, _ in mops] == ["w"]:
+            key = freeze_element(mops[0][1])
             if not call.is_failed and writers.setdefault(key, call) is not call:
-                repeated = f"key {formatting.value(key)} was written more than once"
-        elif any(f != "r" for f, _, _ in parts):
-            raise Unfit("a transaction reads a group of keys, or writes one key", call.invoke.index)
+                ambiguity = f"key {formatting.format_value(key)} was written more than once"
+        elif any(f != "r" for f, _, _ in mops):
+            raise MalformedHistoryError(
+                "a transaction reads a group of keys, or writes one key", call.invoke.index
+            )
         elif call.is_ok:
-            saw = {element(key): value for _, key, value in parts if value is not None}
-            for key, value in saw.items():
+            observed = {freeze_element(key): value for _, key, value in mops if value is not None}
+            for key, value in observed.items():
                 if values.setdefault(key, value) != value:
-                    repeated = f"key {formatting.value(key)} had more than one value"
-            group = frozenset(element(key) for _, key, _ in parts)
-            groups.setdefault(group, []).append(_Read(call, frozenset(saw)))
-    return writers, groups, repeated
+                    ambiguity = f"key {formatting.format_value(key)} had more than one value"
+            group = frozenset(freeze_element(key) for _, key, _ in mops)
+            groups.setdefault(group, []).append(_GroupRead(call, frozenset(observed)))
+    return writers, groups, ambiguity
 
 
-def _parts(op: Op) -> Sequence[Sequence[Any]]:
-    parts = op.value
-    lists = (list, tuple)
-    is_list = isinstance(parts, lists) and all(isinstance(p, lists) and len(p) == 3 for p in parts)
-    if not is_list:
-        raise Unfit(f'expected [["r", key, value], ...], not {formatting.value(parts)}', op.index)
-    return parts  # type: ignore[no-any-return]
+def _parse_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
+    mops = op.value
+    seq_types = (list, tuple)
+    is_valid = isinstance(mops, seq_types) and all(
+        isinstance(p, seq_types) and len(p) == 3 for p in mops
+    )
+    if not is_valid:
+        raise MalformedHistoryError(
+            f'expected [["r", key, value], ...], not {formatting.format_value(mops)}', op.index
+        )
+    return mops  # type: ignore[no-any-return]
 
 
-def _forks(reads: Sequence[_Read]) -> list[tuple[_Read, _Read]]:
+def _find_forks(reads: Sequence[_GroupRead]) -> list[tuple[_GroupRead, _GroupRead]]:
     """Pairs of reads that cannot be ordered. If there is any, there is one among neighbours when
     they are sorted by how much they saw, since where each is in the next all are in line."""
-    different = {read.seen: read for read in reversed(reads)}
-    ordered = sorted(different.values(), key=lambda read: len(read.seen))
-    return [(one, other) for one, other in pairwise(ordered) if not one.seen <= other.seen]
+    distinct = {read.present_keys: read for read in reversed(reads)}
+    ordered = sorted(distinct.values(), key=lambda read: len(read.present_keys))
+    return [(a, b) for a, b in pairwise(ordered) if not a.present_keys <= b.present_keys]
 
 
-def _fork(one: _Read, other: _Read, writers: Mapping[Hashable, Call], count: int) -> Violation:
-    a, b = in_order(one.seen - other.seen)[0], in_order(other.seen - one.seen)[0]
-    x, y = formatting.value(a), formatting.value(b)
-    text = f"{who(one.call)} saw the write of key {x} and not that of key {y}, "
-    text += f"{who(other.call)} the other way round"
-    edges: list[Edge] = []
-    for key, name, sees, lacks in ((a, x, one, other), (b, y, other, one)):
-        writer = writers.get(key, sees.call)  # without one, the edge to itself is not drawn
-        edges.append(edge(writer, sees.call, "wr", name))
-        edges.append(edge(lacks.call, writer, "rw", f"{name} is missing"))
-    core = (one.call, *(writers[key] for key in (a, b) if key in writers))
-    rule = Rule(
-        Code.LONG_FORK, "long fork", "long fork: two clients saw two writes in opposite orders"
+def _explain_fork(
+    first: _GroupRead, second: _GroupRead, writers: Mapping[Hashable, Call], count: int
+) -> Violation:
+    key_a, key_b = (
+        sort_values(first.present_keys - second.present_keys)[0],
+        sort_values(second.present_keys - first.present_keys)[0],
     )
-    return Violation(rule, text + in_all(count, "forks"), other.call, core, edges)
+    label_a, label_b = formatting.format_value(key_a), formatting.format_value(key_b)
+    message = f"{format_process(first.call)} saw the write of key {label_a} and not that of key {label_b}, "
+    message += f"{format_process(second.call)} the other way round"
+    edges: list[DependencyEdge] = []
+    for key, label, has_key, lacks_key in (
+        (key_a, label_a, first, second),
+        (key_b, label_b, second, first),
+    ):
+        writer = writers.get(key, has_key.call)  # without one, the edge to itself is not drawn
+        edges.append(make_edge(writer, has_key.call, "wr", label))
+        edges.append(make_edge(lacks_key.call, writer, "rw", f"{label} is missing"))
+    related = (first.call, *(writers[key] for key in (key_a, key_b) if key in writers))
+    rule = ConsistencyRule(
+        FindingCode.LONG_FORK,
+        "long fork",
+        "long fork: two clients saw two writes in opposite orders",
+    )
+    return Violation(rule, message + total_suffix(count, "forks"), second.call, related, edges)
 
 
 # Reversed causality: a write is seen, and one is not that was over before it began.
 
 
-class CausalReverse(KeyByKey):
+class CausalReverseChecker(IndependentChecker):
     """The workload `causal-reverse`: `write` a value of its own; `read`, answered all of them.
 
     Invalid where a read has a value, and lacks one that was acknowledged before the write of the
@@ -145,59 +178,62 @@ class CausalReverse(KeyByKey):
     """
 
     name = "causal-reverse"
-    fs = ("write", "read")
+    operations = ("write", "read")
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` has the reads that are `errors`, each with what is missing."""
         writes: dict[Hashable, Call] = {}
-        for call in calls_of(calls, "write"):
-            writes.setdefault(element(call.invoke.value), call)
-        place = {value: i for i, value in enumerate(writes)}  # in the order of their calls
-        acked = dict.fromkeys(writes, FOREVER)
-        for write in reversed(by_end(answered(calls, "write"))):
-            acked[element(write.invoke.value)] = write.end
-        order = sorted(writes, key=acked.__getitem__)
-        times = [acked[value] for value in order]
-        reads = by_end(answered(calls, "read"))
+        for call in filter_calls(calls, "write"):
+            writes.setdefault(freeze_element(call.invoke.value), call)
+        invoke_order = {value: i for i, value in enumerate(writes)}  # in the order of their calls
+        ack_times = dict.fromkeys(writes, FOREVER)
+        for write in reversed(sort_by_completion(ok_calls(calls, "write"))):
+            ack_times[freeze_element(write.invoke.value)] = write.end_time
+        ack_order = sorted(writes, key=ack_times.__getitem__)
+        times = [ack_times[value] for value in ack_order]
+        reads = sort_by_completion(ok_calls(calls, "read"))
         errors: list[dict[str, Any]] = []
-        count, wrong = 0, None
+        count, violation = 0, None
         for read in reads:
-            seen = writes.keys() & set(elements(read))
+            seen = writes.keys() & set(read_elements(read))
             if not seen:
                 continue
-            latest = writes[max(seen, key=place.__getitem__)]
+            latest = writes[max(seen, key=invoke_order.__getitem__)]
             since = latest.invoke.time
-            due = bisect_left(times, since)  # acknowledged before the latest was called
-            if due == sum(map(since.__gt__, map(acked.__getitem__, seen))):
+            expected = bisect_left(times, since)  # acknowledged before the latest was called
+            if expected == sum(map(since.__gt__, map(ack_times.__getitem__, seen))):
                 continue
             count += 1
-            if len(errors) < LISTED:
-                missing = [value for value in order[:due] if value not in seen]
-                row = {name: v for name, v in shown(read.last).items() if name != "value"}
-                errors.append(row | {"missing": in_order(missing), "expected-count": due})
-                wrong = wrong or _unseen(read, latest, writes[missing[0]])
+            if len(errors) < MAX_LISTED_ERRORS:
+                missing = [value for value in ack_order[:expected] if value not in seen]
+                row = {name: v for name, v in serialize_op(read.last_op).items() if name != "value"}
+                errors.append(row | {"missing": sort_values(missing), "expected-count": expected})
+                violation = violation or _explain_missing_write(read, latest, writes[missing[0]])
         data = {"errors": errors, "error-count": count}
-        return OfKey(data, wrong, None if reads else NO_READS)
+        return KeyResult(data, violation, None if reads else NO_READS)
 
 
-class Comments(CausalReverse):
+class CommentsChecker(CausalReverseChecker):
     """The workload `comments`, which is judged as `causal-reverse`."""
 
     name = "comments"
 
 
-def _unseen(read: Call, latest: Call, write: Call) -> Violation:
-    new, old = formatting.value(latest.invoke.value), formatting.value(write.invoke.value)
-    text = f"{who(read)} read {new} without {old}, which had been written before {new} was begun"
-    edges = (
-        edge(write, latest, "rt"),
-        edge(latest, read, "wr", new),
-        edge(read, write, "rw", f"{old} is missing"),
+def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
+    new, old = (
+        formatting.format_value(latest.invoke.value),
+        formatting.format_value(write.invoke.value),
     )
-    said = f"a read saw the write of {new}, but not the earlier write of {old}"
+    message = f"{format_process(read)} read {new} without {old}, which had been written before {new} was begun"
+    edges = (
+        make_edge(write, latest, "rt"),
+        make_edge(latest, read, "wr", new),
+        make_edge(read, write, "rw", f"{old} is missing"),
+    )
+    headline = f"a read saw the write of {new}, but not the earlier write of {old}"
     return Violation(
-        Rule(Code.EARLIER_WRITE_MISSING, "earlier write missing", said),
-        text,
+        ConsistencyRule(FindingCode.EARLIER_WRITE_MISSING, "earlier write missing", headline),
+        message,
         read,
         (write, latest),
         edges,
@@ -207,7 +243,7 @@ def _unseen(read: Call, latest: Call, write: Call) -> Violation:
 # Sequential: what one process wrote in order is seen in that order.
 
 
-class Sequential(KeyByKey):
+class SequentialChecker(IndependentChecker):
     """The workload `sequential`: a process inserts the parts of a key one after the other; `read`
     asks for them one by one, the last part first, and is answered [key, [part, ...]], null for a
     part that is not there.
@@ -217,66 +253,72 @@ class Sequential(KeyByKey):
     """
 
     name = "sequential"
-    fs = ("write", "add", "insert", "read")
+    operations = ("write", "add", "insert", "read")
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` counts reads that found all parts, not all, or none, and has the bad ones."""
-        rows = [(call, *_keyed(call.last)) for call in answered(calls, "read")]
+        rows = [(call, *_split_key_value(call.last_op)) for call in ok_calls(calls, "read")]
         for call, _, parts in rows:
             if not isinstance(parts, (list, type(None))):
-                raise Unfit(f"a read returns [key, [part, ...]], not {parts!r}", call.last.index)
+                raise MalformedHistoryError(
+                    f"a read returns [key, [part, ...]], not {parts!r}", call.last_op.index
+                )
         rows = [(call, key, parts or []) for call, key, parts in rows]
-        bad = [row for row in rows if _is_bad(row[2])]
+        bad = [row for row in rows if _has_trailing_null(row[2])]
         data: dict[str, Any] = {
             "all-count": sum(bool(parts) and None not in parts for _, _, parts in rows),
             "some-count": sum(None in parts for _, _, parts in rows),
             "none-count": sum(not any(p is not None for p in parts) for _, _, parts in rows),
             "bad-count": len(bad),
-            "bad": [[key, parts] for _, key, parts in bad[:LISTED]],
+            "bad": [[key, parts] for _, key, parts in bad[:MAX_LISTED_ERRORS]],
         }
         if bad:
-            return OfKey(data, _gap(*bad[0], calls))
-        return OfKey(data, lacks=None if rows else NO_READS)
+            return KeyResult(data, _explain_missing_part(*bad[0], calls))
+        return KeyResult(data, unknown_reason=None if rows else NO_READS)
 
 
-def _keyed(op: Op) -> tuple[Any, Any]:
+def _split_key_value(op: Op) -> tuple[Any, Any]:
     """The key of an operation and its value without it, however the history has them."""
     if op.key is not UNSET:
         return op.key, op.value
     if not isinstance(op.value, list) or len(op.value) != 2:
-        raise Unfit(f"expected [key, value], not {formatting.value(op.value)}", op.index)
+        raise MalformedHistoryError(
+            f"expected [key, value], not {formatting.format_value(op.value)}", op.index
+        )
     return op.value[0], op.value[1]
 
 
-def _is_bad(parts: Sequence[Any]) -> bool:
+def _has_trailing_null(parts: Sequence[Any]) -> bool:
     first = next((i for i, part in enumerate(parts) if part is not None), len(parts))
     return None in parts[first:]
 
 
-def _gap(read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]) -> Violation:
+def _explain_missing_part(
+    read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]
+) -> Violation:
     """The read, and the writes of its key: one for all parts, or one each."""
     missing = max(i for i, part in enumerate(parts) if part is None)
-    there = max(i for i, part in enumerate(parts[:missing]) if part is not None)
-    later = formatting.value(parts[there])
-    text = f"{who(read)} found {later} of key {formatting.value(key)}, and then not what had been "
-    text += "inserted before it"
-    rule = Rule(
-        Code.EARLIER_WRITE_MISSING,
+    present = max(i for i, part in enumerate(parts[:missing]) if part is not None)
+    later = formatting.format_value(parts[present])
+    message = f"{format_process(read)} found {later} of key {formatting.format_value(key)}, and then not what had been "
+    message += "inserted before it"
+    rule = ConsistencyRule(
+        FindingCode.EARLIER_WRITE_MISSING,
         "earlier part missing",
         "a read saw a client's later insert, but not its earlier one",
     )
-    writes = [c for c in calls if c.invoke.f != "read" and _is_of(c.invoke, key)]
+    writes = [c for c in calls if c.invoke.f != "read" and _has_key(c.invoke, key)]
     if len(writes) == len(parts):
-        writes = [writes[-1 - missing], writes[-1 - there]]
+        writes = [writes[-1 - missing], writes[-1 - present]]
     elif len(writes) != 1:
-        return Violation(rule, text, read)
+        return Violation(rule, message, read)
     old, new = writes[0], writes[-1]
-    edges = [edge(old, new, "process"), edge(new, read, "wr", later)]
-    edges += [edge(read, old, "rw", "an earlier part is missing")]
-    return Violation(rule, text, read, writes, edges)
+    edges = [make_edge(old, new, "process"), make_edge(new, read, "wr", later)]
+    edges += [make_edge(read, old, "rw", "an earlier part is missing")]
+    return Violation(rule, message, read, writes, edges)
 
 
-def _is_of(op: Op, key: Any) -> bool:
+def _has_key(op: Op, key: Any) -> bool:
     return (
         op.key == key or op.value == key or (isinstance(op.value, list) and op.value[:1] == [key])
     )
@@ -285,7 +327,7 @@ def _is_of(op: Op, key: Any) -> bool:
 # Causal: one process at a time reads and writes a register, and sees what it did.
 
 
-class Causal(KeyByKey):
+class CausalChecker(IndependentChecker):
     """The workload `causal`: per key `read-init`, `write` 1, `read`, `write` 2, `read`, one after
     the other, each answered with its `position` and the `link` to the one before.
 
@@ -294,17 +336,17 @@ class Causal(KeyByKey):
     """
 
     name = "causal"
-    fs = ("read-init", "read", "write")
+    operations = ("read-init", "read", "write")
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Unknown where no operation was answered."""
         if not any(call.is_ok for call in history.calls):
-            return Result.unknown(
-                Code.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered")
+            return CheckResult.unknown(
+                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered")
             )
         return super().check(history, budget)
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` has the first `error`."""
         value: Any = 0
         pending: list[Any] = []
@@ -312,44 +354,52 @@ class Causal(KeyByKey):
         has_links = False
         for call in calls:
             op = call.completion
-            if call.invoke.f == "write" and call.is_unsure:
+            if call.invoke.f == "write" and call.is_indeterminate:
                 pending.append(call.invoke.value)
             if op is None or not call.is_ok:
                 continue
             # our own clients say the link in `observed`
             link = history.details.get(op.index, {}).get("link", op.observed)
             has_links |= link is not UNSET
-            before = None if last is None or last.last.position is UNSET else last.last.position
-            if link not in (UNSET, "init", before):
-                error = f"is linked to {formatting.value(link)}, not to {formatting.value(before)}"
-                return _broken(call, last, Code.CAUSAL_WRONG_LINK, "wrong link", error)
+            last_position = (
+                None if last is None or last.last_op.position is UNSET else last.last_op.position
+            )
+            if link not in (UNSET, "init", last_position):
+                error = f"is linked to {formatting.format_value(link)}, not to {formatting.format_value(last_position)}"
+                return _causal_failure(
+                    call, last, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
+                )
             if op.f == "write":
                 value = op.value
             elif (op.value or 0) != value:
                 if op.value not in pending:
-                    error = f"returned {formatting.value(op.value)}, not {formatting.value(value)}"
-                    return _broken(call, last, Code.CAUSAL_WRONG_VALUE, "wrong value", error)
+                    error = f"returned {formatting.format_value(op.value)}, not {formatting.format_value(value)}"
+                    return _causal_failure(
+                        call, last, FindingCode.CAUSAL_WRONG_VALUE, "wrong value", error
+                    )
                 value = op.value
                 pending.remove(value)
             last = call
-        no_links = Code.MISSING_FIELD.finding(
+        no_links = FindingCode.MISSING_FIELD.finding(
             "no operation says what it is linked to", field="link"
         )
-        return OfKey({}, lacks=no_links if last and not has_links else None)
+        return KeyResult({}, unknown_reason=no_links if last and not has_links else None)
 
 
-def _broken(call: Call, last: Call | None, code: Code, name: str, error: str) -> OfKey:
-    before = () if last is None else (last,)
-    edges = tuple(edge(one, call, "process", "the one before") for one in before)
-    text = f"{who(call)}'s {call.invoke.f} {error}"
-    rule = Rule(code, name, f"causal order is broken: a {call.invoke.f} {error}")
-    return OfKey({"error": text}, Violation(rule, text, call, before, edges))
+def _causal_failure(
+    call: Call, previous: Call | None, code: FindingCode, name: str, error: str
+) -> KeyResult:
+    related = () if previous is None else (previous,)
+    edges = tuple(make_edge(prior, call, "process", "the one before") for prior in related)
+    message = f"{format_process(call)}'s {call.invoke.f} {error}"
+    rule = ConsistencyRule(code, name, f"causal order is broken: a {call.invoke.f} {error}")
+    return KeyResult({"error": message}, Violation(rule, message, call, related, edges))
 
 
 # Adya's G2: two transactions each read what the other inserts.
 
 
-class WriteSkew(KeyByKey):
+class WriteSkewChecker(IndependentChecker):
     """The workload `adya`: `insert` [key, [a, b]], one of the two null, inserts into one of two
     tables if a query finds that neither has a row of the key.
 
@@ -357,28 +407,40 @@ class WriteSkew(KeyByKey):
     """
 
     name = "adya"
-    fs = ("insert",)
+    operations = ("insert",)
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` counts keys, those with one insert and those with more."""
-        by_key = grouped(calls, lambda call: element(_keyed(call.invoke)[0]))
-        keys = {key: answered(some, "insert") for key, some in by_key.items()}
-        illegal = {key: oks for key, oks in keys.items() if len(oks) > 1}
-        legal = sum(len(oks) == 1 for oks in keys.values())
+        by_key = group_by(calls, lambda call: freeze_element(_split_key_value(call.invoke)[0]))
+        inserts = {key: ok_calls(key_calls, "insert") for key, key_calls in by_key.items()}
+        illegal = {key: oks for key, oks in inserts.items() if len(oks) > 1}
+        legal = sum(len(oks) == 1 for oks in inserts.values())
         data: dict[str, Any] = {
-            "key-count": len(keys),
+            "key-count": len(inserts),
             "legal-count": legal,
             "illegal-count": len(illegal),
             "illegal": {str(key): len(oks) for key, oks in illegal.items()},
         }
         if not illegal:
-            lacks = Code.NO_SUCCESSFUL_OPERATIONS.finding("no insert succeeded", operation="insert")
-            return OfKey(data, lacks=None if legal else lacks)
-        key, (one, other, *_) = next(iter(illegal.items()))
-        text = f"{who(one)} and {who(other)} both inserted a row of key {formatting.value(key)}, "
-        text += "which each does only if there is none" + in_all(len(illegal), "such keys")
-        edges = (edge(one, other, "rw", "found no row"), edge(other, one, "rw", "found no row"))
-        said = "write skew: two transactions both inserted a row, where only one may"
-        return OfKey(
-            data, Violation(Rule(Code.WRITE_SKEW, "write skew", said), text, other, (one,), edges)
+            no_inserts = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+                "no insert succeeded", operation="insert"
+            )
+            return KeyResult(data, unknown_reason=None if legal else no_inserts)
+        key, (first, second, *_) = next(iter(illegal.items()))
+        message = f"{format_process(first)} and {format_process(second)} both inserted a row of key {formatting.format_value(key)}, "
+        message += "which each does only if there is none" + total_suffix(len(illegal), "such keys")
+        edges = (
+            make_edge(first, second, "rw", "found no row"),
+            make_edge(second, first, "rw", "found no row"),
+        )
+        headline = "write skew: two transactions both inserted a row, where only one may"
+        return KeyResult(
+            data,
+            Violation(
+                ConsistencyRule(FindingCode.WRITE_SKEW, "write skew", headline),
+                message,
+                second,
+                (first,),
+                edges,
+            ),
         )

@@ -7,97 +7,123 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.base.intervals import runs
-from weaklink.checker.base.op_queries import answered, calls_of
-from weaklink.checker.base.violation import Rule, Violation, result_of, who
-from weaklink.checker.workloads.independent import KeyByKey, OfKey, amount
-from weaklink.checker.workloads.sets import EveryRead
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.base.intervals import consecutive_ranges
+from weaklink.checker.base.op_queries import filter_calls, ok_calls
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_process,
+    result_from_violations,
+)
+from weaklink.checker.workloads.independent import IndependentChecker, KeyResult, parse_amount
+from weaklink.checker.workloads.sets import SetFullChecker
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
 
 MALFORMED = "malformed"  # the code of an answer that lacks something
 
 
-class Answers:
+class WellFormedResponseChecker:
     """The checker `answers`: invalid where an answer was not what the protocol asks for."""
 
     name = "answers"
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Names the first such answer, and counts them."""
-        listed = [call for call in history.calls if isinstance(call.last.error, (list, tuple))]
-        wrong = [call for call in listed if call.last.code == MALFORMED]
-        if not wrong:
-            return Result(Verdict.VALID, data={MALFORMED: 0})
-        first = wrong[0].last
-        rule = Rule(
-            Code.MALFORMED_RESPONSE, "malformed answer", f"{first.node} sent a malformed answer"
+        with_details = [
+            call for call in history.calls if isinstance(call.last_op.error, (list, tuple))
+        ]
+        malformed = [call for call in with_details if call.last_op.code == MALFORMED]
+        if not malformed:
+            return CheckResult(Verdict.VALID, data={MALFORMED: 0})
+        first = malformed[0].last_op
+        rule = ConsistencyRule(
+            FindingCode.MALFORMED_RESPONSE,
+            "malformed answer",
+            f"{first.node} sent a malformed answer",
         )
-        violation = Violation(rule, f"node {first.node} {first.error[1]}", wrong[0])
-        more = f" ({len(wrong) - 1:,} more such answers)" if len(wrong) > 1 else ""
-        cause = f"line {history.line(first.index)}: {violation.words}{more}"
-        return result_of(history, [violation], {MALFORMED: len(wrong)}, cause=cause)
+        violation = Violation(rule, f"node {first.node} {first.error[1]}", malformed[0])
+        suffix = f" ({len(malformed) - 1:,} more such answers)" if len(malformed) > 1 else ""
+        cause = f"line {history.line_number(first.index)}: {violation.message}{suffix}"
+        return result_from_violations(
+            history, [violation], {MALFORMED: len(malformed)}, cause=cause
+        )
 
 
-class OkFraction:
+class OkFractionChecker:
     """The checker `ok-fraction`: invalid where a smaller share of operations came out ok."""
 
     name = "ok-fraction"
 
-    def __init__(self, least: float) -> None:
-        self._least = least
+    def __init__(self, min_fraction: float) -> None:
+        self._min_fraction = min_fraction
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """`data`: the share."""
         fraction = sum(call.is_ok for call in history.calls) / max(len(history.calls), 1)
         data = {"ok-fraction": round(fraction, 5)}
-        if fraction >= self._least:
-            return Result(Verdict.VALID, None, data)
-        cause = f"{fraction:.3%} of all operations came out ok, and not {self._least:.3%}"
-        said = f"only {fraction:.1%} of all operations succeeded"
-        return result_of(
-            history, [Violation(Rule(Code.SUCCESS_RATE_TOO_LOW, "too few ok", said), cause)], data
+        if fraction >= self._min_fraction:
+            return CheckResult(Verdict.VALID, None, data)
+        cause = f"{fraction:.3%} of all operations came out ok, and not {self._min_fraction:.3%}"
+        headline = f"only {fraction:.1%} of all operations succeeded"
+        return result_from_violations(
+            history,
+            [
+                Violation(
+                    ConsistencyRule(FindingCode.SUCCESS_RATE_TOO_LOW, "too few ok", headline), cause
+                )
+            ],
+            data,
         )
 
 
-class Echo(KeyByKey):
+class EchoChecker(IndependentChecker):
     """The workload `echo`: invalid where an answer is not what was said."""
 
     name = "echo"
-    fs = ("echo",)
+    operations = ("echo",)
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data`: how many `errors` there are."""
-        heard = answered(calls, "echo")
-        wrong = [call for call in heard if call.result != call.invoke.value]
-        data = {"errors": len(wrong)}
-        if not wrong:
-            lacks = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was echoed", operation="echo")
-            return OfKey(data, lacks=None if heard else lacks)
-        first = wrong[0]
-        text = f"{who(first)} said {first.invoke.value!r} and heard {first.result!r}"
-        said = f"{len(wrong):,} of {len(heard):,} echoes differed from what was sent"
-        return OfKey(data, Violation(Rule(Code.WRONG_ECHO, "wrong echo", said), text, first))
+        echoes = ok_calls(calls, "echo")
+        mismatches = [call for call in echoes if call.result != call.invoke.value]
+        data = {"errors": len(mismatches)}
+        if not mismatches:
+            no_echoes = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+                "nothing was echoed", operation="echo"
+            )
+            return KeyResult(data, unknown_reason=None if echoes else no_echoes)
+        first = mismatches[0]
+        message = f"{format_process(first)} said {first.invoke.value!r} and heard {first.result!r}"
+        headline = f"{len(mismatches):,} of {len(echoes):,} echoes differed from what was sent"
+        return KeyResult(
+            data,
+            Violation(
+                ConsistencyRule(FindingCode.WRONG_ECHO, "wrong echo", headline), message, first
+            ),
+        )
 
 
-class Broadcast(EveryRead):
+class BroadcastChecker(SetFullChecker):
     """The workload `broadcast`: as `set-full`, what is broadcast being added to a set."""
 
     name = "broadcast"
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Says also how long messages took until every read had them."""
         ops = [replace(op, f="add") if op.f == "broadcast" else op for op in history.ops]
         result = super().check(History(ops), budget)
         latencies = result.data.get("stable-latencies")
         if not latencies or result.verdict != Verdict.VALID:
             return result
-        said = f"in every read after {latencies['0.5']} ms (median), {latencies['1']} ms (longest)"
-        return replace(result, data=result.data | {"statement": said})
+        statement = (
+            f"in every read after {latencies['0.5']} ms (median), {latencies['1']} ms (longest)"
+        )
+        return replace(result, data=result.data | {"statement": statement})
 
 
-class LastSum(KeyByKey):
+class FinalSumChecker(IndependentChecker):
     """The workloads `g-counter` and `pn-counter`: `add` an amount; `read`, answered the sum.
 
     Only the last reads are judged, those that ask a node by its name: each is the sum of all that
@@ -105,30 +131,37 @@ class LastSum(KeyByKey):
     """
 
     name = "counter"
-    fs = ("add", "read")
+    operations = ("add", "read")
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data`: the `acceptable` sums as ranges [lowest, highest], and the last reads that are
         `errors`."""
-        adds = calls_of(calls, "add")
-        known = sum(amount(call.invoke) for call in adds if call.is_ok)
-        open_ = [amount(call.invoke) for call in adds if call.is_unsure]
-        lowest, sums = known, 1  # bit i: lowest + i may be the sum
-        for more in open_:
-            sums |= sums << abs(more)
-            lowest += min(more, 0)
-        possible = {lowest + i for i in range(sums.bit_length()) if sums >> i & 1}
-        last = [call for call in answered(calls, "read") if call.invoke.node is not UNSET]
-        wrong = [call for call in last if amount(call.last) not in possible]
+        adds = filter_calls(calls, "add")
+        acked_sum = sum(parse_amount(call.invoke) for call in adds if call.is_ok)
+        indeterminate = [parse_amount(call.invoke) for call in adds if call.is_indeterminate]
+        lowest, sum_bits = acked_sum, 1  # bit i: lowest + i may be the sum
+        for delta in indeterminate:
+            sum_bits |= sum_bits << abs(delta)
+            lowest += min(delta, 0)
+        possible = {lowest + i for i in range(sum_bits.bit_length()) if sum_bits >> i & 1}
+        final_reads = [call for call in ok_calls(calls, "read") if call.invoke.node is not UNSET]
+        bad_reads = [call for call in final_reads if parse_amount(call.last_op) not in possible]
         data = {
-            "acceptable": [list(run) for run in runs(possible)],
-            "errors": [[call.last.node, call.result] for call in wrong],
+            "acceptable": [list(run) for run in consecutive_ranges(possible)],
+            "errors": [[call.last_op.node, call.result] for call in bad_reads],
         }
-        if not wrong:
-            lacks = Code.NO_FINAL_READ.finding("nobody read the counter at the end")
-            return OfKey(data, lacks=None if last else lacks)
-        first = wrong[0]
+        if not bad_reads:
+            no_final_read = FindingCode.NO_FINAL_READ.finding("nobody read the counter at the end")
+            return KeyResult(data, unknown_reason=None if final_reads else no_final_read)
+        first = bad_reads[0]
         ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
-        text = f"{first.last.node} answered {first.result} at the end, and the sum is {ranges}"
-        said = f"the counter ended at {first.result}, but the additions come to {ranges}"
-        return OfKey(data, Violation(Rule(Code.WRONG_FINAL_SUM, "wrong sum", said), text, first))
+        message = (
+            f"{first.last_op.node} answered {first.result} at the end, and the sum is {ranges}"
+        )
+        headline = f"the counter ended at {first.result}, but the additions come to {ranges}"
+        return KeyResult(
+            data,
+            Violation(
+                ConsistencyRule(FindingCode.WRONG_FINAL_SUM, "wrong sum", headline), message, first
+            ),
+        )

@@ -7,30 +7,36 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.base.op_queries import greatest_before, greatest_so_far, number
-from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
+from weaklink.checker.base.op_queries import as_int, index_max_before, running_max
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_process,
+    make_edge,
+    total_suffix,
+)
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.workloads.independent import KeyByKey, OfKey
-from weaklink.harness.base.durations import Nanos, show
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.checker.workloads.independent import IndependentChecker, KeyResult
+from weaklink.harness.base.durations import Nanos, format_duration
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 
-STUCK = 20  # acquires that are refused one after the other
+MIN_REJECTIONS_IF_STUCK = 20  # acquires that are refused one after the other
 
 
-class Held(Struct, frozen=True):
+class LockHold(Struct, frozen=True):
     """An acquire that was answered, and until when its process certainly held the lock."""
 
     acquire: Call
-    until: Nanos
+    end: Nanos
 
     @property
-    def since(self) -> Nanos:
+    def start(self) -> Nanos:
         """When the holder was told."""
-        return self.acquire.end
+        return self.acquire.end_time
 
 
-class Mutex(KeyByKey):
+class MutexChecker(IndependentChecker):
     """The checker `mutex`: `acquire`, answered a token or nothing, then `work` and `release`.
 
     Invalid where two processes held a lock at one time: from the answer to an acquire until the
@@ -44,105 +50,119 @@ class Mutex(KeyByKey):
     """
 
     name = "mutex"
-    fs = ("acquire", "work", "release")
+    operations = ("acquire", "work", "release")
 
-    def __init__(self, lease: Nanos | None = None, *, sessions: bool = False) -> None:
-        self._lease, self._sessions = lease, sessions
+    def __init__(self, lease: Nanos | None = None, *, session_bound: bool = False) -> None:
+        self._lease, self._session_bound = lease, session_bound
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` counts locks that were acquired, those that were while another held them, and
         tokens that did not grow."""
-        held = sorted(self._held(calls), key=lambda one: one.since)
-        twice = _overlapping(held)
-        old = _not_grown([one.acquire for one in held])
-        data = {"acquired": len(held), "two-holders": len(twice), "old-tokens": len(old)}
-        if twice:
-            return OfKey(data, self._two(*twice[0], len(twice)))
-        if old:
-            return OfKey(data, _stale(*old[0], len(old)))
-        runs_out = self._sessions or self._lease is not None
-        if not held:
-            lacks = Code.NO_SUCCESSFUL_OPERATIONS.finding(
+        holds = sorted(self._find_holds(calls), key=lambda hold: hold.start)
+        overlaps = _find_overlaps(holds)
+        stale = _find_stale_tokens([hold.acquire for hold in holds])
+        data = {"acquired": len(holds), "two-holders": len(overlaps), "old-tokens": len(stale)}
+        if overlaps:
+            return KeyResult(data, self._explain_two_holders(*overlaps[0], len(overlaps)))
+        if stale:
+            return KeyResult(data, _explain_stale_token(*stale[0], len(stale)))
+        expires = self._session_bound or self._lease is not None
+        if not holds:
+            never_acquired = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
                 "nobody got the lock", operation="acquire"
             )
-            return OfKey(data, lacks=lacks)
-        return OfKey(data, lacks=None if runs_out else _stuck(calls, held))
+            return KeyResult(data, unknown_reason=never_acquired)
+        return KeyResult(
+            data, unknown_reason=None if expires else _find_abandoned_lock(calls, holds)
+        )
 
-    def _held(self, calls: Sequence[Call]) -> list[Held]:
-        held: list[Held] = []
-        open_: dict[Any, Call] = {}  # by process: what it holds the lock by
+    def _find_holds(self, calls: Sequence[Call]) -> list[LockHold]:
+        holds: list[LockHold] = []
+        holding: dict[Any, Call] = {}  # by process: what it holds the lock by
         for call in calls:
             process = call.invoke.process
-            if process in open_ and (call.invoke.f != "work" or call.is_unsure):
-                acquire = open_.pop(process)
-                if call.is_ok or not self._sessions:
-                    held.append(self._until(acquire, call.invoke.time))
+            if process in holding and (call.invoke.f != "work" or call.is_indeterminate):
+                acquire = holding.pop(process)
+                if call.is_ok or not self._session_bound:
+                    holds.append(self._make_hold(acquire, call.invoke.time))
             if call.invoke.f == "acquire" and call.is_ok:
-                open_[process] = call
-        left = () if self._sessions else open_.values()
-        return held + [self._until(acquire, FOREVER) for acquire in left]
+                holding[process] = call
+        unreleased = () if self._session_bound else holding.values()
+        return holds + [self._make_hold(acquire, FOREVER) for acquire in unreleased]
 
-    def _until(self, acquire: Call, end: Nanos) -> Held:
-        lease = FOREVER if self._lease is None else acquire.invoke.time + self._lease
-        return Held(acquire, min(end, lease))
+    def _make_hold(self, acquire: Call, end: Nanos) -> LockHold:
+        lease_end = FOREVER if self._lease is None else acquire.invoke.time + self._lease
+        return LockHold(acquire, min(end, lease_end))
 
-    def _two(self, first: Held, second: Held, count: int) -> Violation:
-        since = show(second.since - first.since)
-        text = f"{who(second.acquire)} got the lock, which {who(first.acquire)} had held for "
-        text += f"{since} and not released" + in_all(count, "times")
-        if self._lease is None and not self._sessions:
-            text += ". If it runs out by itself, say after how long: `lease: 10s`"
+    def _explain_two_holders(self, first: LockHold, second: LockHold, count: int) -> Violation:
+        held_for = format_duration(second.start - first.start)
+        message = f"{format_process(second.acquire)} got the lock, which {format_process(first.acquire)} had held for "
+        message += f"{held_for} and not released" + total_suffix(count, "times")
+        if self._lease is None and not self._session_bound:
+            message += ". If it runs out by itself, say after how long: `lease: 10s`"
         edges = (
-            edge(first.acquire, second.acquire, "rt", "held the lock"),
-            edge(second.acquire, first.acquire, "order", "held it, too"),
+            make_edge(first.acquire, second.acquire, "rt", "held the lock"),
+            make_edge(second.acquire, first.acquire, "order", "held it, too"),
         )
-        rule = Rule(
-            Code.TWO_LOCK_HOLDERS,
+        rule = ConsistencyRule(
+            FindingCode.TWO_LOCK_HOLDERS,
             "two holders",
             "the lock was granted before its holder had released it",
         )
-        return Violation(rule, text, second.acquire, (first.acquire,), edges)
+        return Violation(rule, message, second.acquire, (first.acquire,), edges)
 
 
-def _stuck(calls: Sequence[Call], held: Sequence[Held]) -> Finding | None:
+def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Finding | None:
     """Who may have taken the lock along, where it was refused to everybody afterwards."""
-    last = held[-1].since
-    refused = [call for call in calls if call.is_failed and call.invoke.time > last]
-    lost = [call for call in calls if call.is_unsure and call.invoke.f != "work"]
-    if not lost or sum(call.last.code == "busy" for call in refused) < STUCK:
+    last_granted = holds[-1].start
+    rejected = [call for call in calls if call.is_failed and call.invoke.time > last_granted]
+    indeterminate = [call for call in calls if call.is_indeterminate and call.invoke.f != "work"]
+    if (
+        not indeterminate
+        or sum(call.last_op.code == "busy" for call in rejected) < MIN_REJECTIONS_IF_STUCK
+    ):
         return None
-    why = f"{who(lost[-1])} had no answer to its {lost[-1].invoke.f}, and may hold it for ever"
-    message = f"nobody got the lock after {show(last)}: {why}. Let it run out by itself, if it can"
-    return Code.LOCK_ABANDONED.finding(message, time_ns=last, index=lost[-1].invoke.index)
+    reason = f"{format_process(indeterminate[-1])} had no answer to its {indeterminate[-1].invoke.f}, and may hold it for ever"
+    message = f"nobody got the lock after {format_duration(last_granted)}: {reason}. Let it run out by itself, if it can"
+    return FindingCode.LOCK_ABANDONED.finding(
+        message, time_ns=last_granted, index=indeterminate[-1].invoke.index
+    )
 
 
-def _overlapping(held: Sequence[Held]) -> list[tuple[Held, Held]]:
+def _find_overlaps(holds: Sequence[LockHold]) -> list[tuple[LockHold, LockHold]]:
     """Each that began while another, the last to end, was certainly held."""
-    pairs = zip(greatest_so_far(held, lambda one: one.until), held[1:], strict=False)
-    return [(last, one) for last, one in pairs if one.since < min(last.until, one.until)]
+    pairs = zip(running_max(holds, lambda hold: hold.end), holds[1:], strict=False)
+    return [(last, hold) for last, hold in pairs if hold.start < min(last.end, hold.end)]
 
 
-def _not_grown(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
+def _find_stale_tokens(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
     """Acquires with a token that another had been given before, or a higher one."""
-    told = [call for call in acquires if number(call.result) is not None]
-    greatest = greatest_before(told, lambda call: call.result)
-    first: dict[int, Call] = {}
+    with_token = [call for call in acquires if as_int(call.result) is not None]
+    greatest = index_max_before(with_token, lambda call: call.result)
+    first_by_token: dict[int, Call] = {}
     pairs = []
-    for call in told:
-        before = greatest(call)
-        if before is None or before.result < call.result:
-            before = first.get(call.result)
-        if before is not None:
-            pairs.append((before, call))
-        first.setdefault(call.result, call)
+    for call in with_token:
+        earlier = greatest(call)
+        if earlier is None or earlier.result < call.result:
+            earlier = first_by_token.get(call.result)
+        if earlier is not None:
+            pairs.append((earlier, call))
+        first_by_token.setdefault(call.result, call)
     return pairs
 
 
-def _stale(before: Call, call: Call, count: int) -> Violation:
-    text = f"{who(call)} got the lock with token {call.result}, after {who(before)} had got it "
-    text += f"with {before.result}" + in_all(count, "such tokens")
-    edges = (edge(before, call, "rt"), edge(call, before, "order", "its token is no higher"))
-    said = f"the lock gave out the fencing token {call.result} after {before.result}"
+def _explain_stale_token(earlier: Call, call: Call, count: int) -> Violation:
+    message = f"{format_process(call)} got the lock with token {call.result}, after {format_process(earlier)} had got it "
+    message += f"with {earlier.result}" + total_suffix(count, "such tokens")
+    edges = (
+        make_edge(earlier, call, "rt"),
+        make_edge(call, earlier, "order", "its token is no higher"),
+    )
+    headline = f"the lock gave out the fencing token {call.result} after {earlier.result}"
     return Violation(
-        Rule(Code.TOKEN_NOT_INCREASING, "old token", said), text, call, (before,), edges
+        ConsistencyRule(FindingCode.TOKEN_NOT_INCREASING, "old token", headline),
+        message,
+        call,
+        (earlier,),
+        edges,
     )

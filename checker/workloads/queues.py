@@ -6,21 +6,37 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Any
 
-from weaklink.checker.base.op_queries import answered, by_end, calls_of, grouped
-from weaklink.checker.base.violation import Rule, Violation, edge, in_all, who
-from weaklink.checker.workloads.independent import KeyByKey, OfKey, element, elements, in_order
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.checker.base.op_queries import filter_calls, group_by, ok_calls, sort_by_completion
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_process,
+    make_edge,
+    total_suffix,
+)
+from weaklink.checker.workloads.independent import (
+    IndependentChecker,
+    KeyResult,
+    freeze_element,
+    read_elements,
+    sort_values,
+)
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
-EMPTY = (None, "empty", "exhausted")  # the errors of a dequeue that found nothing
-_NO_ENQUEUES = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was put in", operation="enqueue")
-_NO_DEQUEUES = Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was taken out", operation="dequeue")
+EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # the errors of a dequeue that found nothing
+_NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+    "nothing was put in", operation="enqueue"
+)
+_NO_DEQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+    "nothing was taken out", operation="dequeue"
+)
 
-Taken = tuple[Hashable, Call]
+DequeuedValue = tuple[Hashable, Call]
 
 
-class TotalQueue(KeyByKey):
+class TotalQueueChecker(IndependentChecker):
     """The workload `total-queue`: `enqueue` a value; `dequeue`, answered one, or null; `drain`,
     answered all that is left.
 
@@ -32,118 +48,144 @@ class TotalQueue(KeyByKey):
     """
 
     name = "total-queue"
-    fs = ("enqueue", "dequeue", "drain")
+    operations = ("enqueue", "dequeue", "drain")
 
     def __init__(self, *, duplicates: bool = True) -> None:
-        self._duplicates = duplicates
+        self._allow_duplicates = duplicates
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` has each kind of values, and their counts."""
-        enqueues = calls_of(calls, "enqueue")
-        acked = answered(enqueues, "enqueue")
-        tried = Counter(element(call.invoke.value) for call in enqueues)
-        added = Counter(element(call.invoke.value) for call in acked)
-        taken = _taken(calls)
-        out = Counter(value for value, _ in taken)
-        known = Counter({value: n for value, n in out.items() if value in tried})
-        lost = added - out
+        enqueues = filter_calls(calls, "enqueue")
+        acked = ok_calls(enqueues, "enqueue")
+        attempted = Counter(freeze_element(call.invoke.value) for call in enqueues)
+        enqueued = Counter(freeze_element(call.invoke.value) for call in acked)
+        dequeued = _dequeued_values(calls)
+        received = Counter(value for value, _ in dequeued)
+        recognized = Counter({value: n for value, n in received.items() if value in attempted})
+        lost = enqueued - received
         kinds = {
-            "ok": out & tried,
+            "ok": received & attempted,
             "lost": lost,
-            "unexpected": out - known,
-            "duplicated": known - tried,
-            "recovered": (out & tried) - added,
+            "unexpected": received - recognized,
+            "duplicated": recognized - attempted,
+            "recovered": (received & attempted) - enqueued,
         }
         data: dict[str, Any] = {"attempt-count": len(enqueues), "acknowledged-count": len(acked)}
-        data |= {f"{name}-count": some.total() for name, some in kinds.items()}
-        data |= {name: in_order(some.elements()) for name, some in kinds.items() if name != "ok"}
-        for value, take in taken:
-            if value not in tried:
-                text = (
-                    f"{who(take)} took {formatting.value(value)}, which nobody had tried to put in"
+        data |= {f"{name}-count": values.total() for name, values in kinds.items()}
+        data |= {
+            name: sort_values(values.elements()) for name, values in kinds.items() if name != "ok"
+        }
+        for value, dequeue in dequeued:
+            if value not in attempted:
+                message = f"{format_process(dequeue)} took {formatting.format_value(value)}, which nobody had tried to put in"
+                return KeyResult(
+                    data,
+                    Violation(_unexpected_value_rule("unexpected value", value), message, dequeue),
                 )
-                return OfKey(data, Violation(_strange("unexpected value", value), text, take))
-        if kinds["duplicated"] and not self._duplicates:
-            return OfKey(data, _twice(kinds["duplicated"], taken))
+        if kinds["duplicated"] and not self._allow_duplicates:
+            return KeyResult(data, _explain_duplicate(kinds["duplicated"], dequeued))
         if not lost:
-            return OfKey(data, lacks=None if acked else _NO_ENQUEUES)
-        if lacks := _may_be_elsewhere(lost.total(), calls, max(call.end for call in acked)):
-            return OfKey(data, lacks=lacks)
-        unsure = [call for call in calls if call.invoke.f == "dequeue" and call.is_unsure]
-        named = [element(call.result) for call in unsure if call.result is not None]
+            return KeyResult(data, unknown_reason=None if acked else _NO_ENQUEUES)
+        if ambiguity := _find_loss_ambiguity(
+            lost.total(), calls, max(call.end_time for call in acked)
+        ):
+            return KeyResult(data, unknown_reason=ambiguity)
+        indeterminate = [
+            call for call in calls if call.invoke.f == "dequeue" and call.is_indeterminate
+        ]
+        named = [freeze_element(call.result) for call in indeterminate if call.result is not None]
         lost -= Counter(named)
-        if lost.total() <= len(unsure) - len(named):
-            return OfKey(data)
-        return OfKey(data, _lost(lost, acked, calls))
+        if lost.total() <= len(indeterminate) - len(named):
+            return KeyResult(data)
+        return KeyResult(data, _explain_lost_value(lost, acked, calls))
 
 
-def _taken(calls: Sequence[Call]) -> list[Taken]:
+def _dequeued_values(calls: Sequence[Call]) -> list[DequeuedValue]:
     """What came out, in the order in which it did."""
-    taken: list[Taken] = []
-    for call in by_end(answered(calls, "dequeue", "drain")):
+    dequeued: list[DequeuedValue] = []
+    for call in sort_by_completion(ok_calls(calls, "dequeue", "drain")):
         if call.invoke.f == "drain":
-            taken += [(value, call) for value in elements(call)]
+            dequeued += [(value, call) for value in read_elements(call)]
         elif call.result is not None:
-            taken.append((element(call.result), call))
-    return taken
+            dequeued.append((freeze_element(call.result), call))
+    return dequeued
 
 
-def _twice(duplicated: Counter[Hashable], taken: Sequence[Taken]) -> Violation:
+def _explain_duplicate(
+    duplicated: Counter[Hashable], dequeued: Sequence[DequeuedValue]
+) -> Violation:
     """Who took a value that had been taken as often as it was put in."""
-    value = next(value for value, _ in taken if value in duplicated)
-    takes = [take for other, take in taken if other == value]
-    text = (
-        f"{who(takes[-1])} took {formatting.value(value)}, which {who(takes[0])} had taken already"
+    value = next(value for value, _ in dequeued if value in duplicated)
+    dequeues = [dequeue for other, dequeue in dequeued if other == value]
+    message = f"{format_process(dequeues[-1])} took {formatting.format_value(value)}, which {format_process(dequeues[0])} had taken already"
+    message += total_suffix(len(duplicated), "such values")
+    # one drain may have it twice
+    earlier = [dequeue for dequeue in dequeues if dequeue is not dequeues[-1]]
+    values = formatting.join_truncated([formatting.format_value(value) for value in duplicated])
+    rule = ConsistencyRule(
+        FindingCode.DUPLICATE_DELIVERY,
+        "taken twice",
+        f"the queue delivered {values} more than once",
     )
-    text += in_all(len(duplicated), "such values")
-    first = [take for take in takes if take is not takes[-1]]  # one drain may have it twice
-    values = formatting.few([formatting.value(value) for value in duplicated])
-    rule = Rule(
-        Code.DUPLICATE_DELIVERY, "taken twice", f"the queue delivered {values} more than once"
-    )
-    return Violation(rule, text, takes[-1], first)
+    return Violation(rule, message, dequeues[-1], earlier)
 
 
-def _strange(name: str, value: Hashable) -> Rule:
-    return Rule(
-        Code.ELEMENT_UNEXPECTED,
+def _unexpected_value_rule(name: str, value: Hashable) -> ConsistencyRule:
+    return ConsistencyRule(
+        FindingCode.ELEMENT_UNEXPECTED,
         name,
-        f"the queue delivered {formatting.value(value)}, which had not been put in",
+        f"the queue delivered {formatting.format_value(value)}, which had not been put in",
     )
 
 
-def _may_be_elsewhere(lost: int, calls: Sequence[Call], last: int) -> Finding | None:
-    """Why values that did not come out need not be lost; `last`: when the last was put in."""
-    missing = f"{formatting.several(lost, 'acknowledged value')} never came out"
-    if any(call.invoke.f == "drain" and call.is_unsure for call in calls):
-        return Code.AMBIGUOUS_HISTORY.finding(f"{missing}, but a drain had no answer", count=lost)
-    if not any(call.invoke.time >= last and _found_nothing_more(call) for call in calls):
+def _find_loss_ambiguity(
+    lost_count: int, calls: Sequence[Call], last_enqueue_time: int
+) -> Finding | None:
+    """Why values that did not come out need not be lost; `last_enqueue_time`: when the last was put in."""
+    missing = f"{formatting.pluralize(lost_count, 'acknowledged value')} never came out"
+    if any(call.invoke.f == "drain" and call.is_indeterminate for call in calls):
+        return FindingCode.AMBIGUOUS_HISTORY.finding(
+            f"{missing}, but a drain had no answer", count=lost_count
+        )
+    if not any(
+        call.invoke.time >= last_enqueue_time and _shows_empty_queue(call) for call in calls
+    ):
         message = f"{missing}, but nobody emptied the queue after the last was put in"
-        return Code.NO_FINAL_READ.finding(message, count=lost)
+        return FindingCode.NO_FINAL_READ.finding(message, count=lost_count)
     return None
 
 
-def _found_nothing_more(call: Call) -> bool:
+def _shows_empty_queue(call: Call) -> bool:
     if call.is_failed:
-        return call.invoke.f == "dequeue" and call.last.code in EMPTY
+        return call.invoke.f == "dequeue" and call.last_op.code in EMPTY_QUEUE_ERRORS
     is_empty = call.invoke.f == "dequeue" and call.result is None
     return call.is_ok and (is_empty or call.invoke.f == "drain")
 
 
-def _lost(lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]) -> Violation:
-    put = next(call for call in acked if element(call.invoke.value) in lost)
-    last = max(filter(_found_nothing_more, calls), key=lambda call: call.invoke.time)
-    value = formatting.value(put.invoke.value)
-    text = f"{value}, which {who(put)} had put in, never came out"
-    text += in_all(lost.total(), "such values")
-    edges = (edge(put, last, "rt"), edge(last, put, "unseen", f"{value} is not there"))
-    said = f"{lost.total():,} of {len(acked):,} acknowledged values never came out of the queue"
+def _explain_lost_value(
+    lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]
+) -> Violation:
+    enqueue = next(call for call in acked if freeze_element(call.invoke.value) in lost)
+    empty_read = max(filter(_shows_empty_queue, calls), key=lambda call: call.invoke.time)
+    value = formatting.format_value(enqueue.invoke.value)
+    message = f"{value}, which {format_process(enqueue)} had put in, never came out"
+    message += total_suffix(lost.total(), "such values")
+    edges = (
+        make_edge(enqueue, empty_read, "rt"),
+        make_edge(empty_read, enqueue, "unseen", f"{value} is not there"),
+    )
+    headline = f"{lost.total():,} of {len(acked):,} acknowledged values never came out of the queue"
     return Violation(
-        Rule(Code.ELEMENT_LOST, "lost value", said), text, last, (put,), edges, lost=put
+        ConsistencyRule(FindingCode.ELEMENT_LOST, "lost value", headline),
+        message,
+        empty_read,
+        (enqueue,),
+        edges,
+        lost_write=enqueue,
     )
 
 
-class UnorderedQueue(KeyByKey):
+class UnorderedQueueChecker(IndependentChecker):
     """The workload `unordered-queue`: operations as in `total-queue`.
 
     Invalid where something comes out that was not in: each value as often as it was put in, from
@@ -151,44 +193,60 @@ class UnorderedQueue(KeyByKey):
     """
 
     name = "unordered-queue"
-    fs = TotalQueue.fs
+    operations = TotalQueueChecker.operations
 
-    def judge(self, calls: Sequence[Call], history: History) -> OfKey:
+    def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """`data` has what is left at the end, `final-queue`; or the `error`, as Jepsen has it."""
-        puts = [call for call in calls_of(calls, "enqueue") if not call.is_failed]
-        called = grouped(puts, lambda put: element(put.invoke.value))
-        out: dict[Hashable, list[Call]] = {}
-        for value, take in _taken(calls):
-            some, before = called.get(value, []), out.setdefault(value, [])
-            if len(before) == len(some) or some[len(before)].invoke.time > take.end:
-                wrong = _nowhere(value, take, calls, before)
-                return OfKey({"error": f"can't dequeue {value}"}, wrong)
-            before.append(take)
-        left = in_order(v for v, some in called.items() for _ in some[len(out.get(v, ())) :])
-        return OfKey({"final-queue": left}, lacks=None if out else _NO_DEQUEUES)
+        enqueues = [call for call in filter_calls(calls, "enqueue") if not call.is_failed]
+        by_value = group_by(enqueues, lambda enqueue: freeze_element(enqueue.invoke.value))
+        consumed: dict[Hashable, list[Call]] = {}
+        for value, dequeue in _dequeued_values(calls):
+            sources, earlier = by_value.get(value, []), consumed.setdefault(value, [])
+            if len(earlier) == len(sources) or sources[len(earlier)].invoke.time > dequeue.end_time:
+                violation = _explain_impossible_dequeue(value, dequeue, calls, earlier)
+                return KeyResult({"error": f"can't dequeue {value}"}, violation)
+            earlier.append(dequeue)
+        remaining = sort_values(
+            v for v, sources in by_value.items() for _ in sources[len(consumed.get(v, ())) :]
+        )
+        return KeyResult(
+            {"final-queue": remaining}, unknown_reason=None if consumed else _NO_DEQUEUES
+        )
 
 
-def _nowhere(value: Hashable, take: Call, calls: Sequence[Call], before: list[Call]) -> Violation:
-    """Why a value cannot have been in the queue: who took it `before`, or put it in too late."""
-    text = f"{who(take)} took {formatting.value(value)}"
-    puts = [c for c in calls if c.invoke.f == "enqueue" and element(c.invoke.value) == value]
-    if before:
-        text += f", which {who(before[0])} had taken already"
+def _explain_impossible_dequeue(
+    value: Hashable, dequeue: Call, calls: Sequence[Call], earlier: list[Call]
+) -> Violation:
+    """Why a value cannot have been in the queue: who took it `earlier`, or put it in too late."""
+    message = f"{format_process(dequeue)} took {formatting.format_value(value)}"
+    enqueues = [
+        c for c in calls if c.invoke.f == "enqueue" and freeze_element(c.invoke.value) == value
+    ]
+    if earlier:
+        message += f", which {format_process(earlier[0])} had taken already"
         edges = (
-            edge(before[0], take, "order", "took it"),
-            edge(take, before[0], "order", "took it"),
+            make_edge(earlier[0], dequeue, "order", "took it"),
+            make_edge(dequeue, earlier[0], "order", "took it"),
         )
-        said = f"the queue delivered {formatting.value(value)} more often than it was put in"
-        others = (*(other for other in before if other is not take), *puts)
+        headline = (
+            f"the queue delivered {formatting.format_value(value)} more often than it was put in"
+        )
+        others = (*(other for other in earlier if other is not dequeue), *enqueues)
         return Violation(
-            Rule(Code.DUPLICATE_DELIVERY, "taken twice", said), text, take, others, edges
+            ConsistencyRule(FindingCode.DUPLICATE_DELIVERY, "taken twice", headline),
+            message,
+            dequeue,
+            others,
+            edges,
         )
-    if not puts:
-        text += ", which nobody had put in"
-        return Violation(_strange("value from nowhere", value), text, take)
-    put = puts[0]
-    is_late = put.invoke.time > take.end
-    text += f", which {who(put)} {'put in only later' if is_late else 'had failed to put in'}"
-    order = [edge(put, take, "taken", formatting.value(value))]
-    order += [edge(take, put, "rt")] if is_late else []
-    return Violation(_strange("value from nowhere", value), text, take, puts, order)
+    if not enqueues:
+        message += ", which nobody had put in"
+        return Violation(_unexpected_value_rule("value from nowhere", value), message, dequeue)
+    enqueue = enqueues[0]
+    is_late = enqueue.invoke.time > dequeue.end_time
+    message += f", which {format_process(enqueue)} {'put in only later' if is_late else 'had failed to put in'}"
+    order_edges = [make_edge(enqueue, dequeue, "taken", formatting.format_value(value))]
+    order_edges += [make_edge(dequeue, enqueue, "rt")] if is_late else []
+    return Violation(
+        _unexpected_value_rule("value from nowhere", value), message, dequeue, enqueues, order_edges
+    )

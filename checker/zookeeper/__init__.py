@@ -6,6 +6,6 @@ Without zxids, `search` looks for an order of the sessions' requests (`chain`). 
 `reply` whether an answer fits the tree. `levels` says which consistency model held.
 """
 
-from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
+from weaklink.checker.zookeeper.checker import ZooKeeperChecker
 
-__all__ = ["ZooKeeperGuarantee"]
+__all__ = ["ZooKeeperChecker"]

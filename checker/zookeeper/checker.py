@@ -25,75 +25,103 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import (
-    first_from,
-    greatest_before,
-    greatest_so_far,
-    grouped,
-    tally,
-    zxid_of,
+    call_zxid,
+    count_sorted,
+    group_by,
+    index_first_at_least,
+    index_max_before,
+    running_max,
 )
-from weaklink.checker.base.violation import DRAWN, Rule, Violation, edge, result_of, with_others
-from weaklink.checker.zookeeper.consistency_levels import TWICE, stated
-from weaklink.checker.zookeeper.log import Log
-from weaklink.checker.zookeeper.replay import WRONG_NUMBER, Comparison
-from weaklink.checker.zookeeper.request import READ, SYNC, WRITE, Request, last_line, shown, who
-from weaklink.checker.zookeeper.search import ordered
-from weaklink.checker.zookeeper.tree import Replay
-from weaklink.checker.zookeeper.watch import Watches
-from weaklink.checker.zookeeper.write_matching import Witness, log_rules, misplaced
-from weaklink.harness.analysis.fault_intervals import intervals
-from weaklink.harness.base.durations import MS, show
+from weaklink.checker.base.violation import (
+    MAX_PLOTTED_VIOLATIONS,
+    ConsistencyRule,
+    Violation,
+    make_edge,
+    result_from_violations,
+    with_remaining_count,
+)
+from weaklink.checker.zookeeper.committed_log import CommittedLog
+from weaklink.checker.zookeeper.consistency_levels import ZXID_REUSED, add_consistency_levels
+from weaklink.checker.zookeeper.log_replay import SEQUENCE_NUMBER_WRONG, LogReplayChecker
+from weaklink.checker.zookeeper.order_search import check_by_search
+from weaklink.checker.zookeeper.request import (
+    READ,
+    SYNC,
+    WRITE,
+    ZooKeeperCall,
+    format_request_origin,
+    last_completion_line,
+    prepare_for_plot,
+)
+from weaklink.checker.zookeeper.tree_model import ReplayTree
+from weaklink.checker.zookeeper.watch import ZooKeeperWatchChecker
+from weaklink.checker.zookeeper.write_matching import (
+    ZooKeeperHistoryIndex,
+    check_log_consistency,
+    check_writes_against_log,
+)
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.base.durations import MS, format_duration
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import Budget, Result
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.history.formatting import zxid
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 
 CLAUSES = (*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7)))
-OF_LOGS = ("Z7", "Z8", "Z9")
+LOG_CLAUSES = ("Z7", "Z8", "Z9")
 
-REORDERED = Rule(
-    Code.WRITES_REORDERED, "write reordered", "two writes took effect in the wrong order", "Z1"
+WRITES_REORDERED = ConsistencyRule(
+    FindingCode.WRITES_REORDERED,
+    "write reordered",
+    "two writes took effect in the wrong order",
+    "Z1",
 )
-STALE_SYNC = Rule(
-    Code.STALE_SYNC, "stale sync", "a sync missed a write that had been acknowledged", "Z1"
+STALE_SYNC = ConsistencyRule(
+    FindingCode.STALE_SYNC, "stale sync", "a sync missed a write that had been acknowledged", "Z1"
 )
-IN_SESSION = Rule(
-    Code.SESSION_WRITES_REORDERED,
+SESSION_WRITES_REORDERED = ConsistencyRule(
+    FindingCode.SESSION_WRITES_REORDERED,
     "write reordered in its session",
     "a session's writes took effect out of order",
     "Z2",
 )
-OWN_WRITE = Rule(
-    Code.OWN_WRITE_MISSED, "missed its own write", "a client did not see its own write", "Z2"
+OWN_WRITE_MISSED = ConsistencyRule(
+    FindingCode.OWN_WRITE_MISSED, "missed its own write", "a client did not see its own write", "Z2"
 )
-READ_BACK = Rule(
-    Code.NON_MONOTONIC_READ,
+NON_MONOTONIC_READ = ConsistencyRule(
+    FindingCode.NON_MONOTONIC_READ,
     "read moved back",
     "a client read older data than it had already seen",
     "Z2",
 )
-SYNC_BACK = Rule(
-    Code.NON_MONOTONIC_SYNC,
+NON_MONOTONIC_SYNC = ConsistencyRule(
+    FindingCode.NON_MONOTONIC_SYNC,
     "sync moved back",
     "a sync confirmed older data than its client had already seen",
     "Z2",
 )
-FORESEEN = Rule(
-    Code.FUTURE_VALUE,
+FUTURE_READ = ConsistencyRule(
+    FindingCode.FUTURE_VALUE,
     "write seen before it was called",
     "a client saw a write before anybody had asked for it",
     "Z4",
 )
-STALE = Rule(
-    Code.STALE_READ_AFTER_SYNC, "stale after sync", "a client read stale data after a sync", "Z5"
+STALE_READ_AFTER_SYNC = ConsistencyRule(
+    FindingCode.STALE_READ_AFTER_SYNC,
+    "stale after sync",
+    "a client read stale data after a sync",
+    "Z5",
 )
-EARLY = Rule(
-    Code.SESSION_EXPIRED_EARLY, "session ended early", "a session expired before its timeout", "Z9"
+SESSION_EXPIRED_EARLY = ConsistencyRule(
+    FindingCode.SESSION_EXPIRED_EARLY,
+    "session ended early",
+    "a session expired before its timeout",
+    "Z9",
 )
 
 
-class ZooKeeperGuarantee:
+class ZooKeeperChecker:
     """The checker `zookeeper`: rules Z1 to Z11 and W1 to W6, each violation by its name.
 
     Result.data: `violations` by rule, `names` by name, `judged` and `not_judged` (rule: why), and
@@ -103,239 +131,317 @@ class ZooKeeperGuarantee:
 
     name = "zookeeper"
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Valid, invalid with an anomaly for each kind of violation, or unknown."""
         with gc_paused():
-            known = Witness(history)
-            result = _by_zxids(known, budget) if known.told else ordered(known, budget)
-            if known.log.why is not None and result.has_code(WRONG_NUMBER.code):
+            index = ZooKeeperHistoryIndex(history)
+            result = (
+                _check_by_zxid(index, budget) if index.with_zxid else check_by_search(index, budget)
+            )
+            if index.log.missing_reason is not None and result.has_code(SEQUENCE_NUMBER_WRONG.code):
                 # A service that shows no log may number its znodes in the other way.
-                again = _by_zxids(known, budget, by_creates=True)
-                result = result if again.has_code(WRONG_NUMBER.code) else again
-            return stated(result, known, budget)
+                retry = _check_by_zxid(index, budget, number_by_creates=True)
+                result = result if retry.has_code(SEQUENCE_NUMBER_WRONG.code) else retry
+            return add_consistency_levels(result, index, budget)
 
 
-def _by_zxids(known: Witness, budget: Budget, *, by_creates: bool = False) -> Result:
-    """The verdict by as many rules as the budget allows. `by_creates`: see `Replay`."""
-    log, replay = known.log, Replay(by_creates=by_creates)
-    watches, comparison = Watches(known, replay), Comparison(known, replay)
+def _check_by_zxid(
+    index: ZooKeeperHistoryIndex, budget: CheckBudget, *, number_by_creates: bool = False
+) -> CheckResult:
+    """The verdict by as many rules as the budget allows. `number_by_creates`: see `ReplayTree`."""
+    log, replay = index.log, ReplayTree(number_by_creates=number_by_creates)
+    watches, comparison = ZooKeeperWatchChecker(index, replay), LogReplayChecker(index, replay)
     violations: list[Violation] = []
-    lacks = None
-    for rules in (  # generators: each is only run in its turn, and the last two need the replay
-        log_rules(known),
-        misplaced(known),
-        order_rules(known, log.births | watches.births),
+    unknown_reason = None
+    for found in (  # generators: each is only run in its turn, and the last two need the replay
+        check_log_consistency(index),
+        check_writes_against_log(index),
+        check_ordering(index, log.session_zxids | watches.session_zxids),
         comparison.run(),
-        ended_early(known, comparison.closed),
-        watches.rules(comparison.closed),
+        find_early_expirations(index, comparison.close_zxids),
+        watches.check(comparison.close_zxids),
     ):
-        violations += rules
-        if stopped := budget.expired():
-            message = f"{stopped}: not all rules judged, those that were all hold"
-            lacks = replace(stopped, message=message)
+        violations += found
+        if limit := budget.exceeded_limit():
+            message = f"{limit}: not all rules judged, those that were all hold"
+            unknown_reason = replace(limit, message=message)
             break
-    violations.sort(key=_when)
-    not_judged = _not_judged(log, watches)
+    violations.sort(key=_violation_sort_key)
+    unchecked = _find_unchecked_clauses(log, watches)
     data = {
-        "operations": len(known.requests),
-        "ok": sum(r.is_ok for r in known.requests),
-        "compared": comparison.compared,
+        "operations": len(index.requests),
+        "ok": sum(req.is_ok for req in index.requests),
+        "compared": comparison.compared_count,
         "log_entries": len(log.entries),
-        "events": watches.count,
-        "watches_fired": watches.expected,
-        "judged": [clause for clause in CLAUSES if clause not in not_judged],
-        "not_judged": not_judged,
-        "violations": tally(one.rule.clause for one in violations),
-        "names": tally(one.rule.name for one in violations),
+        "events": watches.event_count,
+        "watches_fired": watches.expected_count,
+        "judged": [clause for clause in CLAUSES if clause not in unchecked],
+        "not_judged": unchecked,
+        "violations": count_sorted(v.rule.clause for v in violations),
+        "names": count_sorted(v.rule.name for v in violations),
     }
-    drawn = [shown(one, known.requests) for one in _various(violations)]
-    result = result_of(known.history, drawn, data, lacks)
-    if not drawn:
+    plotted = [prepare_for_plot(v, index.requests) for v in _select_for_plotting(violations)]
+    result = result_from_violations(index.history, plotted, data, unknown_reason)
+    if not plotted:
         return result
-    result = replace(result, findings=tuple(one.finding for one in _first_of_each_rule(violations)))
-    return with_others(result, len(violations) - 1, "violation", "violations")
+    result = replace(result, findings=tuple(v.finding for v in _first_of_each_rule(violations)))
+    return with_remaining_count(result, len(violations) - 1, "violation", "violations")
 
 
-def _not_judged(log: Log, watches: Watches) -> dict[str, str]:
+def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -> dict[str, str]:
     """The rules that had nothing to go by, and why."""
-    why = log.why
-    if why is None and not log.is_whole:
+    reason = log.missing_reason
+    if reason is None and not log.is_complete:
         spans = ", ".join(f"{first} to {last}" for first, last in log.spans)
-        why = f"the nodes' logs hold only entries {spans}"
-    reasons = {} if why is None else dict.fromkeys(OF_LOGS, why)
-    if not watches.count and not watches.expected:
+        reason = f"the nodes' logs hold only entries {spans}"
+    reasons = {} if reason is None else dict.fromkeys(LOG_CLAUSES, reason)
+    if not watches.event_count and not watches.expected_count:
         reasons |= {f"W{i}": "no watch fired" for i in range(1, 7)}
     return reasons
 
 
-def _when(violation: Violation) -> tuple[int, int]:
+def _violation_sort_key(violation: Violation) -> tuple[int, int]:
     """Sorts violations by their lines, which without one is that of the answer, then by rule."""
-    line, at = violation.line, violation.at
-    if line < 0 and isinstance(at, Request):
-        line = last_line(at)
+    line, culprit = violation.detected_at, violation.culprit
+    if line < 0 and isinstance(culprit, ZooKeeperCall):
+        line = last_completion_line(culprit)
     return line, CLAUSES.index(violation.rule.clause)
 
 
 def _first_of_each_rule(violations: Sequence[Violation]) -> list[Violation]:
-    return [group[0] for group in grouped(violations, lambda one: one.rule).values()]
+    return [group[0] for group in group_by(violations, lambda v: v.rule).values()]
 
 
-def _various(violations: Sequence[Violation]) -> list[Violation]:
+def _select_for_plotting(violations: Sequence[Violation]) -> list[Violation]:
     """Those to be drawn: the first of each name, then others."""
     firsts = _first_of_each_rule(violations)
-    return [*firsts, *(one for one in violations[: 2 * DRAWN] if one not in firsts)][:DRAWN]
+    return [*firsts, *(v for v in violations[: 2 * MAX_PLOTTED_VIOLATIONS] if v not in firsts)][
+        :MAX_PLOTTED_VIOLATIONS
+    ]
 
 
-def order_rules(known: Witness, births: Mapping[str, int]) -> Iterator[Violation]:
-    """What breaks Z1, Z2, Z4, Z5 or Z6, in O(n log n). `births` are the zxids at which sessions
+def check_ordering(
+    index: ZooKeeperHistoryIndex, session_zxids: Mapping[str, int]
+) -> Iterator[Violation]:
+    """What breaks Z1, Z2, Z4, Z5 or Z6, in O(n log n). `session_zxids` are the zxids at which sessions
     were made, where that is known."""
-    last_write = greatest_before((r for r in known.writes if not r.is_unsure), zxid_of)
-    yield from _shared(known.writes)
-    yield from _real_time(known, last_write)
-    yield from _foreseen(known)
-    for chain in _sessions(known):
-        yield from _session(chain, last_write, births.get(chain[0].session or "", 0))
+    last_write = index_max_before(
+        (req for req in index.writes if not req.is_indeterminate), call_zxid
+    )
+    yield from _find_reused_zxids(index.writes)
+    yield from _check_real_time_order(index, last_write)
+    yield from _find_future_reads(index)
+    for chain in _group_by_session(index):
+        yield from _check_session_order(
+            chain, last_write, session_zxids.get(chain[0].session or "", 0)
+        )
 
 
-LastWrite = Callable[[Request], Request | None]  # the latest that was answered before a call
-RETURNED = "rt", "returned before it was called"
-IN_TURN = "session", "comes before it in the session"
+# the latest that was answered before a call
+LastWriteLookup = Callable[[ZooKeeperCall], ZooKeeperCall | None]
+REAL_TIME_EDGE = "rt", "returned before it was called"
+SESSION_EDGE = "session", "comes before it in the session"
 
 
-def _sessions(known: Witness) -> list[list[Request]]:
+def _group_by_session(index: ZooKeeperHistoryIndex) -> list[list[ZooKeeperCall]]:
     """The requests that say their zxid, in the order of each session. Where they have no number in
     a session, a process is its own; where some name their session, those that do not are left out:
     a process may have gone on with another."""
-    named = any(r.session is not None for r in known.requests)
-    told = (r for r in known.told if r.session is not None or not named)
-    chains = grouped(told, lambda r: (r.session, r.invoke.process) if r.seq is None else r.session)
-    return [sorted(chain, key=lambda r: r.seq or 0) for chain in chains.values()]
+    has_sessions = any(req.session is not None for req in index.requests)
+    with_zxid = (req for req in index.with_zxid if req.session is not None or not has_sessions)
+    chains = group_by(
+        with_zxid, lambda req: (req.session, req.invoke.process) if req.seq is None else req.session
+    )
+    return [sorted(chain, key=lambda req: req.seq or 0) for chain in chains.values()]
 
 
-def _shared(writes: Sequence[Request]) -> Iterator[Violation]:
+def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
     for pair in pairwise(writes):
         if pair[0].position == pair[1].position:
-            (a, b), p = sorted(pair, key=lambda r: r.ret), zxid(pair[0].position)
-            words = f"{who(a)} and {who(b)} were both given {p}, which only one write can have"
-            edges = [edge(a, b, "ww", f"both at zxid {p}"), edge(b, a, "ww", f"both at zxid {p}")]
-            yield Violation(TWICE, words, b, (a,), edges, last_line(b, a))
+            (a, b), shared = (
+                sorted(pair, key=lambda req: req.return_time),
+                format_zxid(pair[0].position),
+            )
+            message = f"{format_request_origin(a)} and {format_request_origin(b)} were both given {shared}, which only one write can have"
+            edges = [
+                make_edge(a, b, "ww", f"both at zxid {shared}"),
+                make_edge(b, a, "ww", f"both at zxid {shared}"),
+            ]
+            yield Violation(ZXID_REUSED, message, b, (a,), edges, last_completion_line(b, a))
 
 
-def _real_time(known: Witness, last_write: LastWrite) -> Iterator[Violation]:
-    syncs = [r for r in known.told if r.kind == SYNC and r.is_ok]
-    last_sync = greatest_before(syncs, zxid_of)
-    for r in (*known.writes, *syncs):
-        p, write, sync = zxid_of(r), last_write(r), last_sync(r)
-        if write and p < zxid_of(write):  # the same zxid is `_shared`
-            yield _out_of_order(write, r)
-        elif sync and (p < zxid_of(sync) or (p == zxid_of(sync) and r.kind != SYNC)):
-            yield _out_of_order(sync, r)
+def _check_real_time_order(
+    index: ZooKeeperHistoryIndex, last_write: LastWriteLookup
+) -> Iterator[Violation]:
+    syncs = [req for req in index.with_zxid if req.kind == SYNC and req.is_ok]
+    last_sync = index_max_before(syncs, call_zxid)
+    for req in (*index.writes, *syncs):
+        position, write, sync = call_zxid(req), last_write(req), last_sync(req)
+        if write and position < call_zxid(write):  # the same zxid is `_shared`
+            yield _explain_reordering(write, req)
+        elif sync and (
+            position < call_zxid(sync) or (position == call_zxid(sync) and req.kind != SYNC)
+        ):
+            yield _explain_reordering(sync, req)
 
 
-def _out_of_order(first: Request, later: Request) -> Violation:
-    p, q = zxid(first.position), zxid(later.position)
+def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation:
+    first_at, later_at = format_zxid(first.position), format_zxid(later.position)
     ended = "was over" if first.kind == SYNC else "had been answered"
-    gap, how = f"{show(later.call - first.ret)} before", "not after" if p == q else "before"
+    gap, relation = (
+        f"{format_duration(later.call_time - first.return_time)} before",
+        "not after" if first_at == later_at else "before",
+    )
     if later.kind == SYNC:
-        rule, words = STALE_SYNC, f"{who(later)} confirmed only {q}, though {who(first)} {ended} "
-        words += f"at zxid {p}, {gap} the sync was called"
+        rule, message = (
+            STALE_SYNC,
+            f"{format_request_origin(later)} confirmed only {later_at}, though {format_request_origin(first)} {ended} ",
+        )
+        message += f"at zxid {first_at}, {gap} the sync was called"
     else:
-        rule, words = REORDERED, f"{who(later)} was put at zxid {q}, {how} {who(first)} "
-        words += f"at zxid {p}, which {ended} {gap} it was called"
-    edges = edge(first, later, *RETURNED), edge(later, first, "zxid", f"{q} is {how} {p}")
-    return Violation(rule, words, later, (first,), edges, last_line(later, first))
+        rule, message = (
+            WRITES_REORDERED,
+            f"{format_request_origin(later)} was put at zxid {later_at}, {relation} {format_request_origin(first)} ",
+        )
+        message += f"at zxid {first_at}, which {ended} {gap} it was called"
+    edges = (
+        make_edge(first, later, *REAL_TIME_EDGE),
+        make_edge(later, first, "zxid", f"{later_at} is {relation} {first_at}"),
+    )
+    return Violation(rule, message, later, (first,), edges, last_completion_line(later, first))
 
 
-def _foreseen(known: Witness) -> Iterator[Violation]:
+def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
     """Z4: of all writes up to a reply's zxid, none was called after the reply."""
-    zxids, latest = [*map(zxid_of, known.writes)], greatest_so_far(known.writes, lambda r: r.call)
-    for r in (r for r in known.told if r.kind != WRITE):  # two writes against real time: that is Z1
-        i = bisect_right(zxids, zxid_of(r))
-        if i and (write := latest[i - 1]).call > r.ret:
-            p, gap = zxid(r.position), show(write.call - r.ret)
-            seen = f"{p}, of which {who(write)} is part"
-            words = f"{who(r)} was answered from {seen}, {gap} before that was asked"
-            edges = edge(r, write, *RETURNED), edge(write, r, "wr", f"is part of {p}")
-            yield Violation(FORESEEN, words, r, (write,), edges, last_line(r, write))
+    zxids, latest = (
+        [*map(call_zxid, index.writes)],
+        running_max(index.writes, lambda req: req.call_time),
+    )
+    # two writes against real time: that is Z1
+    for req in (req for req in index.with_zxid if req.kind != WRITE):
+        i = bisect_right(zxids, call_zxid(req))
+        if i and (write := latest[i - 1]).call_time > req.return_time:
+            read_at, gap = (
+                format_zxid(req.position),
+                format_duration(write.call_time - req.return_time),
+            )
+            source = f"{read_at}, of which {format_request_origin(write)} is part"
+            message = f"{format_request_origin(req)} was answered from {source}, {gap} before that was asked"
+            edges = (
+                make_edge(req, write, *REAL_TIME_EDGE),
+                make_edge(write, req, "wr", f"is part of {read_at}"),
+            )
+            yield Violation(
+                FUTURE_READ, message, req, (write,), edges, last_completion_line(req, write)
+            )
 
 
-def _session(chain: Sequence[Request], last_write: LastWrite, own: int) -> Iterator[Violation]:
-    top: Request | None = None  # the request with the greatest zxid so far
-    newest: Request | None = None  # the same without syncs
-    sync: Request | None = None  # the sync that must have seen most
-    synced: Request | None = None  # the latest write that it must have seen
-    for r in chain:
-        p = zxid_of(r)
-        if p < own:
-            yield _older_than_session(r, own)
-        if sync and synced and r.kind != SYNC and p < zxid_of(synced):
-            yield _stale(r, sync, synced)
-            if newest and _is_back(r, newest):  # that is no matter of real time alone
-                yield _back(r, newest)
-        elif top and _is_back(r, top):
-            yield _back(r, top)
-        if p >= zxid_of(top):
-            top = r
-        if r.kind != SYNC and p >= zxid_of(newest):
-            newest = r
-        if r.kind == SYNC and r.is_ok and zxid_of(write := last_write(r)) > zxid_of(synced):
-            sync, synced = r, write
+def _check_session_order(
+    chain: Sequence[ZooKeeperCall], last_write: LastWriteLookup, session_zxid: int
+) -> Iterator[Violation]:
+    highest: ZooKeeperCall | None = None  # the request with the greatest zxid so far
+    newest_non_sync: ZooKeeperCall | None = None  # the same without syncs
+    sync: ZooKeeperCall | None = None  # the sync that must have seen most
+    synced_write: ZooKeeperCall | None = None  # the latest write that it must have seen
+    for req in chain:
+        position = call_zxid(req)
+        if position < session_zxid:
+            yield _explain_older_than_session(req, session_zxid)
+        if sync and synced_write and req.kind != SYNC and position < call_zxid(synced_write):
+            yield _explain_stale_read(req, sync, synced_write)
+            # that is no matter of real time alone
+            if newest_non_sync and _is_non_monotonic(req, newest_non_sync):
+                yield _explain_non_monotonic(req, newest_non_sync)
+        elif highest and _is_non_monotonic(req, highest):
+            yield _explain_non_monotonic(req, highest)
+        if position >= call_zxid(highest):
+            highest = req
+        if req.kind != SYNC and position >= call_zxid(newest_non_sync):
+            newest_non_sync = req
+        if (
+            req.kind == SYNC
+            and req.is_ok
+            and call_zxid(write := last_write(req)) > call_zxid(synced_write)
+        ):
+            sync, synced_write = req, write
 
 
-def _operation_class(r: Request) -> str:
-    return "sync" if r.kind == SYNC else "read" if r.kind == READ else "write"
+def _operation_class(req: ZooKeeperCall) -> str:
+    return "sync" if req.kind == SYNC else "read" if req.kind == READ else "write"
 
 
-def _older_than_session(r: Request, own: int) -> Violation:
-    words = f"{who(r)} was answered from zxid {zxid(r.position)}, but its session was only made at "
-    which = _operation_class(r)
-    did = "client read data" if r.kind == READ else f"{which} was answered"
-    rule = Rule(
-        Code.STATE_OLDER_THAN_SESSION,
-        f"{which} older than its session",
-        f"a {did} from before its session began",
+def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violation:
+    message = f"{format_request_origin(req)} was answered from zxid {format_zxid(req.position)}, but its session was only made at "
+    op_class = _operation_class(req)
+    subject = "client read data" if req.kind == READ else f"{op_class} was answered"
+    rule = ConsistencyRule(
+        FindingCode.STATE_OLDER_THAN_SESSION,
+        f"{op_class} older than its session",
+        f"a {subject} from before its session began",
         "Z2",
     )
-    return Violation(rule, f"{words}zxid {zxid(own)}", r, fields={"operation": which})
-
-
-def _is_back(r: Request, top: Request) -> bool:
-    p, q = zxid_of(r), zxid_of(top)
-    return p < q or (p == q and r.kind == WRITE and top.kind != SYNC)
-
-
-def _stale(r: Request, sync: Request, write: Request) -> Violation:
-    p, q, gap = zxid(r.position), zxid(write.position), show(sync.call - write.ret)
-    words = (
-        f"{who(r)} was answered from zxid {p}, though a sync of its session had come before it, "
-        f"and {who(write)} had been answered at zxid {q}, {gap} before that sync was called"
+    return Violation(
+        rule, f"{message}zxid {format_zxid(session_zxid)}", req, fields={"operation": op_class}
     )
-    missed = edge(r, write, "rw", f"saw only {p}, which is before {q}")
-    edges = edge(write, sync, *RETURNED), edge(sync, r, *IN_TURN), missed
-    return Violation(STALE, words, r, (write, sync), edges, last_line(r, sync))
 
 
-def _back(r: Request, top: Request) -> Violation:
-    p, q = zxid(r.position), zxid(top.position)
-    had = "was at" if top.kind == WRITE else "had seen"
-    though = f"though {who(top)}, which comes before it in the same session, {had} {q}"
-    if r.kind == WRITE:
-        rule, words = IN_SESSION, f"{who(r)} was put at zxid {p}, {though} already"
+def _is_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> bool:
+    position, newest_position = call_zxid(req), call_zxid(newest)
+    return position < newest_position or (
+        position == newest_position and req.kind == WRITE and newest.kind != SYNC
+    )
+
+
+def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeeperCall) -> Violation:
+    read_at, write_at, gap = (
+        format_zxid(req.position),
+        format_zxid(write.position),
+        format_duration(sync.call_time - write.return_time),
+    )
+    message = (
+        f"{format_request_origin(req)} was answered from zxid {read_at}, though a sync of its session had come before it, "
+        f"and {format_request_origin(write)} had been answered at zxid {write_at}, {gap} before that sync was called"
+    )
+    missed = make_edge(req, write, "rw", f"saw only {read_at}, which is before {write_at}")
+    edges = make_edge(write, sync, *REAL_TIME_EDGE), make_edge(sync, req, *SESSION_EDGE), missed
+    return Violation(
+        STALE_READ_AFTER_SYNC, message, req, (write, sync), edges, last_completion_line(req, sync)
+    )
+
+
+def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violation:
+    at, newest_at = format_zxid(req.position), format_zxid(newest.position)
+    verb = "was at" if newest.kind == WRITE else "had seen"
+    contrast = f"though {format_request_origin(newest)}, which comes before it in the same session, {verb} {newest_at}"
+    if req.kind == WRITE:
+        rule, message = (
+            SESSION_WRITES_REORDERED,
+            f"{format_request_origin(req)} was put at zxid {at}, {contrast} already",
+        )
     else:
-        rule = SYNC_BACK if r.kind == SYNC else READ_BACK
-        words = f"{who(r)} was answered from zxid {p}, {though}"
-        if r.node is not None and top.node is not None and r.node != top.node:
-            said = f"{rule.headline} after it moved to another server"
-            rule = Rule(Code.NON_MONOTONIC_AFTER_MOVE, f"{rule.name} after a move", said, "Z6")
-        elif r.kind == READ and top.kind == WRITE:
-            rule = OWN_WRITE
-    edges = edge(top, r, *IN_TURN), edge(r, top, "rw", f"{p} is before {q}")
-    fields = {"operation": _operation_class(r)}
-    return Violation(rule, words, r, (top,), edges, last_line(r, top), fields=fields)
+        rule = NON_MONOTONIC_SYNC if req.kind == SYNC else NON_MONOTONIC_READ
+        message = f"{format_request_origin(req)} was answered from zxid {at}, {contrast}"
+        if req.node is not None and newest.node is not None and req.node != newest.node:
+            headline = f"{rule.headline} after it moved to another server"
+            rule = ConsistencyRule(
+                FindingCode.NON_MONOTONIC_AFTER_MOVE, f"{rule.name} after a move", headline, "Z6"
+            )
+        elif req.kind == READ and newest.kind == WRITE:
+            rule = OWN_WRITE_MISSED
+    edges = (
+        make_edge(newest, req, *SESSION_EDGE),
+        make_edge(req, newest, "rw", f"{at} is before {newest_at}"),
+    )
+    fields = {"operation": _operation_class(req)}
+    return Violation(
+        rule, message, req, (newest,), edges, last_completion_line(req, newest), fields=fields
+    )
 
 
-def ended_early(known: Witness, closed: Mapping[str, int]) -> Iterator[Violation]:
-    """The sessions that expired within their timeout of a write. `closed` has the zxid at which
+def find_early_expirations(
+    index: ZooKeeperHistoryIndex, close_zxids: Mapping[str, int]
+) -> Iterator[Violation]:
+    """The sessions that expired within their timeout of a write. `close_zxids` has the zxid at which
     each session ended, and the log says its timeout and whether it expired.
 
     This is a part of Z9: a session expires only when nobody has heard its client for its timeout.
@@ -345,24 +451,44 @@ def ended_early(known: Witness, closed: Mapping[str, int]) -> Iterator[Violation
 
     A jump of a clock excuses an early end, since a leader counts by its own clock.
     """
-    log, told = known.log, known.told
-    expired = {name: z for name, z in closed.items() if (end := log.at(z)) and end.expired is True}
-    if not expired or not log.timeouts:
+    log, with_zxid = index.log, index.with_zxid
+    expired = {
+        session: z
+        for session, z in close_zxids.items()
+        if (end := log.entry_at(z)) and end.exceeded_limit is True
+    }
+    if not expired or not log.timeouts_ms:
         return
-    first_reply = first_from(told, zxid_of)
-    jumps = [fault for fault in intervals(known.history) if fault.kind == "clock"]
-    done = (r for r in told if r.kind == WRITE and zxid_of(r) < expired.get(r.session or "", 0))
-    for name, writes in grouped(done, lambda r: r.session or "").items():
-        write = max(writes, key=lambda r: r.call)
-        timeout, seen = log.timeouts.get(name), first_reply(expired[name])
-        if timeout is None or seen is None or seen.ret >= write.call + timeout * MS:
+    first_reply = index_first_at_least(with_zxid, call_zxid)
+    clock_faults = [fault for fault in find_fault_intervals(index.history) if fault.kind == "clock"]
+    applied = (
+        req
+        for req in with_zxid
+        if req.kind == WRITE and call_zxid(req) < expired.get(req.session or "", 0)
+    )
+    for session, writes in group_by(applied, lambda req: req.session or "").items():
+        write = max(writes, key=lambda req: req.call_time)
+        timeout_ms, reply = log.timeouts_ms.get(session), first_reply(expired[session])
+        if (
+            timeout_ms is None
+            or reply is None
+            or reply.return_time >= write.call_time + timeout_ms * MS
+        ):
             continue
-        if any(jump.start < seen.ret and write.call < jump.end for jump in jumps):
+        if any(
+            jump.start < reply.return_time and write.call_time < jump.end for jump in clock_faults
+        ):
             continue
-        words = (
-            f"session {name}, whose timeout is {show(timeout * MS)}, was expired at zxid "
-            f"{zxid(expired[name])}, by the time at which {who(seen)} was answered from zxid "
-            f"{zxid(seen.position)}, though {who(write)}, which was done, had been called only "
-            f"{show(seen.ret - write.call)} before"
+        message = (
+            f"session {session}, whose timeout is {format_duration(timeout_ms * MS)}, was expired at zxid "
+            f"{format_zxid(expired[session])}, by the time at which {format_request_origin(reply)} was answered from zxid "
+            f"{format_zxid(reply.position)}, though {format_request_origin(write)}, which was done, had been called only "
+            f"{format_duration(reply.return_time - write.call_time)} before"
         )
-        yield Violation(EARLY, words, seen, (write,), notes=log.notes(expired[name]))
+        yield Violation(
+            SESSION_EXPIRED_EARLY,
+            message,
+            reply,
+            (write,),
+            notes=log.format_entries(expired[session]),
+        )

@@ -18,19 +18,19 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import Unfit, zxid_of
-from weaklink.checker.base.violation import Rule
-from weaklink.checker.linearizability.checker import Linearizable
-from weaklink.checker.models.register import CasRegister
-from weaklink.checker.zookeeper.replay import UPDATES
-from weaklink.checker.zookeeper.request import READ, Request, who
-from weaklink.checker.zookeeper.search import MOST_REMEMBERED, ordered
-from weaklink.checker.zookeeper.session_order import REGISTER, Chains
-from weaklink.checker.zookeeper.tree import CHILD, DELETED, OF_DATA, Replay
-from weaklink.checker.zookeeper.write_matching import Witness
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.history.formatting import zxid
+from weaklink.checker.base.op_queries import MalformedHistoryError, call_zxid
+from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.linearizability.checker import LinearizabilityChecker
+from weaklink.checker.models.register import CasRegisterModel
+from weaklink.checker.zookeeper.log_replay import UPDATE_TYPES
+from weaklink.checker.zookeeper.order_search import MAX_CONFIGS, check_by_search
+from weaklink.checker.zookeeper.request import READ, ZooKeeperCall, format_request_origin
+from weaklink.checker.zookeeper.session_order import REGISTER_OPS, SessionChains
+from weaklink.checker.zookeeper.tree_model import CHILD, DATA_EVENTS, DELETED, ReplayTree
+from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
 
 LINEARIZABLE = "linearizable"
@@ -38,28 +38,31 @@ ZOOKEEPER = "zookeeper"
 SEQUENTIAL = "sequential"
 SESSION = "session guarantees"
 NONE = "none"
-RUNGS = (LINEARIZABLE, ZOOKEEPER, SEQUENTIAL, SESSION)
+CONSISTENCY_LEVELS = (LINEARIZABLE, ZOOKEEPER, SEQUENTIAL, SESSION)
 
-OF_WATCHES = frozenset({"W1", "W2", "W3", "W4", "W5", "W6"})
-OF_ORDER = frozenset({"Z1", "Z2", "Z3", "Z4", "Z5", "Z6", "Z10", "Z11"})  # no order explains it
-OF_REAL_TIME = frozenset({"Z1", "Z4", "Z5"})
+WATCH_CLAUSES = frozenset({"W1", "W2", "W3", "W4", "W5", "W6"})
+# no order explains it
+ORDER_CLAUSES = frozenset({"Z1", "Z2", "Z3", "Z4", "Z5", "Z6", "Z10", "Z11"})
+REAL_TIME_CLAUSES = frozenset({"Z1", "Z4", "Z5"})
 # The one way to break Z1 that leaves no order.
-TWICE = Rule(Code.ZXID_REUSED, "zxid used twice", "two writes were given the same zxid", "Z1")
-MOST_SEARCHED = 3000  # configurations, where zxids have shown the guarantee to be broken
+ZXID_REUSED = ConsistencyRule(
+    FindingCode.ZXID_REUSED, "zxid used twice", "two writes were given the same zxid", "Z1"
+)
+MAX_FALLBACK_CONFIGS = 3000  # configurations, where zxids have shown the guarantee to be broken
 
-HELD = {
+VALID_PHRASES = {
     LINEARIZABLE: "linearizable, which is more than ZooKeeper promises",
     ZOOKEEPER: "all that ZooKeeper promises",
     SEQUENTIAL: "sequentially consistent",
     SESSION: "each session's own guarantees hold",
 }
-BROKEN = {
+INVALID_PHRASES = {
     LINEARIZABLE: "not linearizable",
     ZOOKEEPER: "less than ZooKeeper promises",
     SEQUENTIAL: "not sequentially consistent",
     SESSION: "not even each session's own guarantees hold",
 }
-OPEN = {
+UNKNOWN_PHRASES = {
     LINEARIZABLE: "whether it is linearizable is not known",
     ZOOKEEPER: "whether it is all that ZooKeeper promises is not known",
     SEQUENTIAL: "whether it is sequentially consistent is not known",
@@ -67,99 +70,123 @@ OPEN = {
 }
 
 
-def stated(own: Result, known: Witness, budget: Budget) -> Result:
+def add_consistency_levels(
+    zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
+) -> CheckResult:
     """The checker's result with the ladder in its data: `models` (a verdict each), `strongest` (one
-    of them, "none" or "unknown"), and `statement`, one sentence."""
-    rungs = dict(zip(RUNGS, _judge(own, known, budget), strict=True))
-    verdicts = {name: rung.verdict for name, rung in rungs.items()}
-    otherwise = Verdict.UNKNOWN if rungs[SESSION].verdict == Verdict.UNKNOWN else NONE
-    strongest = next((name for name in RUNGS if rungs[name].verdict == Verdict.VALID), otherwise)
-    ladder = {
+    of them, "none" or "unknown"), and `format_level_summary`, one sentence."""
+    results = dict(zip(CONSISTENCY_LEVELS, _check_levels(zk_result, index, budget), strict=True))
+    verdicts = {name: result.verdict for name, result in results.items()}
+    fallback = Verdict.UNKNOWN if results[SESSION].verdict == Verdict.UNKNOWN else NONE
+    strongest = next(
+        (name for name in CONSISTENCY_LEVELS if results[name].verdict == Verdict.VALID), fallback
+    )
+    level_data = {
         "strongest": strongest,
-        "statement": statement(verdicts),
+        "statement": format_level_summary(verdicts),
         "models": verdicts,
-        "why_not": {name: rung.cause for name, rung in rungs.items() if rung.cause},
+        "why_not": {name: result.cause for name, result in results.items() if result.cause},
     }
-    return replace(own, data={**own.data, **ladder})
+    return replace(zk_result, data={**zk_result.data, **level_data})
 
 
-def statement(verdicts: dict[str, Verdict]) -> str:
+def format_level_summary(verdicts: dict[str, Verdict]) -> str:
     """The ladder in one sentence.
 
-    >>> statement({"linearizable": "invalid", "zookeeper": "valid", "sequential": "valid",
+    >>> format_level_summary({"linearizable": "invalid", "zookeeper": "valid", "sequential": "valid",
     ...            "session guarantees": "valid"})
     'not linearizable, but all that ZooKeeper promises'
-    >>> statement(dict.fromkeys(RUNGS, "valid"))
+    >>> format_level_summary(dict.fromkeys(CONSISTENCY_LEVELS, "valid"))
     'linearizable, which is more than ZooKeeper promises'
     """
-    held = next((i for i, name in enumerate(RUNGS) if verdicts[name] == Verdict.VALID), len(RUNGS))
+    strongest = next(
+        (i for i, name in enumerate(CONSISTENCY_LEVELS) if verdicts[name] == Verdict.VALID),
+        len(CONSISTENCY_LEVELS),
+    )
     parts = []
-    above = [name for name in RUNGS[:held] if verdicts[name] == Verdict.INVALID]
-    if above:
-        parts.append(BROKEN[above[-1]])
-    if held < len(RUNGS):
-        parts.append(("but " if above else "") + HELD[RUNGS[held]])
+    violated = [
+        name for name in CONSISTENCY_LEVELS[:strongest] if verdicts[name] == Verdict.INVALID
+    ]
+    if violated:
+        parts.append(INVALID_PHRASES[violated[-1]])
+    if strongest < len(CONSISTENCY_LEVELS):
+        parts.append(("but " if violated else "") + VALID_PHRASES[CONSISTENCY_LEVELS[strongest]])
     clauses = [", ".join(parts)] if parts else []
-    first = RUNGS.index(above[-1]) if above else 0  # of what is above that, nothing is to be asked
-    clauses += [OPEN[name] for name in RUNGS[first:held] if verdicts[name] == Verdict.UNKNOWN]
+    # of what is above that, nothing is to be asked
+    first = CONSISTENCY_LEVELS.index(violated[-1]) if violated else 0
+    clauses += [
+        UNKNOWN_PHRASES[name]
+        for name in CONSISTENCY_LEVELS[first:strongest]
+        if verdicts[name] == Verdict.UNKNOWN
+    ]
     return "; ".join(clauses)
 
 
-def _judge(own: Result, known: Witness, budget: Budget) -> tuple[Result, Result, Result, Result]:
+def _check_levels(
+    zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
+) -> tuple[CheckResult, CheckResult, CheckResult, CheckResult]:
     """The result of each of the RUNGS. A model that holds also answers for those below it."""
-    if own.verdict == Verdict.VALID:
-        return _linearizable(known, budget), own, own, own
-    session = session_guarantees(known, budget)
-    sequential = session if session.verdict == Verdict.INVALID else _sequential(own, known, budget)
+    if zk_result.verdict == Verdict.VALID:
+        return _check_linearizable(index, budget), zk_result, zk_result, zk_result
+    session = check_session_guarantees(index, budget)
+    sequential = (
+        session
+        if session.verdict == Verdict.INVALID
+        else _check_sequential(zk_result, index, budget)
+    )
     return (
-        _above(own),
-        own,
+        _infer_linearizability(zk_result),
+        zk_result,
         sequential,
         sequential if sequential.verdict == Verdict.VALID else session,
     )
 
 
-def _above(own: Result) -> Result:
+def _infer_linearizability(zk_result: CheckResult) -> CheckResult:
     """Linearizability where the guarantee is not known to hold. What breaks the order of the
     guarantee breaks it too; of watches, logs and the end of sessions it says nothing."""
-    broken = own.data.get("violations")
-    if own.verdict == Verdict.INVALID and (broken is None or OF_ORDER & set(broken)):
-        return own
-    return replace(own, verdict=Verdict.UNKNOWN)
+    violated = zk_result.data.get("violations")
+    if zk_result.verdict == Verdict.INVALID and (violated is None or ORDER_CLAUSES & set(violated)):
+        return zk_result
+    return replace(zk_result, verdict=Verdict.UNKNOWN)
 
 
-def _linearizable(known: Witness, budget: Budget) -> Result:
+def _check_linearizable(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> CheckResult:
     """Linearizability of a history that keeps the guarantee."""
-    history, log = known.history, known.log
-    if known.foreign:
-        message = f"the requests of {', '.join(known.foreign)} are not in the history"
-        return Result.unknown(Code.INCOMPLETE_HISTORY.finding(message))
-    if (fs := {r.f for r in known.requests}) <= REGISTER:
+    history, log = index.history, index.log
+    if index.foreign_ops:
+        message = f"the requests of {', '.join(index.foreign_ops)} are not in the history"
+        return CheckResult.unknown(FindingCode.INCOMPLETE_HISTORY.finding(message))
+    if (fs := {req.f for req in index.requests}) <= REGISTER_OPS:
         if "sync" in fs:  # it changes nothing that registers could tell
             history = History([op for op in history.ops if op.f != "sync"])
-        return Linearizable(CasRegister()).check(history, budget)
-    if not known.told:
-        return Result.unknown(
-            Code.MISSING_FIELD.finding("the answers name no zxid", field="position")
+        return LinearizabilityChecker(CasRegisterModel()).check(history, budget)
+    if not index.with_zxid:
+        return CheckResult.unknown(
+            FindingCode.MISSING_FIELD.finding("the answers name no zxid", field="position")
         )
-    if not log.is_whole:
-        message = log.why or "the nodes' logs do not go back to the first entry"
-        return Result.unknown(Code.INCOMPLETE_HISTORY.finding(message))
-    if stale := first_stale(known):
-        return Result.invalid(Code.REAL_TIME_CONFLICT.finding(stale))
-    return Result(Verdict.VALID)
+    if not log.is_complete:
+        message = log.missing_reason or "the nodes' logs do not go back to the first entry"
+        return CheckResult.unknown(FindingCode.INCOMPLETE_HISTORY.finding(message))
+    if conflict := find_real_time_conflict(index):
+        return CheckResult.invalid(FindingCode.REAL_TIME_CONFLICT.finding(conflict))
+    return CheckResult(Verdict.VALID)
 
 
-def _sequential(own: Result, known: Witness, budget: Budget) -> Result:
+def _check_sequential(
+    zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
+) -> CheckResult:
     """Sequential consistency of a history that does not keep the guarantee."""
-    broken = set(own.data.get("violations", ())) - OF_WATCHES
-    if known.told and own.verdict == Verdict.INVALID and broken <= OF_REAL_TIME:
-        if not own.has_code(TWICE.code):
-            return Result(Verdict.VALID)  # the order of the zxids is one
-    return ordered(known, budget, MOST_SEARCHED if known.told else MOST_REMEMBERED, real_time=False)
+    violated = set(zk_result.data.get("violations", ())) - WATCH_CLAUSES
+    if index.with_zxid and zk_result.verdict == Verdict.INVALID and violated <= REAL_TIME_CLAUSES:
+        if not zk_result.has_code(ZXID_REUSED.code):
+            return CheckResult(Verdict.VALID)  # the order of the zxids is one
+    return check_by_search(
+        index, budget, MAX_FALLBACK_CONFIGS if index.with_zxid else MAX_CONFIGS, real_time=False
+    )
 
 
-def first_stale(known: Witness) -> str | None:
+def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
     """Why the history is not linearizable, by the first request that shows it; None if it is. Asks
     for a log that is whole, and a history that keeps ZooKeeper's guarantee.
 
@@ -169,60 +196,67 @@ def first_stale(known: Witness) -> str | None:
     a place in its stretch so that real time is kept; the earliest place that real time allows is
     always the best one. One sweep over the events, O(n log n), after one replay of the log.
     """
-    replay = Replay()
-    for entry in known.log.entries:
-        if entry.error is None and entry.type in UPDATES:
+    replay = ReplayTree()
+    for entry in index.log.entries:
+        if entry.error is None and entry.type in UPDATE_TYPES:
             replay.apply(entry.type, entry.value, entry.position, entry.session, entry.time)
-    placed = [*known.writes, *(r for r in known.told if r.kind == READ)]
-    events = [(time, i, r.at, r) for r in placed for i, time in enumerate((r.call, r.ret))]
-    reached = 0  # the highest place of all that has returned
-    floors: dict[int, int] = {}
-    for _, is_return, at, r in sorted(events):
-        place = r.position
+    ordered_ops = [*index.writes, *(req for req in index.with_zxid if req.kind == READ)]
+    events = [
+        (time, i, req.invoke_line, req)
+        for req in ordered_ops
+        for i, time in enumerate((req.call_time, req.return_time))
+    ]
+    max_returned = 0  # the highest place of all that has returned
+    lower_bounds: dict[int, int] = {}
+    for _, is_return, line, req in sorted(events):
+        point = req.position
         if not is_return:
-            floors[at] = reached
-            if r.kind != READ and zxid_of(r) <= reached:
-                words = f"what was told before {who(r)} was called is of {zxid(reached)} or later"
-                return f"{words}, and it is at zxid {zxid(place)}"
+            lower_bounds[line] = max_returned
+            if req.kind != READ and call_zxid(req) <= max_returned:
+                message = f"what was told before {format_request_origin(req)} was called is of {format_zxid(max_returned)} or later"
+                return f"{message}, and it is at zxid {format_zxid(point)}"
             continue
-        if r.kind == READ:
-            place = _earliest(r, floors[at], replay)
-        if place is None:
-            words = f"{who(r)} was told what was right at zxid {zxid(r.position)}"
-            return f"{words}, but {zxid(floors[at])} had been told of before"
-        reached = max(reached, place)
+        if req.kind == READ:
+            point = _earliest_valid_zxid(req, lower_bounds[line], replay)
+        if point is None:
+            message = f"{format_request_origin(req)} was told what was right at zxid {format_zxid(req.position)}"
+            return f"{message}, but {format_zxid(lower_bounds[line])} had been told of before"
+        max_returned = max(max_returned, point)
     return None
 
 
-def _earliest(r: Request, floor: int, replay: Replay) -> int | None:
-    """The first zxid from `floor` on at which the answer to a read is right."""
-    if r.f in REGISTER and r.seen is UNSET:
-        return min(zxid_of(r), floor)  # it tells nothing
-    changes = replay.changes_of(r.path or "/", OF_DATA if r.f in REGISTER else (*OF_DATA, CHILD))
-    since, kind = changes.last(zxid_of(r))
-    if kind != DELETED or r.path == "/":
-        return max(floor, since) if changes.last(floor)[0] <= since else None
-    while changes.last(floor)[1] != DELETED:  # it saw no znode, so it waits until there is none
-        if (change := changes.first_after(floor)) is None:
+def _earliest_valid_zxid(req: ZooKeeperCall, lower_bound: int, replay: ReplayTree) -> int | None:
+    """The first zxid from `lower_bound` on at which the answer to a read is right."""
+    if req.f in REGISTER_OPS and req.observed_value is UNSET:
+        return min(call_zxid(req), lower_bound)  # it tells nothing
+    changes = replay.changes_for(
+        req.path or "/", DATA_EVENTS if req.f in REGISTER_OPS else (*DATA_EVENTS, CHILD)
+    )
+    since, kind = changes.last_through(call_zxid(req))
+    if kind != DELETED or req.path == "/":
+        return max(lower_bound, since) if changes.last_through(lower_bound)[0] <= since else None
+    # it saw no znode, so it waits until there is none
+    while changes.last_through(lower_bound)[1] != DELETED:
+        if (change := changes.first_after(lower_bound)) is None:
             return None
-        floor = change[0]
-    return floor
+        lower_bound = change[0]
+    return lower_bound
 
 
-GUARANTEES = {  # whether the earlier, and the later, of a session's two looks is a write
+SESSION_GUARANTEES = {  # whether the earlier, and the later, of a session's two looks is a write
     "read your writes": (True, False),
     "monotonic reads": (False, False),
     "monotonic writes": (True, True),
     "writes follow reads": (False, True),
 }
-MOST_PAIRS = 500_000  # compared for a guarantee alone
-INITIAL = ("initial",)  # the version before any write
+MAX_COMPARED_PAIRS = 500_000  # compared for a guarantee alone
+INITIAL_VERSION = ("initial",)  # the version before any write
 
-Look = tuple[bool, Any]  # whether a session wrote a version or saw it, and which
-Pairs = Callable[[list[Look]], Iterable[tuple[Look, Look]]]
+VersionAccess = tuple[bool, Any]  # whether a session wrote a version or saw it, and which
+AccessPairSelector = Callable[[list[VersionAccess]], Iterable[tuple[VersionAccess, VersionAccess]]]
 
 
-def session_guarantees(known: Witness, budget: Budget) -> Result:
+def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> CheckResult:
     """Whether all four hold together; data has each by itself.
 
     The guarantees are those of Terry et al. (PDIS 1994), judged where values are unique.
@@ -240,66 +274,87 @@ def session_guarantees(known: Witness, budget: Budget) -> Result:
     never broken alone: it takes reads to tell.) Places where a value was written twice are left
     out, and so are refusals and whether a znode is there at all.
     """
-    if known.foreign:
-        message = f"the history has {', '.join(known.foreign)}"
-        return Result.unknown(Code.MALFORMED_HISTORY.finding(message))
+    if index.foreign_ops:
+        message = f"the history has {', '.join(index.foreign_ops)}"
+        return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
     try:
-        chains = Chains(known.requests, real_time=False)
-    except Unfit as error:
-        return Result.unknown(error.finding())
-    twice = {place for (place, _), links in chains.writers.items() if len(links) > 1}
-    looks: dict[Hashable, dict[int, list[Look]]] = {}  # by place and chain
-    for c, link in ((c, one) for c, chain in enumerate(chains.chains) for one in chain if one.must):
-        mine = [(True, *held) for held in link.written]
-        if (seen := chains.shown(link)) and seen[0] not in twice:
+        chains = SessionChains(index.requests, real_time=False)
+    except MalformedHistoryError as error:
+        return CheckResult.unknown(error.finding())
+    ambiguous = {location for (location, _), writers in chains.writers.items() if len(writers) > 1}
+    accesses: dict[Hashable, dict[int, list[VersionAccess]]] = {}  # by place and chain
+    for c, step in (
+        (c, s) for c, chain in enumerate(chains.chains) for s in chain if s.is_required
+    ):
+        step_accesses = [(True, *written) for written in step.written]
+        if (seen := chains.observed_value(step)) and seen[0] not in ambiguous:
             if seen[1] is not None and seen not in chains.writers:
-                cause = f"{who(link.request)} was told what nobody had written"
-                finding = Code.UNWRITTEN_VALUE.finding(cause)
-                return Result.invalid(finding, dict.fromkeys(GUARANTEES, Verdict.INVALID))
-            if seen[1] is None and not chains.is_plain:
+                cause = f"{format_request_origin(step.request)} was told what nobody had written"
+                finding = FindingCode.UNWRITTEN_VALUE.finding(cause)
+                return CheckResult.invalid(
+                    finding, dict.fromkeys(SESSION_GUARANTEES, Verdict.INVALID)
+                )
+            if seen[1] is None and not chains.registers_only:
                 continue
-            mine.insert(0, (False, seen[0], INITIAL if seen[1] is None else seen[1]))
-        for wrote, place, version in mine:
-            if place is not None and place not in twice:
-                looks.setdefault(place, {}).setdefault(c, []).append((wrote, version))
-    places = [list(by_chain.values()) for by_chain in looks.values()]
-    if all(_has_order(sessions, pairwise) for sessions in places):
-        if not twice:
-            return Result(Verdict.VALID, None, dict.fromkeys(GUARANTEES, Verdict.VALID))
-        message = f"at {len(twice)} places a value was written more than once"
-        return Result.unknown(Code.AMBIGUOUS_HISTORY.finding(message, count=len(twice)))
-    verdicts = {name: _judge_one(places, wrote, budget) for name, wrote in GUARANTEES.items()}
-    broken = [name for name, verdict in verdicts.items() if verdict == Verdict.INVALID]
-    what = ", ".join(broken) if broken else "together, the session guarantees"
-    message = f"{what} {'does' if len(broken) == 1 else 'do'} not hold"
-    return Result.invalid(Code.NO_VALID_ORDER.finding(message, guarantees=broken), verdicts)
+            step_accesses.insert(
+                0, (False, seen[0], INITIAL_VERSION if seen[1] is None else seen[1])
+            )
+        for is_write, location, version in step_accesses:
+            if location is not None and location not in ambiguous:
+                accesses.setdefault(location, {}).setdefault(c, []).append((is_write, version))
+    locations = [list(by_chain.values()) for by_chain in accesses.values()]
+    if all(_has_version_order(sessions, pairwise) for sessions in locations):
+        if not ambiguous:
+            return CheckResult(
+                Verdict.VALID, None, dict.fromkeys(SESSION_GUARANTEES, Verdict.VALID)
+            )
+        message = f"at {len(ambiguous)} places a value was written more than once"
+        return CheckResult.unknown(
+            FindingCode.AMBIGUOUS_HISTORY.finding(message, count=len(ambiguous))
+        )
+    verdicts = {
+        name: _check_guarantee(locations, is_write, budget)
+        for name, is_write in SESSION_GUARANTEES.items()
+    }
+    violated = [name for name, verdict in verdicts.items() if verdict == Verdict.INVALID]
+    subject = ", ".join(violated) if violated else "together, the session guarantees"
+    message = f"{subject} {'does' if len(violated) == 1 else 'do'} not hold"
+    return CheckResult.invalid(
+        FindingCode.NO_VALID_ORDER.finding(message, guarantees=violated), verdicts
+    )
 
 
-def _judge_one(places: list[list[list[Look]]], wrote: tuple[bool, bool], budget: Budget) -> Verdict:
+def _check_guarantee(
+    locations: list[list[list[VersionAccess]]],
+    write_pattern: tuple[bool, bool],
+    budget: CheckBudget,
+) -> Verdict:
     """One guarantee by itself; unknown where that takes too long."""
 
-    def pairs(looks: list[Look]) -> set[tuple[Look, Look]]:
-        return {(a, b) for a, b in combinations(looks, 2) if (a[0], b[0]) == wrote}
+    def select_pairs(accesses: list[VersionAccess]) -> set[tuple[VersionAccess, VersionAccess]]:
+        return {(a, b) for a, b in combinations(accesses, 2) if (a[0], b[0]) == write_pattern}
 
-    left = MOST_PAIRS
-    for sessions in places:
-        left -= sum(len(looks) ** 2 // 2 for looks in sessions)
-        if left < 0 or budget.expired():
+    pairs_left = MAX_COMPARED_PAIRS
+    for sessions in locations:
+        pairs_left -= sum(len(accesses) ** 2 // 2 for accesses in sessions)
+        if pairs_left < 0 or budget.exceeded_limit():
             return Verdict.UNKNOWN
-        if not _has_order(sessions, pairs):
+        if not _has_version_order(sessions, select_pairs):
             return Verdict.INVALID
     return Verdict.VALID
 
 
-def _has_order(sessions: list[list[Look]], pairs: Pairs) -> bool:
+def _has_version_order(
+    sessions: list[list[VersionAccess]], select_pairs: AccessPairSelector
+) -> bool:
     """Whether the versions of a place have an order in which none of these pairs goes back."""
     sorter = TopologicalSorter[Any]()
-    for looks in sessions:
-        for _, version in looks:
-            if version != INITIAL:
-                sorter.add(version, INITIAL)
-        for (_, older), (wrote, newer) in pairs(looks):
-            if wrote or older != newer:
+    for accesses in sessions:
+        for _, version in accesses:
+            if version != INITIAL_VERSION:
+                sorter.add(version, INITIAL_VERSION)
+        for (_, older), (is_write, newer) in select_pairs(accesses):
+            if is_write or older != newer:
                 sorter.add(newer, older)
     try:
         sorter.prepare()

@@ -9,52 +9,53 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import is_list, name_of
+from weaklink.checker.base.op_queries import is_list, value_key
 from weaklink.checker.base.violation import Violation
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import FAIL, INFO, OK, Op, code_of
+from weaklink.harness.history.op import FAIL, INFO, OK, Op, error_code
 
 READ, WRITE, SYNC = range(3)
-READS = frozenset({"exists", "getData", "getChildren", "read"})
-WRITES = frozenset({"create", "delete", "setData", "multi", "close", "write"})
-PARTS = frozenset({"create", "setData", "delete", "check"})  # what a multi is made of
-KNOWN = READS | WRITES | {"sync", "cas"}
-ADMINISTRATION = frozenset({"add-node", "remove-node", "transfer"})
-SHAPES = {
+READ_OPS = frozenset({"exists", "getData", "getChildren", "read"})
+WRITE_OPS = frozenset({"create", "delete", "setData", "multi", "close", "write"})
+MULTI_SUB_OPS = frozenset({"create", "setData", "delete", "check"})  # what a multi is made of
+SUPPORTED_OPS = READ_OPS | WRITE_OPS | {"sync", "cas"}
+ADMIN_OPS = frozenset({"add-node", "remove-node", "transfer"})
+ARGUMENT_FORMATS = {
     "create": '[path, data] or [path, data, flags], flags of "e" (ephemeral) and "s" (sequential)',
     "setData": "[path, data, version], version -1 for any",
     "delete": "[path, version], version -1 for any",
-    **dict.fromkeys(READS - {"read"}, "a path, or [path, true] to leave a watch"),
+    **dict.fromkeys(READ_OPS - {"read"}, "a path, or [path, true] to leave a watch"),
     "multi": '[["check", path, version], ["create", path, data], ...]',
     "cas": "[old, new]",
 }
 
 # Refusals by the tree, at the write's place in the log.
-BY_TREE = frozenset(
+TREE_ERRORS = frozenset(
     {"no-node", "node-exists", "bad-version", "not-empty", "no-children-for-ephemerals"}
 )
-AT_ITS_PLACE = BY_TREE | {"refused", "too-large", "no-memory"}
-COMPARED = frozenset({"precondition-failed", "busy"})  # a cas that got no further than its read
+LOGGED_ERRORS = TREE_ERRORS | {"refused", "too-large", "no-memory"}
+# a cas that got no further than its read
+CAS_READ_ERRORS = frozenset({"precondition-failed", "busy"})
 
 
-class Request(Call, frozen=True, gc=False):
+class ZooKeeperCall(Call, frozen=True, gc=False):
     """A call, with what the rules ask of it millions of times at hand.
 
-    `at` and `done` are places in the history's ops (done: -1, nobody was told). `call` and `ret`
+    `invoke_line` and `completion_line` are places in the history's ops (done: -1, nobody was told). `call_time` and `return_time`
     are in ns: a before b in real time exactly if a.ret < b.call. `position` (zxid) is None where
     none was told, or where it is not that of the request.
     """
 
-    at: int
-    done: int
+    invoke_line: int
+    completion_line: int
     f: str
     kind: int
     value: Any
-    call: int
-    ret: int
+    call_time: int
+    return_time: int
     code: str | None
     node: str | None
     session: str | None
@@ -77,16 +78,16 @@ class Request(Call, frozen=True, gc=False):
         return value if isinstance(value, str) else None
 
     @property
-    def watches(self) -> bool:
+    def sets_watch(self) -> bool:
         """Whether it was to leave a watch."""
         return self.kind == READ and is_list(self.value, 2) and self.value[1] is True
 
     @property
-    def seen(self) -> Any:
+    def observed_value(self) -> Any:
         """What a read or a refused cas saw in its register; UNSET where it does not say."""
         if self.is_ok:
             return self.result
-        return self.last.observed if self.code == "precondition-failed" else UNSET
+        return self.last_op.observed if self.code == "precondition-failed" else UNSET
 
     @property
     def update(self) -> tuple[str, Any]:
@@ -98,17 +99,21 @@ class Request(Call, frozen=True, gc=False):
         return self.f, self.value
 
 
-def requests(history: History) -> list[Request]:
+def parse_requests(history: History) -> list[ZooKeeperCall]:
     """The history's operations that this service knows, and that are asked as they should be."""
     ops = history.ops
-    known = (at for at in history.invoked if ops[at].f in KNOWN and fits(ops[at].f, ops[at].value))
-    return [_request(ops, at, history.partner[at]) for at in known]
+    supported = (
+        i
+        for i in history.invocation_indices
+        if ops[i].f in SUPPORTED_OPS and has_valid_args(ops[i].f, ops[i].value)
+    )
+    return [_parse_request(ops, i, history.partner[i]) for i in supported]
 
 
-def fits(f: str, value: Any) -> bool:
+def has_valid_args(f: str, value: Any) -> bool:
     """Whether this is what the operation takes, as SHAPES says it in words.
 
-    >>> fits("create", ["/a", 1]), fits("setData", ["/a", 1]), fits("multi", [["check", "/a", 0]])
+    >>> has_valid_args("create", ["/a", 1]), has_valid_args("setData", ["/a", 1]), has_valid_args("multi", [["check", "/a", 0]])
     (True, False, True)
     """
     match f, value:
@@ -119,63 +124,92 @@ def fits(f: str, value: Any) -> bool:
         case ("setData", [str(), _, version]) | ("delete" | "check", [str(), version]):
             return type(version) is int
         case "multi", [*ops]:
-            return all(is_list(p) and p and str(p[0]) in PARTS and fits(p[0], p[1:]) for p in ops)
-    return f not in SHAPES and f != "check"
+            return all(
+                is_list(p) and p and str(p[0]) in MULTI_SUB_OPS and has_valid_args(p[0], p[1:])
+                for p in ops
+            )
+    return f not in ARGUMENT_FORMATS and f != "check"
 
 
-def is_same(one: Any, other: Any) -> bool:
+def values_equal(a: Any, b: Any) -> bool:
     """Whether two values are equal, where a tuple is as good as a list."""
-    return bool(one == other) or name_of(one) == name_of(other)
+    return bool(a == b) or value_key(a) == value_key(b)
 
 
-def _request(ops: Sequence[Op], at: int, j: int) -> Request:
-    op, done = ops[at], ops[j] if j >= 0 else None
+def _parse_request(ops: Sequence[Op], invoke_line: int, completion_line: int) -> ZooKeeperCall:
+    op, completion = ops[invoke_line], ops[completion_line] if completion_line >= 0 else None
     code = node = session = seq = position = None
-    ret = FOREVER
-    kind = READ if op.f in READS else SYNC if op.f == "sync" else WRITE
-    if done is not None:
-        code = why if isinstance(why := code_of(done.error), str) else None
-        node = None if done.node is UNSET else done.node
-        session = None if done.session is UNSET else str(done.session)
-        seq = None if done.seq is UNSET else done.seq
-        ret = FOREVER if done.type == INFO else done.time
-        is_placed = done.type == OK or (done.type == FAIL and code in AT_ITS_PLACE | COMPARED)
-        if is_placed and type(done.position) is int and done.position >= 0:
-            position = done.position
-        if op.f == "cas" and done.type == FAIL and code in COMPARED:
+    return_time = FOREVER
+    kind = READ if op.f in READ_OPS else SYNC if op.f == "sync" else WRITE
+    if completion is not None:
+        code = error if isinstance(error := error_code(completion.error), str) else None
+        node = None if completion.node is UNSET else completion.node
+        session = None if completion.session is UNSET else str(completion.session)
+        seq = None if completion.seq is UNSET else completion.seq
+        return_time = FOREVER if completion.type == INFO else completion.time
+        has_position = completion.type == OK or (
+            completion.type == FAIL and code in LOGGED_ERRORS | CAS_READ_ERRORS
+        )
+        if has_position and type(completion.position) is int and completion.position >= 0:
+            position = completion.position
+        if op.f == "cas" and completion.type == FAIL and code in CAS_READ_ERRORS:
             kind = READ
     if op.index < 0:  # pictures call an operation by its index
-        op = replace(op, index=at)
-    return Request(
-        op, done, at, j, op.f, kind, op.value, op.time, ret, code, node, session, seq, position
+        op = replace(op, index=invoke_line)
+    return ZooKeeperCall(
+        op,
+        completion,
+        invoke_line,
+        completion_line,
+        op.f,
+        kind,
+        op.value,
+        op.time,
+        return_time,
+        code,
+        node,
+        session,
+        seq,
+        position,
     )
 
 
-def last_line(*requests: Request) -> int:
+def last_completion_line(*requests: ZooKeeperCall) -> int:
     """The line at which the last of these was over."""
-    return max(max(r.done, r.at) for r in requests)
+    return max(max(req.completion_line, req.invoke_line) for req in requests)
 
 
-def what(r: Request) -> str:
+def format_request(req: ZooKeeperCall) -> str:
     """What was asked: "getData /a", "setData /a to 5"."""
-    asked = formatting.say(r).asked
-    if r.f in ("write", "cas"):
-        return f"{asked} at {r.path}"
-    return f"{r.f} {r.path}" if r.f in ("read", "sync") and r.path else str(asked)
+    description = formatting.describe_call(req).request
+    if req.f in ("write", "cas"):
+        return f"{description} at {req.path}"
+    return f"{req.f} {req.path}" if req.f in ("read", "sync") and req.path else str(description)
 
 
-def who(r: Request) -> str:
+def format_request_origin(req: ZooKeeperCall) -> str:
     """Whose it was: "getData /a by process 3 through n2"."""
-    through = f" through {r.node}" if r.node else ""
-    return f"{what(r)} by process {r.invoke.process}{through}"
+    through = f" through {req.node}" if req.node else ""
+    return f"{format_request(req)} by process {req.invoke.process}{through}"
 
 
-def shown(violation: Violation, requests: Sequence[Request]) -> Violation:
+def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) -> Violation:
     """A violation as it is drawn: named, among the requests for all znodes, and with their zxids.
     Where no request is to blame, the last one before its line stands in."""
-    at = violation.at or requests[max(bisect(requests, violation.line, key=lambda r: r.at) - 1, 0)]
-    core = {r.invoke.index: r for r in (*violation.core, violation.at) if r}
-    told = ((i, r.position) for i, r in core.items() if r.position is not None and not r.is_unsure)
-    places = [(i, f"zxid {zxid(position)}") for i, position in told]
-    in_order = [core[i] for i in sorted(core)]
-    return replace(violation.named, at=at, core=in_order, places=places, all_keys=True)
+    culprit = (
+        violation.culprit
+        or requests[
+            max(bisect(requests, violation.detected_at, key=lambda req: req.invoke_line) - 1, 0)
+        ]
+    )
+    related = {req.invoke.index: req for req in (*violation.related, violation.culprit) if req}
+    positions = (
+        (i, req.position)
+        for i, req in related.items()
+        if req.position is not None and not req.is_indeterminate
+    )
+    labels = [(i, f"zxid {format_zxid(position)}") for i, position in positions]
+    ordered = [related[i] for i in sorted(related)]
+    return replace(
+        violation.with_rule_name, culprit=culprit, related=ordered, places=labels, all_keys=True
+    )

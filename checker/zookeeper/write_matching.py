@@ -14,221 +14,285 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import grouped, zxid_of
-from weaklink.checker.base.violation import Rule, Violation, edge
-from weaklink.checker.zookeeper.log import Entry, Log, merge
+from weaklink.checker.base.op_queries import call_zxid, group_by
+from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.zookeeper.committed_log import CommittedEntry, CommittedLog, merge_node_logs
 from weaklink.checker.zookeeper.request import (
-    ADMINISTRATION,
-    AT_ITS_PLACE,
+    ADMIN_OPS,
+    LOGGED_ERRORS,
     WRITE,
-    Request,
-    is_same,
-    last_line,
-    requests,
-    who,
+    ZooKeeperCall,
+    format_request_origin,
+    last_completion_line,
+    parse_requests,
+    values_equal,
 )
-from weaklink.checker.zookeeper.tree import flags_of, parts_of
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.zookeeper.tree_model import create_flags, list_sub_ops
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import code_of
+from weaklink.harness.history.op import error_code
 
-TYPES = {"write": ("create", "setData"), "cas": ("create", "setData"), "close": ("closeSession",)}
-CERTAIN = frozenset({"no-node", "node-exists", "bad-version", "not-empty"})
-NEVER_DONE = AT_ITS_PLACE | {"unavailable"}
+ENTRY_TYPES_BY_OP = {
+    "write": ("create", "setData"),
+    "cas": ("create", "setData"),
+    "close": ("closeSession",),
+}
+DEFINITE_TREE_ERRORS = frozenset({"no-node", "node-exists", "bad-version", "not-empty"})
+NOT_APPLIED_ERRORS = LOGGED_ERRORS | {"unavailable"}
 
-LOST = Rule(
-    Code.ACKNOWLEDGED_WRITE_LOST, "acknowledged write lost", "an acknowledged write was lost", "Z8"
+ACKNOWLEDGED_WRITE_LOST = ConsistencyRule(
+    FindingCode.ACKNOWLEDGED_WRITE_LOST,
+    "acknowledged write lost",
+    "an acknowledged write was lost",
+    "Z8",
 )
-PASSED_OVER = Rule(
-    Code.SESSION_WRITE_SKIPPED,
+SESSION_WRITE_SKIPPED = ConsistencyRule(
+    FindingCode.SESSION_WRITE_SKIPPED,
     "lost write passed over",
     "a session's write was lost, and its later writes went through",
     "Z2",
 )
-DONE = Rule(
-    Code.FAILED_WRITE_VISIBLE,
+FAILED_WRITE_VISIBLE = ConsistencyRule(
+    FindingCode.FAILED_WRITE_VISIBLE,
     "refused write done",
     "a write took effect, though it was refused",
     "Z3",
 )
-DISAGREE = Rule(
-    Code.LOGS_DIVERGED,
+LOGS_DIVERGED = ConsistencyRule(
+    FindingCode.LOGS_DIVERGED,
     "logs disagree",
     "two servers committed different entries at one place of the log",
     "Z7",
 )
-EPOCH = Rule(
-    Code.LOG_EPOCH_DECREASED, "epoch went back", "the log goes back to an earlier epoch", "Z7"
+LOG_EPOCH_DECREASED = ConsistencyRule(
+    FindingCode.LOG_EPOCH_DECREASED,
+    "epoch went back",
+    "the log goes back to an earlier epoch",
+    "Z7",
 )
-TWICE = Rule(
-    Code.LOG_ZXID_REUSED,
+LOG_ZXID_REUSED = ConsistencyRule(
+    FindingCode.LOG_ZXID_REUSED,
     "zxid used twice in the log",
     "two entries of the log have the same zxid",
     "Z7",
 )
 
 
-class Witness:
+class ZooKeeperHistoryIndex:
     """A history's requests, the log of its nodes, and the places of the writes in that log.
 
-    `foreign` names the operations that are no requests, such as those of recipes: these make
-    requests that the history does not show. `told` are the requests whose answers name a zxid.
-    `writes` are sorted by their zxids; one that was told none has that of the log. `by_zxid` has
-    one write of each zxid. `unknown` are the writes whose zxid neither an answer nor the log says.
+    `foreign_ops` names the operations that are no requests, such as those of recipes: these make
+    requests that the history does not show. `with_zxid` are the requests whose answers name a zxid.
+    `writes` are sorted by their zxids; one that was told none has that of the log. `write_by_zxid` has
+    one write of each zxid. `unplaced_writes` are the writes whose zxid neither an answer nor the log says.
     """
 
     def __init__(self, history: History) -> None:
-        self.history, self.requests, self.log = history, requests(history), merge(history.dumps)
-        others = sorted({*history.invoked} - {r.at for r in self.requests})
-        names = dict.fromkeys(history.ops[at].f for at in others)
-        self.foreign = [f for f in names if f not in ADMINISTRATION]
-        self.told = [r for r in self.requests if r.position is not None]
-        self.writes: list[Request] = []
-        self.unknown: list[Request] = []
-        for r in (r for r in self.requests if r.kind == WRITE):
-            if r.is_failed:
-                if _at_its_zxid(r, self.log) or _is_refused_beyond(r, self.log):
-                    self.writes.append(r)
-            elif r.position is not None:
-                self.writes.append(r)
-            elif entry := self.log.entry_of(r.session, r.seq):
-                self.writes.append(replace(r, position=entry.position))
+        self.history, self.requests, self.log = (
+            history,
+            parse_requests(history),
+            merge_node_logs(history.node_states),
+        )
+        others = sorted({*history.invocation_indices} - {req.invoke_line for req in self.requests})
+        names = dict.fromkeys(history.ops[line].f for line in others)
+        self.foreign_ops = [f for f in names if f not in ADMIN_OPS]
+        self.with_zxid = [req for req in self.requests if req.position is not None]
+        self.writes: list[ZooKeeperCall] = []
+        self.unplaced_writes: list[ZooKeeperCall] = []
+        for req in (req for req in self.requests if req.kind == WRITE):
+            if req.is_failed:
+                if _entry_at_reported_zxid(req, self.log) or _is_rejected_outside_log(
+                    req, self.log
+                ):
+                    self.writes.append(req)
+            elif req.position is not None:
+                self.writes.append(req)
+            elif entry := self.log.find_request_entry(req.session, req.seq):
+                self.writes.append(replace(req, position=entry.position))
             else:
-                self.unknown.append(r)
-        self.writes.sort(key=zxid_of)
-        self.by_zxid = {z: alike[0] for z, alike in grouped(self.writes, zxid_of).items()}
+                self.unplaced_writes.append(req)
+        self.writes.sort(key=call_zxid)
+        self.write_by_zxid = {z: group[0] for z, group in group_by(self.writes, call_zxid).items()}
 
 
-def log_rules(known: Witness) -> Iterator[Violation]:
+def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
     """What breaks Z7: epochs never go back, no zxid is given twice, and what one node has committed
     no other has otherwise."""
-    log = known.log
-    if log.clashes:
-        (one, a), (other, b) = log.clashes[0]
-        first, second = _differing(a, b)
-        text = (
-            f"at place {a.index} of the log {one} holds {first}, and {other} {second}; "
-            f"{len(log.clashes)} places differ"
+    log = index.log
+    if log.conflicts:
+        (node_a, a), (node_b, b) = log.conflicts[0]
+        first, second = _format_conflicting_entries(a, b)
+        message = (
+            f"at place {a.index} of the log {node_a} holds {first}, and {node_b} {second}; "
+            f"{len(log.conflicts)} places differ"
         )
-        yield _in_log(DISAGREE, text, (a, b), known)
+        yield _make_log_violation(LOGS_DIVERGED, message, (a, b), index)
     for a, b in pairwise(log.entries):
         if b.term < a.term or b.position <= a.position:
-            text = (
-                f"entry {b.index} of the log ({b.type}) is at zxid {zxid(b.position)}, and entry "
-                f"{a.index} before it ({a.type}) at zxid {zxid(a.position)}"
+            message = (
+                f"entry {b.index} of the log ({b.type}) is at zxid {format_zxid(b.position)}, and entry "
+                f"{a.index} before it ({a.type}) at zxid {format_zxid(a.position)}"
             )
-            yield _in_log(EPOCH if b.term < a.term else TWICE, text, (a, b), known)
+            yield _make_log_violation(
+                LOG_EPOCH_DECREASED if b.term < a.term else LOG_ZXID_REUSED, message, (a, b), index
+            )
             break
 
 
-def misplaced(known: Witness) -> Iterator[Violation]:
+def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
     """The writes whose answers the log contradicts."""
-    log, writes = known.log, [r for r in known.requests if r.kind == WRITE]
-    for r in writes:
-        if r.is_ok and r.position is not None and (why := _lost(r, r.position, log)):
-            words = f"{who(r)} was acknowledged at zxid {zxid(r.position)}, but {why}"
-            yield Violation(LOST, words, r, notes=log.notes(r.position))
-        elif r.is_failed and r.code in NEVER_DONE and r.f not in ("write", "cas"):
-            entry = _at_its_zxid(r, log) or log.entry_of(r.session, r.seq)
-            if entry and entry.error is None and not _is_refused_beyond(r, log):
-                done = f"it was done, at zxid {zxid(entry.position)}"
-                words = f"{who(r)} was refused ({r.code}), but the log says {done}"
-                yield Violation(DONE, words, r, notes=log.notes(entry.position))
-    if log.is_whole:
-        numbered = (r for r in writes if r.session is not None and r.seq)
-        for of_session in grouped(numbered, lambda r: r.session).values():
-            yield from _passed_over(of_session, log)
+    log, writes = index.log, [req for req in index.requests if req.kind == WRITE]
+    for req in writes:
+        if (
+            req.is_ok
+            and req.position is not None
+            and (reason := _describe_lost_write(req, req.position, log))
+        ):
+            message = f"{format_request_origin(req)} was acknowledged at zxid {format_zxid(req.position)}, but {reason}"
+            yield Violation(
+                ACKNOWLEDGED_WRITE_LOST, message, req, notes=log.format_entries(req.position)
+            )
+        elif req.is_failed and req.code in NOT_APPLIED_ERRORS and req.f not in ("write", "cas"):
+            entry = _entry_at_reported_zxid(req, log) or log.find_request_entry(
+                req.session, req.seq
+            )
+            if entry and entry.error is None and not _is_rejected_outside_log(req, log):
+                applied = f"it was done, at zxid {format_zxid(entry.position)}"
+                message = f"{format_request_origin(req)} was refused ({req.code}), but the log says {applied}"
+                yield Violation(
+                    FAILED_WRITE_VISIBLE, message, req, notes=log.format_entries(entry.position)
+                )
+    if log.is_complete:
+        numbered = (req for req in writes if req.session is not None and req.seq)
+        for session_writes in group_by(numbered, lambda req: req.session).values():
+            yield from _find_skipped_writes(session_writes, log)
 
 
-def is_of(r: Request, entry: Entry) -> bool:
+def matches_entry(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
     """Whether an entry is this request's."""
-    if r.session is not None and r.seq is not None and entry.session is not None and entry.seq:
-        return (entry.session, entry.seq) == (r.session, r.seq)
-    if entry.type not in TYPES.get(r.f, (r.f,)):
+    if req.session is not None and req.seq is not None and entry.session is not None and entry.seq:
+        return (entry.session, entry.seq) == (req.session, req.seq)
+    if entry.type not in ENTRY_TYPES_BY_OP.get(req.f, (req.f,)):
         return False
-    return r.f in ("multi", "close") or entry.value[0] == r.path
+    return req.f in ("multi", "close") or entry.value[0] == req.path
 
 
-def _at_its_zxid(r: Request, log: Log) -> Entry | None:
+def _entry_at_reported_zxid(req: ZooKeeperCall, log: CommittedLog) -> CommittedEntry | None:
     """The request's entry, if the log has it at the zxid that was told."""
-    entry = None if r.position is None else log.at(r.position)
-    return entry if entry and is_of(r, entry) else None
+    entry = None if req.position is None else log.entry_at(req.position)
+    return entry if entry and matches_entry(req, entry) else None
 
 
-def _is_refused_beyond(r: Request, log: Log) -> bool:
+def _is_rejected_outside_log(req: ZooKeeperCall, log: CommittedLog) -> bool:
     """Whether the tree refused a write at a zxid that no log covers."""
-    return r.position is not None and r.code in CERTAIN and not log.covers(r.position)
+    return (
+        req.position is not None
+        and req.code in DEFINITE_TREE_ERRORS
+        and not log.covers(req.position)
+    )
 
 
-def _lost(r: Request, position: int, log: Log) -> str | None:
+def _describe_lost_write(req: ZooKeeperCall, position: int, log: CommittedLog) -> str | None:
     """What the log has in place of a write that was acknowledged at this zxid. None if it has the
     write, or cannot tell."""
-    if entry := _at_its_zxid(r, log):
+    if entry := _entry_at_reported_zxid(req, log):
         if entry.error is not None:
-            return f"the log says of it that it was refused ({code_of(entry.error)})"
-        if not _same_value(r, entry):
+            return f"the log says of it that it was refused ({error_code(entry.error)})"
+        if not _has_same_value(req, entry):
             return f"what the log holds there is {entry.type} {entry.value}"
         return None
-    if not (log.covers(position) or log.is_past(position)):
+    if not (log.covers(position) or log.is_superseded(position)):
         return None
-    if elsewhere := log.entry_of(r.session, r.seq):
-        return f"it is in the log at zxid {zxid(elsewhere.position)}"
-    if entry := log.at(position):
+    if elsewhere := log.find_request_entry(req.session, req.seq):
+        return f"it is in the log at zxid {format_zxid(elsewhere.position)}"
+    if entry := log.entry_at(position):
         return f"the log has another entry there ({entry.type})"
     return "the log went on without it"
 
 
-def _passed_over(writes: Sequence[Request], log: Log) -> Iterator[Violation]:
+def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> Iterator[Violation]:
     """A session's lost writes of which a later one, issued while they were open, was done."""
-    entries = [(r, log.entry_of(r.session, r.seq)) for r in writes]
-    done = [r for r, entry in entries if entry and entry.error is None]
-    for r in (r for r, entry in entries if entry is None and r.is_unsure):
-        behind = (o for o in done if (o.seq or 0) > (r.seq or 0) and (r.done < 0 or o.at < r.done))
-        if later := min(behind, key=lambda o: o.seq or 0, default=None):
-            words = (
-                f"{who(r)} was lost, but {who(later)}, which its session had issued after it "
+    entries = [(req, log.find_request_entry(req.session, req.seq)) for req in writes]
+    applied = [req for req, entry in entries if entry and entry.error is None]
+    for req in (req for req, entry in entries if entry is None and req.is_indeterminate):
+        successors = (
+            o
+            for o in applied
+            if (o.seq or 0) > (req.seq or 0)
+            and (req.completion_line < 0 or o.invoke_line < req.completion_line)
+        )
+        if later := min(successors, key=lambda o: o.seq or 0, default=None):
+            message = (
+                f"{format_request_origin(req)} was lost, but {format_request_origin(later)}, which its session had issued after it "
                 "while it was open, was done"
             )
-            edges = [edge(r, later, "session", "comes before it in the session")]
-            yield Violation(PASSED_OVER, words, later, (r,), edges, last_line(r, later))
+            edges = [make_edge(req, later, "session", "comes before it in the session")]
+            yield Violation(
+                SESSION_WRITE_SKIPPED,
+                message,
+                later,
+                (req,),
+                edges,
+                last_completion_line(req, later),
+            )
 
 
-def _same_value(r: Request, entry: Entry) -> bool:
+def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
     """Whether the log holds what was asked for."""
-    if r.f == "close":
+    if req.f == "close":
         return True
-    if entry.type not in TYPES.get(r.f, (r.f,)):
+    if entry.type not in ENTRY_TYPES_BY_OP.get(req.f, (req.f,)):
         return False
-    if r.f in ("write", "cas"):
-        return is_same(entry.value[:2], r.update[1])
-    return r.value == entry.value or is_same(_in_full(r.f, r.value), _in_full(r.f, entry.value))
+    if req.f in ("write", "cas"):
+        return values_equal(entry.value[:2], req.update[1])
+    return req.value == entry.value or values_equal(
+        _normalize_update(req.f, req.value), _normalize_update(req.f, entry.value)
+    )
 
 
-def _in_full(type_: str, value: object) -> object:
+def _normalize_update(type_: str, value: object) -> object:
     """The operations of an update, each create with its flags."""
-    parts = parts_of(type_, value)
-    return [(f, *p[:2], flags_of(p)) if f == "create" else (f, *p) for f, p in parts]
+    sub_ops = list_sub_ops(type_, value)
+    return [
+        (f, *args[:2], create_flags(args)) if f == "create" else (f, *args) for f, args in sub_ops
+    ]
 
 
-def _differing(a: Entry, b: Entry) -> tuple[str, str]:
+def _format_conflicting_entries(a: CommittedEntry, b: CommittedEntry) -> tuple[str, str]:
     """Two entries in words, such that they can be told apart: with each other field that differs
     where what they say is the same."""
-    phrases = [f"{entry.words} at zxid {zxid(entry.position)}" for entry in (a, b)]
+    phrases = [f"{entry.description} at zxid {format_zxid(entry.position)}" for entry in (a, b)]
     if phrases[0] != phrases[1]:
         return phrases[0], phrases[1]
-    one, other = (
-        ", ".join(f"{name} {formatting.value(getattr(entry, name))}" for name in a.differs_in(b))
+    fields_a, fields_b = (
+        ", ".join(
+            f"{name} {formatting.format_value(getattr(entry, name))}"
+            for name in a.differing_fields(b)
+        )
         for entry in (a, b)
     )
-    return f"{phrases[0]} ({one})", f"the same ({other})"
+    return f"{phrases[0]} ({fields_a})", f"the same ({fields_b})"
 
 
-def _in_log(rule: Rule, text: str, entries: Sequence[Entry], known: Witness) -> Violation:
+def _make_log_violation(
+    rule: ConsistencyRule,
+    message: str,
+    entries: Sequence[CommittedEntry],
+    index: ZooKeeperHistoryIndex,
+) -> Violation:
     """A violation that these entries show, with the requests that made them."""
-    makers = ((e, known.by_zxid.get(e.position)) for e in entries)
-    core = [r for e, r in makers if r and (r.session, r.seq) == (e.session, e.seq or 0)]
-    line = last_line(*core) if core else max([0, *(r.done for r in known.writes)])
-    notes = [f"log, entry {e.index} at zxid {zxid(e.position)}: {e.words}" for e in entries]
-    return Violation(rule, text, core[-1] if core else None, core, (), line, notes)
+    writers = ((e, index.write_by_zxid.get(e.position)) for e in entries)
+    related = [
+        req for e, req in writers if req and (req.session, req.seq) == (e.session, e.seq or 0)
+    ]
+    line = (
+        last_completion_line(*related)
+        if related
+        else max([0, *(req.completion_line for req in index.writes)])
+    )
+    notes = [
+        f"log, entry {e.index} at zxid {format_zxid(e.position)}: {e.description}" for e in entries
+    ]
+    return Violation(rule, message, related[-1] if related else None, related, (), line, notes)

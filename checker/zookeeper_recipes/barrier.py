@@ -25,55 +25,63 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.base.intervals import Span, length, without
+from weaklink.checker.base.intervals import Interval, interval_length, subtract_intervals
 from weaklink.checker.base.op_queries import (
-    calls_of,
-    grouped,
+    as_int,
+    call_zxid,
+    filter_calls,
+    group_by,
+    invocation_order,
     is_list,
-    name_of,
-    number,
-    number_in,
-    when_called,
-    zxid_of,
+    result_int_field,
+    value_key,
 )
-from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, edge, result_of, who
-from weaklink.checker.zookeeper_recipes.lock import excuses
-from weaklink.harness.base.durations import duration, show
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.history.formatting import zxid
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_at_zxid,
+    format_process,
+    make_edge,
+    result_from_violations,
+    result_with_counts,
+)
+from weaklink.checker.zookeeper_recipes.lock import find_exempt_spans
+from weaklink.harness.base.durations import format_duration, parse_duration
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 
-EARLY = Rule(
-    Code.BARRIER_ENTERED_EARLY,
+ENTERED_EARLY = ConsistencyRule(
+    FindingCode.BARRIER_ENTERED_EARLY,
     "began before all had entered",
     "a client passed the barrier before all had reached it",
 )
-LEFT = Rule(
-    Code.BARRIER_LEFT_EARLY,
+LEFT_EARLY = ConsistencyRule(
+    FindingCode.BARRIER_LEFT_EARLY,
     "left before all had finished",
     "a client left the barrier before all had finished",
 )
-MIXED = Rule(
-    Code.BARRIER_ROUNDS_OVERLAP,
+ROUNDS_OVERLAP = ConsistencyRule(
+    FindingCode.BARRIER_ROUNDS_OVERLAP,
     "rounds mixed",
     "a client began a new round of the barrier while another was still in the old one",
 )
 
 
-class Member(Struct):
+class BarrierMember(Struct):
     """One client in one round: from an `enter` that came out ok.
 
-    The numbers are zxids, None where the history does not say. `began` is that of the state in
-    which it found that all were there (at most that of /ready). `went` is that at which it deleted
+    The numbers are zxids, None where the history does not say. `start_zxid` is that of the state in
+    which it found that all were there (at most that of /ready). `delete_zxid` is that at which it deleted
     its znode, if it was told so.
     """
 
     enter: Call
-    began: int | None
+    start_zxid: int | None
     compute: Call | None = None
     leave: Call | None = None
-    went: int | None = None
+    delete_zxid: int | None = None
 
     @property
     def has_left(self) -> bool:
@@ -81,59 +89,70 @@ class Member(Struct):
         return self.leave is not None and self.leave.is_ok
 
     @property
-    def over(self) -> int:
+    def last_active_zxid(self) -> int:
         """The last zxid at which it certainly was still in the round, or worked for it; else 0."""
-        worked = zxid_of(self.compute) if self.compute and self.compute.is_ok else 0
-        return max(worked, self.went or 0)
+        compute_zxid = call_zxid(self.compute) if self.compute and self.compute.is_ok else 0
+        return max(compute_zxid, self.delete_zxid or 0)
 
 
-class Round(Struct):
+class BarrierRound(Struct):
     """All that tried to enter one round of one barrier, and those that did."""
 
     key: Any
     number: int
-    asked: list[Call] = []
-    members: list[Member] = []
+    enter_calls: list[Call] = []
+    members: list[BarrierMember] = []
 
 
-def _rounds(history: History) -> list[Round]:
+def _parse_rounds(history: History) -> list[BarrierRound]:
     """The rounds of each barrier, in order."""
-    rounds: dict[tuple[Hashable, int], Round] = {}
-    inside: dict[Any, Member] = {}  # by process
-    for call in sorted(calls_of(history.calls, "enter", "compute", "leave"), key=when_called):
-        op, (nth, _) = call.invoke, _place(call)
+    rounds: dict[tuple[Hashable, int], BarrierRound] = {}
+    inside: dict[Any, BarrierMember] = {}  # by process
+    for call in sorted(
+        filter_calls(history.calls, "enter", "compute", "leave"), key=invocation_order
+    ):
+        op, (round_no, _) = call.invoke, _round_and_participant(call)
         if op.f == "enter":
-            this = rounds.setdefault((name_of(op.key), nth), Round(op.key, nth))
-            this.asked.append(call)
+            current = rounds.setdefault(
+                (value_key(op.key), round_no), BarrierRound(op.key, round_no)
+            )
+            current.enter_calls.append(call)
             inside.pop(op.process, None)
             if call.is_ok:
-                known = [at for at in (number_in(call, "ready"), call.position) if at is not None]
-                inside[op.process] = Member(call, min(known, default=None))
-                this.members.append(inside[op.process])
-        elif (member := inside.get(op.process)) and _place(call) == _place(member.enter):
+                zxids = [
+                    z for z in (result_int_field(call, "ready"), call.position) if z is not None
+                ]
+                inside[op.process] = BarrierMember(call, min(zxids, default=None))
+                current.members.append(inside[op.process])
+        elif (member := inside.get(op.process)) and _round_and_participant(
+            call
+        ) == _round_and_participant(member.enter):
             if op.f == "compute":
                 member.compute = call
             else:
-                member.leave, member.went = call, number_in(call, "deleted") if call.is_ok else None
-    return sorted(rounds.values(), key=lambda one: (repr(one.key), one.number))
+                member.leave, member.delete_zxid = (
+                    call,
+                    result_int_field(call, "deleted") if call.is_ok else None,
+                )
+    return sorted(rounds.values(), key=lambda round_: (repr(round_.key), round_.number))
 
 
-def _place(call: Call) -> tuple[int, int]:
+def _round_and_participant(call: Call) -> tuple[int, int]:
     """The round and the participant that an operation is for; zeros where it does not say."""
     value = call.invoke.value
-    return (number(value[0]) or 0, number(value[1]) or 0) if is_list(value, 2) else (0, 0)
+    return (as_int(value[0]) or 0, as_int(value[1]) or 0) if is_list(value, 2) else (0, 0)
 
 
-def _slot(call: Call) -> int:
-    return _place(call)[1]
+def _participant_id(call: Call) -> int:
+    return _round_and_participant(call)[1]
 
 
-def _came(enter: Call) -> int:
+def _entry_zxid(enter: Call) -> int:
     """The czxid of the znode that an ok enter made."""
-    return number_in(enter, "czxid") or 0
+    return result_int_field(enter, "czxid") or 0
 
 
-class Barrier:
+class DoubleBarrierChecker:
     """The checker `barrier`, for so many participants."""
 
     name = "barrier"
@@ -141,107 +160,142 @@ class Barrier:
     def __init__(self, size: int) -> None:
         self._size = size
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first broken rule in words. `data`: rounds in which somebody began, and
         those that all left again; entered, left, and lost on the way. Unknown where nobody
         entered, or where zxids are missing."""
-        rounds = [one for one in _rounds(history) if one.members]
-        members = [member for one in rounds for member in one.members]
+        rounds = [round_ for round_ in _parse_rounds(history) if round_.members]
+        members = [member for round_ in rounds for member in round_.members]
         left = [member for member in members if member.has_left]
-        gone = [{_slot(m.enter) for m in one.members if m.has_left} for one in rounds]
-        data = {"rounds": len(rounds), "whole": sum(len(slots) == self._size for slots in gone)}
+        finishers = [
+            {_participant_id(m.enter) for m in round_.members if m.has_left} for round_ in rounds
+        ]
+        data = {"rounds": len(rounds), "whole": sum(len(ids) == self._size for ids in finishers)}
         data |= {"entered": len(members), "left": len(left), "lost": len(members) - len(left)}
         if not members:
             message = "nobody entered a barrier"
-            return Result.unknown(Code.NO_SUCCESSFUL_OPERATIONS.finding(message), data)
-        if any(number_in(m.enter, "czxid") is None or m.began is None for m in members):
+            return CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message), data)
+        if any(result_int_field(m.enter, "czxid") is None or m.start_zxid is None for m in members):
             message = "an enter says no zxid, so their order is not known"
-            return Result.unknown(Code.MISSING_FIELD.finding(message, field="position"), data)
-        if any(m.went is None or (m.leave and m.leave.position is None) for m in left):
+            return CheckResult.unknown(
+                FindingCode.MISSING_FIELD.finding(message, field="position"), data
+            )
+        if any(m.delete_zxid is None or (m.leave and m.leave.position is None) for m in left):
             message = "a leave says no zxid, so their order is not known"
-            return Result.unknown(Code.MISSING_FIELD.finding(message, field="position"), data)
-        violations = [violation for one in rounds for violation in _early(one, self._size)]
-        violations += [violation for one in rounds for violation in _left_early(one)]
-        for of_barrier in grouped(rounds, lambda one: name_of(one.key)).values():
-            violations += _mixed(of_barrier)
-        return counted(history, violations, data)
+            return CheckResult.unknown(
+                FindingCode.MISSING_FIELD.finding(message, field="position"), data
+            )
+        violations = [
+            violation for round_ in rounds for violation in _find_early_starts(round_, self._size)
+        ]
+        violations += [violation for round_ in rounds for violation in _find_early_exits(round_)]
+        for barrier_rounds in group_by(rounds, lambda round_: value_key(round_.key)).values():
+            violations += _find_round_overlaps(barrier_rounds)
+        return result_with_counts(history, violations, data)
 
 
-def _early(one: Round, size: int) -> Iterator[Violation]:
+def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
     """B1: who began a round before all had entered it. Of a participant its first znode counts,
     unless one may have been made of which nobody knows."""
-    for member in one.members:
-        enter, began = member.enter, member.began or 0
-        text = f"{who(enter)} began round {one.number} at zxid {zxid(began)}, though"
-        asked = grouped((call for call in one.asked if call.invoke.time <= enter.end), _slot)
-        sure = [calls for _, calls in sorted(asked.items()) if all(call.is_ok for call in calls)]
-        last = max((min(calls, key=_came) for calls in sure), key=_came, default=None)
-        if absent := [slot for slot in range(1, size + 1) if slot not in asked]:
-            names = " and ".join(f"participant {slot}" for slot in absent)
-            text += f" only {size - len(absent)} of {size} had asked to enter: {names} had not"
-            late = [call for call in one.asked if _slot(call) in absent][:1]
-            edges = [edge(enter, call, "rt", "began before it asked") for call in late]
-        elif last and _came(last) > began:
-            came = zxid(_came(last))
-            text += f" {who(last)} entered it only at zxid {came}"
-            late, edges = [last], [edge(enter, last, "zxid", f"{zxid(began)}, then {came}")]
+    for member in round_.members:
+        enter, start_zxid = member.enter, member.start_zxid or 0
+        message = f"{format_process(enter)} began round {round_.number} at zxid {format_zxid(start_zxid)}, though"
+        attempts = group_by(
+            (call for call in round_.enter_calls if call.invoke.time <= enter.end_time),
+            _participant_id,
+        )
+        acked = [
+            calls for _, calls in sorted(attempts.items()) if all(call.is_ok for call in calls)
+        ]
+        last = max((min(calls, key=_entry_zxid) for calls in acked), key=_entry_zxid, default=None)
+        if absent := [pid for pid in range(1, size + 1) if pid not in attempts]:
+            names = " and ".join(f"participant {pid}" for pid in absent)
+            message += f" only {size - len(absent)} of {size} had asked to enter: {names} had not"
+            late = [call for call in round_.enter_calls if _participant_id(call) in absent][:1]
+            edges = [make_edge(enter, call, "rt", "began before it asked") for call in late]
+        elif last and _entry_zxid(last) > start_zxid:
+            entered_at = format_zxid(_entry_zxid(last))
+            message += f" {format_process(last)} entered it only at zxid {entered_at}"
+            late, edges = (
+                [last],
+                [make_edge(enter, last, "zxid", f"{format_zxid(start_zxid)}, then {entered_at}")],
+            )
         else:
             continue
-        edges += [edge(call, enter, "barrier", "must enter first") for call in late]
-        yield Violation(EARLY, text, enter, late, edges)
+        edges += [make_edge(call, enter, "barrier", "must enter first") for call in late]
+        yield Violation(ENTERED_EARLY, message, enter, late, edges)
 
 
-def _left_early(one: Round) -> Iterator[Violation]:
+def _find_early_exits(round_: BarrierRound) -> Iterator[Violation]:
     """B2: who left a round before all had finished."""
-    for member in one.members:
-        leave, others = member.leave, (other for other in one.members if other is not member)
-        if leave and leave.is_ok and (other := _still_in(others, zxid_of(leave))):
-            text = (
-                f"{who(member.enter)} left round {one.number} {at_zxid(leave)}, though "
-                f"{who(other.enter)}, which had entered at zxid {zxid(_came(other.enter))},"
+    for member in round_.members:
+        leave, others = member.leave, (other for other in round_.members if other is not member)
+        if leave and leave.is_ok and (other := _find_unfinished_member(others, call_zxid(leave))):
+            message = (
+                f"{format_process(member.enter)} left round {round_.number} {format_at_zxid(leave)}, though "
+                f"{format_process(other.enter)}, which had entered at zxid {format_zxid(_entry_zxid(other.enter))},"
             )
-            yield _too_soon(LEFT, text, leave, zxid_of(leave), other)
+            yield _explain_premature_call(LEFT_EARLY, message, leave, call_zxid(leave), other)
 
 
-def _mixed(rounds: Sequence[Round]) -> Iterator[Violation]:
+def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
     """B3 at one barrier: who began a round while another was in an earlier one."""
-    earlier: list[Member] = []
+    earlier: list[BarrierMember] = []
     latest = 0
-    for one in rounds:
-        for member in one.members:
-            began = member.began or 0
-            if latest > began and (other := _still_in(earlier, began)):
-                text = (
-                    f"{who(member.enter)} began round {one.number} at zxid {zxid(began)}, while "
-                    f"{who(other.enter)} was still in round {_place(other.enter)[0]}: it"
+    for round_ in rounds:
+        for member in round_.members:
+            start_zxid = member.start_zxid or 0
+            if latest > start_zxid and (other := _find_unfinished_member(earlier, start_zxid)):
+                message = (
+                    f"{format_process(member.enter)} began round {round_.number} at zxid {format_zxid(start_zxid)}, while "
+                    f"{format_process(other.enter)} was still in round {_round_and_participant(other.enter)[0]}: it"
                 )
-                yield _too_soon(MIXED, text, member.enter, began, other)
-        earlier += one.members
-        latest = max(latest, *(member.over for member in one.members))
+                yield _explain_premature_call(
+                    ROUNDS_OVERLAP, message, member.enter, start_zxid, other
+                )
+        earlier += round_.members
+        latest = max(latest, *(member.last_active_zxid for member in round_.members))
 
 
-def _still_in(members: Iterable[Member], at: int) -> Member | None:
+def _find_unfinished_member(
+    members: Iterable[BarrierMember], position: int
+) -> BarrierMember | None:
     """Of those that had entered at a zxid and certainly were not finished, the last to finish."""
-    still = (member for member in members if _came(member.enter) <= at < member.over)
-    return max(still, key=lambda member: member.over, default=None)
+    unfinished = (
+        member
+        for member in members
+        if _entry_zxid(member.enter) <= position < member.last_active_zxid
+    )
+    return max(unfinished, key=lambda member: member.last_active_zxid, default=None)
 
 
-def _too_soon(rule: Rule, text: str, call: Call, at: int, other: Member) -> Violation:
+def _explain_premature_call(
+    rule: ConsistencyRule, message: str, call: Call, position: int, other: BarrierMember
+) -> Violation:
     """A call at a zxid at which another member was not finished. The text goes on with the last
     thing that the other is known to have done."""
-    is_gone = other.over == other.went
-    last, what = (other.leave, "deleted its znode") if is_gone else (other.compute, "computed")
+    has_deleted = other.last_active_zxid == other.delete_zxid
+    last, action = (
+        (other.leave, "deleted its znode") if has_deleted else (other.compute, "computed")
+    )
     assert last is not None
     edges = (
-        edge(other.enter, last, "rt", f"in it from zxid {zxid(_came(other.enter))} on"),
-        edge(call, last, "zxid", f"{zxid(at)}, then {zxid(other.over)}"),
-        edge(last, call, "barrier", "must be over first"),
+        make_edge(
+            other.enter, last, "rt", f"in it from zxid {format_zxid(_entry_zxid(other.enter))} on"
+        ),
+        make_edge(
+            call,
+            last,
+            "zxid",
+            f"{format_zxid(position)}, then {format_zxid(other.last_active_zxid)}",
+        ),
+        make_edge(last, call, "barrier", "must be over first"),
     )
-    text += f" {what} only at zxid {zxid(other.over)}"
-    return Violation(rule, text, call, (other.enter, last), edges)
+    message += f" {action} only at zxid {format_zxid(other.last_active_zxid)}"
+    return Violation(rule, message, call, (other.enter, last), edges)
 
 
-class Pace:
+class BarrierProgressChecker:
     """The checker `progress` of a double barrier: invalid where for longer than `limit` all of a
     round's participants waited for one another, while there was no excuse: excuses are those of
     lock.py, faults and clients that ended."""
@@ -253,53 +307,71 @@ class Pace:
         size: int,
         limit: str | float = "4s",
         *,
-        session: str | float = "6s",
-        after: str | float = "3s",
+        session_timeout: str | float = "6s",
+        grace_period: str | float = "3s",
     ) -> None:
         self._size = size
-        self._limit, self._session, self._after = map(duration, (limit, session, after))
+        self._limit, self._session_timeout, self._grace_period = map(
+            parse_duration, (limit, session_timeout, grace_period)
+        )
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """`data`: how long it took, over all rounds, from the last one's asking to the last one's
         answer (without excuses): the longest, in ns."""
-        rounds = _rounds(history)
-        excused = {
-            name: excuses(history, key, self._session, self._after)
-            for name, key in {name_of(one.key): one.key for one in rounds}.items()
+        rounds = _parse_rounds(history)
+        exempt = {
+            name: find_exempt_spans(history, key, self._session_timeout, self._grace_period)
+            for name, key in {value_key(round_.key): round_.key for round_ in rounds}.items()
         }
         idle = [
-            (max(map(length, without([span], excused[name_of(one.key)])), default=0), call, one)
-            for one in rounds
-            for call, span in self._waits(one)
+            (
+                max(
+                    map(interval_length, subtract_intervals([span], exempt[value_key(round_.key)])),
+                    default=0,
+                ),
+                call,
+                round_,
+            )
+            for round_ in rounds
+            for call, span in self._longest_waits(round_)
         ]
         if not idle:
             message = "no round was asked for by all"
-            return Result.unknown(Code.TOO_FEW_OPERATIONS.finding(message), {"longest_ns": 0})
-        longest, call, one = max(idle, key=lambda entry: entry[0])
+            return CheckResult.unknown(
+                FindingCode.TOO_FEW_OPERATIONS.finding(message), {"longest_ns": 0}
+            )
+        longest, call, round_ = max(idle, key=lambda entry: entry[0])
         data = {"longest_ns": longest}
         if longest <= self._limit:
-            return Result(Verdict.VALID, None, data)
-        what = "begin" if call.invoke.f == "enter" else "end"
-        sentence = (
-            f"the barrier stands still: {who(call)} waited {show(longest)} for "
-            f"round {one.number} to {what}, which all had asked for, while there was no fault; "
-            f"the limit is {show(self._limit)}"
+            return CheckResult(Verdict.VALID, None, data)
+        phase = "begin" if call.invoke.f == "enter" else "end"
+        explanation = (
+            f"the barrier stands still: {format_process(call)} waited {format_duration(longest)} for "
+            f"round {round_.number} to {phase}, which all had asked for, while there was no fault; "
+            f"the limit is {format_duration(self._limit)}"
         )
-        others = [c for c in one.asked if c is not call and what == "begin"]
-        said = f"the barrier was stuck for {show(longest)}, though there was no fault"
-        rule, fields = Rule(Code.NO_PROGRESS, "stuck", said), {"duration_ns": longest}
-        return result_of(history, [Violation(rule, sentence, call, others, fields=fields)], data)
+        others = [c for c in round_.enter_calls if c is not call and phase == "begin"]
+        headline = (
+            f"the barrier was stuck for {format_duration(longest)}, though there was no fault"
+        )
+        rule, fields = (
+            ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline),
+            {"duration_ns": longest},
+        )
+        return result_from_violations(
+            history, [Violation(rule, explanation, call, others, fields=fields)], data
+        )
 
-    def _waits(self, one: Round) -> Iterator[tuple[Call, Span]]:
+    def _longest_waits(self, round_: BarrierRound) -> Iterator[tuple[Call, Interval]]:
         """For the beginning and the end of a round, who waited longest, and from when all had asked
         to when it was answered."""
-        leaves = [member.leave for member in one.members if member.leave is not None]
-        for calls in (one.asked, leaves):
-            slots = grouped(calls, _slot).values()
-            if len(slots) < self._size:
+        leaves = [member.leave for member in round_.members if member.leave is not None]
+        for calls in (round_.enter_calls, leaves):
+            by_participant = group_by(calls, _participant_id).values()
+            if len(by_participant) < self._size:
                 continue
-            since = max(first.invoke.time for first, *_ in slots)
-            over = [call for call in calls if call.completion and call.invoke.time <= since]
-            if waited := [call for call in over if call.is_ok or call.end > since]:
-                last = max(waited, key=lambda call: call.end)
-                yield last, (min(since, last.end), last.end)
+            since = max(first.invoke.time for first, *_ in by_participant)
+            completed = [call for call in calls if call.completion and call.invoke.time <= since]
+            if waited := [call for call in completed if call.is_ok or call.end_time > since]:
+                last = max(waited, key=lambda call: call.end_time)
+                yield last, (min(since, last.end_time), last.end_time)

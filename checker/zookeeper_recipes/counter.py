@@ -22,171 +22,214 @@ from itertools import pairwise
 from typing import Any
 
 from weaklink.checker.base.op_queries import (
-    answered,
-    by_end,
-    by_key,
-    calls_of,
-    greatest_before,
-    grouped,
-    number,
-    zxid_of,
+    as_int,
+    call_zxid,
+    filter_calls,
+    group_by,
+    group_by_key,
+    index_max_before,
+    ok_calls,
+    sort_by_completion,
 )
-from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, edge, then, who
-from weaklink.harness.contracts.checker import Budget, Edge, Result
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_at_zxid,
+    format_process,
+    make_edge,
+    result_with_counts,
+    zxid_edge,
+)
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, DependencyEdge
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 
-LOST = Rule(
-    Code.LOST_UPDATE, "lost update", "an acknowledged increment is missing from the counter"
+LOST_UPDATE = ConsistencyRule(
+    FindingCode.LOST_UPDATE, "lost update", "an acknowledged increment is missing from the counter"
 )
-BACK = Rule(Code.COUNTER_DECREASED, "counter went back", "the counter went back")
-TWICE = Rule(
-    Code.COUNTER_TOO_HIGH, "counted twice", "the counter is higher than its increments allow"
+COUNTER_DECREASED = ConsistencyRule(
+    FindingCode.COUNTER_DECREASED, "counter went back", "the counter went back"
+)
+COUNTER_TOO_HIGH = ConsistencyRule(
+    FindingCode.COUNTER_TOO_HIGH, "counted twice", "the counter is higher than its increments allow"
 )
 
 
-class Count:
+class CounterRecipeChecker:
     """The checker `counter`."""
 
     name = "counter"
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first broken rule in words; `data` counts increments by outcome, reads,
         the highest value of all counters together, and each broken rule. Unknown where nothing was
         incremented, or values or zxids are missing."""
-        calls = calls_of(history.calls, "increment", "read")
+        calls = filter_calls(history.calls, "increment", "read")
         violations: list[Violation] = []
         total = 0
-        for group in by_key(calls):
-            seen = by_end(call for call in group if call.is_ok and number(call.result) is not None)
-            increments = sorted(calls_of(seen, "increment"), key=_value)
-            violations += [*_lost_increments(increments), *_zxids(seen), *_times(seen)]
-            violations += _unmade(increments, seen, group)
-            total += max(map(_value, seen), default=0)
-        asked = calls_of(calls, "increment")
+        for key_calls in group_by_key(calls):
+            observed = sort_by_completion(
+                call for call in key_calls if call.is_ok and as_int(call.result) is not None
+            )
+            increments = sorted(filter_calls(observed, "increment"), key=_counter_value)
+            violations += [
+                *_find_lost_increments(increments),
+                *_check_zxid_order(observed),
+                *_check_real_time_order(observed),
+            ]
+            violations += _find_unexplained_value(increments, observed, key_calls)
+            total += max(map(_counter_value, observed), default=0)
+        attempts = filter_calls(calls, "increment")
         data: dict[str, Any] = {
-            "made": sum(call.is_ok for call in asked),
-            "unknown": sum(call.is_unsure for call in asked),
-            "reads": len(answered(calls, "read")),
+            "made": sum(call.is_ok for call in attempts),
+            "unknown": sum(call.is_indeterminate for call in attempts),
+            "reads": len(ok_calls(calls, "read")),
             "total": total,
         }
-        return counted(history, violations, data, _missing(calls))
+        return result_with_counts(history, violations, data, _find_unknown_reason(calls))
 
 
-def _missing(calls: Iterable[Call]) -> Finding | None:
+def _find_unknown_reason(calls: Iterable[Call]) -> Finding | None:
     """Return the reason why the history cannot be checked, or None."""
     oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "increment" for call in oks):
-        return Code.NO_SUCCESSFUL_OPERATIONS.finding(
+        return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
             "nothing was incremented", operation="increment"
         )
-    least = {"read": 0, "increment": 1}
-    if any(number(call.result) is None or call.result < least[call.invoke.f] for call in oks):
-        return Code.MISSING_FIELD.finding(
+    min_value = {"read": 0, "increment": 1}
+    if any(as_int(call.result) is None or call.result < min_value[call.invoke.f] for call in oks):
+        return FindingCode.MISSING_FIELD.finding(
             "an operation does not say the counter's value", field="value"
         )
     if any(call.position is None for call in oks):
-        return Code.MISSING_FIELD.finding("an operation says no zxid", field="position")
+        return FindingCode.MISSING_FIELD.finding("an operation says no zxid", field="position")
     return None
 
 
-def _value(call: Call) -> int:
-    return number(call.result) or 0
+def _counter_value(call: Call) -> int:
+    return as_int(call.result) or 0
 
 
-def _verb(call: Call) -> str:
+def _action_verb(call: Call) -> str:
     return "read" if call.invoke.f == "read" else "made"
 
 
-def _did(call: Call) -> str:
-    return f"{who(call)} {_verb(call)} {_value(call)} of counter {call.invoke.key}"
+def _format_action(call: Call) -> str:
+    return f"{format_process(call)} {_action_verb(call)} {_counter_value(call)} of counter {call.invoke.key}"
 
 
-def _lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
+def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
     """N1. The increments are in the order of their values."""
     for pair in pairwise(increments):
         if _is_duplicate(*pair):
-            (a, b), value = sorted(pair, key=zxid_of), _value(pair[0])
-            text = (
-                f"{who(a)} and {who(b)} both made {value} of counter {a.invoke.key}, {at_zxid(a)} "
-                f"and {at_zxid(b)}: the second was made of what had been there before the first, "
+            (a, b), value = sorted(pair, key=call_zxid), _counter_value(pair[0])
+            message = (
+                f"{format_process(a)} and {format_process(b)} both made {value} of counter {a.invoke.key}, {format_at_zxid(a)} "
+                f"and {format_at_zxid(b)}: the second was made of what had been there before the first, "
                 "which is lost"
             )
-            edges = (then(a, b), edge(b, a, "unseen", f"made {value} of {value - 1}"))
-            yield Violation(LOST, text, b, (a,), edges)
+            edges = (zxid_edge(a, b), make_edge(b, a, "unseen", f"made {value} of {value - 1}"))
+            yield Violation(LOST_UPDATE, message, b, (a,), edges)
 
 
 def _is_duplicate(call: Call, other: Call) -> bool:
     """Whether both are increments to one value, which rule N1 judges."""
-    return call.invoke.f == other.invoke.f == "increment" and _value(call) == _value(other)
+    return call.invoke.f == other.invoke.f == "increment" and _counter_value(
+        call
+    ) == _counter_value(other)
 
 
-def _zxids(seen: Sequence[Call]) -> Iterator[Violation]:
+def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
     """N2. At one zxid the increment comes first: it made that state."""
-    placed = [call for call in seen if call.position is not None]
-    top = None
-    for call in sorted(placed, key=lambda call: (call.position, call.invoke.f == "read")):
-        if top is None or _may_follow(call, top, may_grow=call.position != top.position):
-            top = call
-        elif not _is_duplicate(call, top):
-            old, new = _value(top), _value(call)
-            text = f"{_did(call)} {at_zxid(call)}, though {who(top)} had {_verb(top)} {old} "
-            yield _set_back(text + at_zxid(top), call, top, then(top, call), f"{new}, not {old}")
+    with_zxid = [call for call in observed if call.position is not None]
+    highest = None
+    for call in sorted(with_zxid, key=lambda call: (call.position, call.invoke.f == "read")):
+        if highest is None or _may_follow(
+            call, highest, may_grow=call.position != highest.position
+        ):
+            highest = call
+        elif not _is_duplicate(call, highest):
+            old, new = _counter_value(highest), _counter_value(call)
+            message = f"{_format_action(call)} {format_at_zxid(call)}, though {format_process(highest)} had {_action_verb(highest)} {old} "
+            yield _explain_regression(
+                message + format_at_zxid(highest),
+                call,
+                highest,
+                zxid_edge(highest, call),
+                f"{new}, not {old}",
+            )
 
 
-def _times(seen: Sequence[Call]) -> Iterator[Violation]:
+def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
     """N3: values that are too low for what had been returned before their operation was called."""
-    highest_before = greatest_before(seen, _value)
-    for call in seen:
-        top = highest_before(call)
-        if top and not _may_follow(call, top) and not _is_duplicate(call, top):
-            old, new = _value(top), _value(call)
-            text = f"{_did(call)}, though {who(top)} had {_verb(top)} {old} before it asked"
-            yield _set_back(text, call, top, edge(top, call, "rt"), f"{new} is below {old}")
+    highest_before = index_max_before(observed, _counter_value)
+    for call in observed:
+        highest = highest_before(call)
+        if highest and not _may_follow(call, highest) and not _is_duplicate(call, highest):
+            old, new = _counter_value(highest), _counter_value(call)
+            message = f"{_format_action(call)}, though {format_process(highest)} had {_action_verb(highest)} {old} before it asked"
+            yield _explain_regression(
+                message, call, highest, make_edge(highest, call, "rt"), f"{new} is below {old}"
+            )
 
 
-def _may_follow(call: Call, before: Call, *, may_grow: bool = True) -> bool:
+def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
     """Whether a call has a higher value, or reads the same one."""
-    if _value(call) == _value(before):
+    if _counter_value(call) == _counter_value(earlier):
         return call.invoke.f == "read"
-    return may_grow and _value(call) > _value(before)
+    return may_grow and _counter_value(call) > _counter_value(earlier)
 
 
-def _set_back(text: str, call: Call, before: Call, after: Edge, label: str) -> Violation:
-    """A call that comes `after` another, with a value that cannot."""
+def _explain_regression(
+    message: str, call: Call, earlier: Call, order_edge: DependencyEdge, label: str
+) -> Violation:
+    """A call that comes `order_edge` another, with a value that cannot."""
     is_read = call.invoke.f == "read"
-    rule = LOST if is_read and _value(call) < _value(before) else BACK
-    edges = (after, edge(call, before, "unseen" if is_read else "order", label))
-    return Violation(rule, text, call, (before,), edges)
+    rule = (
+        LOST_UPDATE
+        if is_read and _counter_value(call) < _counter_value(earlier)
+        else COUNTER_DECREASED
+    )
+    edges = (order_edge, make_edge(call, earlier, "unseen" if is_read else "order", label))
+    return Violation(rule, message, call, (earlier,), edges)
 
 
-def _unmade(
-    increments: Sequence[Call], seen: Sequence[Call], group: Sequence[Call]
+def _find_unexplained_value(
+    increments: Sequence[Call], observed: Sequence[Call], key_calls: Sequence[Call]
 ) -> Iterator[Violation]:
     """N4: the first value that nobody can have made. Whoever names no value may have made any.
     A higher value is first seen no earlier than a lower one, so it is enough to count them."""
-    unsure = [call for call in calls_of(group, "increment") if call.is_unsure]
-    named = grouped(unsure, lambda call: number(call.result))
-    free = sorted(call.invoke.time for call in named.get(None, ()))
-    values = set(map(_value, increments))
-    used = reached = 0
-    for first in seen:  # it is the first to see these values, or a higher one
-        for value in range(reached + 1, _value(first) + 1):
-            if value in values or (value in named and named[value][0].invoke.time <= first.end):
+    indeterminate = [call for call in filter_calls(key_calls, "increment") if call.is_indeterminate]
+    by_value = group_by(indeterminate, lambda call: as_int(call.result))
+    wildcard_times = sorted(call.invoke.time for call in by_value.get(None, ()))
+    values = set(map(_counter_value, increments))
+    used = max_seen = 0
+    for observer in observed:  # it is the first to see these values, or a higher one
+        for value in range(max_seen + 1, _counter_value(observer) + 1):
+            if value in values or (
+                value in by_value and by_value[value][0].invoke.time <= observer.end_time
+            ):
                 continue
             used += 1
-            if used > bisect_right(free, first.end):
-                yield _nobody(value, first, increments)
+            if used > bisect_right(wildcard_times, observer.end_time):
+                yield _explain_extra_increment(value, observer, increments)
                 return
-        reached = max(reached, _value(first))
+        max_seen = max(max_seen, _counter_value(observer))
 
 
-def _nobody(value: int, first: Call, increments: Sequence[Call]) -> Violation:
-    last = [call for call in increments if _value(call) < value][-1:]
-    since = f", where {who(last[0])} had made {_value(last[0])}" if last else ""
-    text = (
-        f"{_did(first)}{since}: no increment that was answered made {value}, nor can one of "
+def _explain_extra_increment(value: int, observer: Call, increments: Sequence[Call]) -> Violation:
+    last = [call for call in increments if _counter_value(call) < value][-1:]
+    context = (
+        f", where {format_process(last[0])} had made {_counter_value(last[0])}" if last else ""
+    )
+    message = (
+        f"{_format_action(observer)}{context}: no increment that was answered made {value}, nor can one of "
         "unknown outcome have made it"
     )
-    edges = [edge(call, first, "order", f"{_value(call)}, then {_value(first)}") for call in last]
-    return Violation(TWICE, text, first, last, edges)
+    edges = [
+        make_edge(
+            call, observer, "order", f"{_counter_value(call)}, then {_counter_value(observer)}"
+        )
+        for call in last
+    ]
+    return Violation(COUNTER_TOO_HIGH, message, observer, last, edges)

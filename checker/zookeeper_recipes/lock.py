@@ -14,8 +14,8 @@ looks at what was *accepted*. A history is valid if and only if, for each lock,
 A write by a holder that has lost the lock but comes before any write of the next is T4's *allowed*
 case: no order of events at the register can tell it from one that was in time.
 
-Other checkers of locks ask whether work was left half done (`Atomicity`), and whether a free lock
-goes to somebody who waits (`Progress`). What a lock costs is counted in herd.py.
+Other checkers of locks ask whether work was left half done (`LockAtomicityChecker`), and whether a free lock
+goes to somebody who waits (`LockProgressChecker`). What a lock costs is counted in herd.py.
 """
 
 from __future__ import annotations
@@ -26,301 +26,340 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.base.intervals import Span, length, union, without
+from weaklink.checker.base.intervals import (
+    Interval,
+    interval_length,
+    merge_intervals,
+    subtract_intervals,
+)
 from weaklink.checker.base.op_queries import (
-    answered,
-    by_key,
-    calls_of,
-    greatest_before,
-    greatest_so_far,
-    grouped,
-    name_of,
-    number,
-    number_in,
-    parts_of,
-    setbacks,
-    when_called,
-    zxid_of,
+    as_int,
+    call_zxid,
+    filter_calls,
+    find_regressions,
+    group_by,
+    group_by_key,
+    index_max_before,
+    invocation_order,
+    ok_calls,
+    result_int_field,
+    result_list,
+    running_max,
+    value_key,
 )
 from weaklink.checker.base.violation import (
-    Rule,
+    ConsistencyRule,
     Violation,
-    at_zxid,
-    counted,
-    edge,
-    in_all,
-    result_of,
-    then,
-    who,
+    format_at_zxid,
+    format_process,
+    make_edge,
+    result_from_violations,
+    result_with_counts,
+    total_suffix,
+    zxid_edge,
 )
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.harness.analysis.fault_intervals import intervals
-from weaklink.harness.base.durations import Nanos, duration, show
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
-from weaklink.harness.contracts.findings import Code
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.base.durations import Nanos, format_duration, parse_duration
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formatting import zxid
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO
 
-TWICE = Rule(Code.TOKEN_REUSED, "token given twice", "a fencing token was given out twice")
-BACK = Rule(
-    Code.TOKEN_NOT_INCREASING, "token went back", "a fencing token was lower than an earlier one"
+TOKEN_REUSED = ConsistencyRule(
+    FindingCode.TOKEN_REUSED, "token given twice", "a fencing token was given out twice"
+)
+TOKEN_NOT_INCREASING = ConsistencyRule(
+    FindingCode.TOKEN_NOT_INCREASING,
+    "token went back",
+    "a fencing token was lower than an earlier one",
 )
 
 
-class Speech(Struct, frozen=True):
+class RecipeVocabulary(Struct, frozen=True):
     """What only one may have at a time: the operations that take it and give it back, and the words
     for it."""
 
-    takes: str = "acquire"
-    take: str = "an acquire"
-    gives: str = "release"
-    two: Rule = Rule(Code.TWO_LOCK_HOLDERS, "two holders", "two clients held the lock at once")
-    stale: Rule = Rule(
-        Code.STALE_HOLDER_WRITE, "stale holder's write", "a client wrote after it had lost the lock"
+    acquire_op: str = "acquire"
+    acquire_noun: str = "an acquire"
+    release_op: str = "release"
+    two_holders_rule: ConsistencyRule = ConsistencyRule(
+        FindingCode.TWO_LOCK_HOLDERS, "two holders", "two clients held the lock at once"
     )
-    held: str = "held the lock"
-    had: str = "held it"
-    gave: str = "gave it up"
-    lost: str = "had lost the lock and did not know"
-    asked: str = "no lock was asked for"
-    got: str = "no lock was acquired"
-    idle: str = "nobody got the lock"
-    vacant: str = "waited for a lock that nobody held"
+    stale_write_rule: ConsistencyRule = ConsistencyRule(
+        FindingCode.STALE_HOLDER_WRITE,
+        "stale holder's write",
+        "a client wrote after it had lost the lock",
+    )
+    held_phrase: str = "held the lock"
+    held_short_phrase: str = "held it"
+    released_phrase: str = "gave it up"
+    lost_phrase: str = "had lost the lock and did not know"
+    never_requested: str = "no lock was asked for"
+    never_acquired: str = "no lock was acquired"
+    no_progress: str = "nobody got the lock"
+    waited_phrase: str = "waited for a lock that nobody held"
 
 
-LOCK = Speech()
-LEADER = Speech(
-    takes="lead",
-    take="a lead",
-    gives="resign",
-    two=Rule(Code.TWO_LEADERS, "two leaders", "two clients were leader at once"),
-    stale=Rule(
-        Code.STALE_HOLDER_WRITE,
+LOCK_VOCABULARY = RecipeVocabulary()
+LEADER_VOCABULARY = RecipeVocabulary(
+    acquire_op="lead",
+    acquire_noun="a lead",
+    release_op="resign",
+    two_holders_rule=ConsistencyRule(
+        FindingCode.TWO_LEADERS, "two leaders", "two clients were leader at once"
+    ),
+    stale_write_rule=ConsistencyRule(
+        FindingCode.STALE_HOLDER_WRITE,
         "stale leader's write",
         "a former leader wrote after a new one had taken over",
     ),
-    held="led",
-    had="led",
-    gave="resigned",
-    lost="went on though its session had ended",
-    asked="nobody wanted to lead",
-    got="nobody was elected",
-    idle="nobody was elected",
-    vacant="wanted to lead, and nobody led,",
+    held_phrase="led",
+    held_short_phrase="led",
+    released_phrase="resigned",
+    lost_phrase="went on though its session had ended",
+    never_requested="nobody wanted to lead",
+    never_acquired="nobody was elected",
+    no_progress="nobody was elected",
+    waited_phrase="wanted to lead, and nobody led,",
 )
 
 
-class Section(Struct):
+class LockTenure(Struct):
     """From an acquire that came out ok to the release, if there was one.
 
     The acquire's zxid is one at which it held the lock. `writes` are all of them, whatever came of
-    each. `until` is when the holder was done: its release came back, or what it did had no answer.
+    each. `end_time` is when the holder was done: its release came back, or what it did had no answer.
     It is None if it held the lock to the end of the history.
     """
 
-    speech: Speech
+    vocab: RecipeVocabulary
     acquire: Call
     writes: list[Call] = []
     reads: list[Call] = []
     release: Call | None = None
-    until: Nanos | None = None
-    lost: bool = False  # its process has retired: the lock is freed by the end of its session
+    end_time: Nanos | None = None
+    # its process has retired: the lock is freed by the end of its session
+    holder_crashed: bool = False
 
     @property
     def token(self) -> int:
         """The czxid of the lock's znode; 0 where the acquire did not say."""
-        return _token(self.acquire)
+        return _fencing_token(self.acquire)
 
     @property
-    def freed_at(self) -> int | None:
+    def release_zxid(self) -> int | None:
         """The zxid at which the holder itself deleted its znode, where that is known."""
         return self.release.position if self.release and self.release.is_ok else None
 
 
-Turns = Sequence[Section]  # of one lock, in the order in which their holders were told
+TenureSequence = Sequence[LockTenure]  # of one lock, in the order in which their holders were told
 
 
-def sections(history: History, speech: Speech = LOCK) -> list[Section]:
+def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -> list[LockTenure]:
     """In the order in which they were acquired. A process holds a lock (by key) once at a time."""
-    acquired: list[Section] = []
-    held: dict[tuple[Any, Any], Section] = {}
-    for call in sorted(history.calls, key=when_called):
-        op, done = call.invoke, call.completion
-        place = (op.process, name_of(op.key))
-        if op.f == speech.takes and call.is_ok:
-            held[place] = Section(speech, call)
-            acquired.append(held[place])
-        if (current := held.get(place)) is None:
+    acquired: list[LockTenure] = []
+    holding: dict[tuple[Any, Any], LockTenure] = {}
+    for call in sorted(history.calls, key=invocation_order):
+        op, completion = call.invoke, call.completion
+        holder = (op.process, value_key(op.key))
+        if op.f == vocab.acquire_op and call.is_ok:
+            holding[holder] = LockTenure(vocab, call)
+            acquired.append(holding[holder])
+        if (current := holding.get(holder)) is None:
             continue
         if op.f == "write":
             current.writes.append(call)
         elif op.f == "read":
             current.reads.append(call)
-        elif op.f == speech.gives:
+        elif op.f == vocab.release_op:
             current.release = call
-        current.lost = done is not None and done.type == INFO
-        if current.lost or current.release:
-            current.until = done.time if done else None
-            del held[place]
-    return sorted(acquired, key=lambda section: section.acquire.end)
+        current.holder_crashed = completion is not None and completion.type == INFO
+        if current.holder_crashed or current.release:
+            current.end_time = completion.time if completion else None
+            del holding[holder]
+    return sorted(acquired, key=lambda tenure: tenure.acquire.end_time)
 
 
-def by_lock(sections: Sequence[Section]) -> list[Turns]:
+def group_by_lock(tenures: Sequence[LockTenure]) -> list[TenureSequence]:
     """The sections of each lock."""
-    return list(grouped(sections, lambda section: name_of(section.acquire.invoke.key)).values())
+    return list(group_by(tenures, lambda tenure: value_key(tenure.acquire.invoke.key)).values())
 
 
-def is_refused(call: Call) -> bool:
+def is_fenced(call: Call) -> bool:
     """Whether the guard turned a write away."""
-    return call.is_failed and call.last.code == "refused"
+    return call.is_failed and call.last_op.code == "refused"
 
 
-def _token(acquire: Call) -> int:
-    return number_in(acquire, "token") or 0
+def _fencing_token(acquire: Call) -> int:
+    return result_int_field(acquire, "token") or 0
 
 
-class Lock:
+class LockRecipeChecker:
     """The checker `lock`. `guarded`: the register compares tokens, so only T4 is asked of writes;
     without a guard T5 too."""
 
     name = "lock"
 
-    def __init__(self, *, guarded: bool = True) -> None:
-        self._rules = twice, went_back, two, partial(stale, guarded=guarded)
+    def __init__(self, *, fenced: bool = True) -> None:
+        self._rules = (
+            find_reused_tokens,
+            find_token_regressions,
+            find_concurrent_holders,
+            partial(find_stale_writes, fenced=fenced),
+        )
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first broken rule in words; `data` counts sections, writes (accepted,
         refused by the guard), critical sections that overlap in time, and each broken rule.
         Unknown where nothing was acquired, or where tokens or zxids are missing."""
-        held = sections(history)
-        overlapping = sum(map(_overlapping, by_lock(held)))
-        data = {"acquired": len(held), **written(held), "overlapping": overlapping}
-        return judge(history, held, LOCK, self._rules, data)
+        tenures = parse_tenures(history)
+        overlaps = sum(map(_count_overlaps, group_by_lock(tenures)))
+        data = {"acquired": len(tenures), **count_writes(tenures), "overlapping": overlaps}
+        return check_tenures(history, tenures, LOCK_VOCABULARY, self._rules, data)
 
 
-def written(held: Sequence[Section]) -> dict[str, int]:
+def count_writes(tenures: Sequence[LockTenure]) -> dict[str, int]:
     """How many writes were accepted, and how many the guard refused."""
-    writes = [call for section in held for call in section.writes]
-    return {"written": sum(call.is_ok for call in writes), "refused": sum(map(is_refused, writes))}
+    writes = [call for tenure in tenures for call in tenure.writes]
+    return {"written": sum(call.is_ok for call in writes), "refused": sum(map(is_fenced, writes))}
 
 
-def _overlapping(turns: Turns) -> int:
+def _count_overlaps(tenures: TenureSequence) -> int:
     """How many sections began, by the clock, while another's holder still believed that it held the
     lock: the release was not called yet."""
-    count, last = 0, -1
-    for section in turns:
-        count += section.acquire.end < last
-        over = section.release.invoke.time if section.release else section.until
-        last = max(last, FOREVER if over is None else over)
+    count, latest_end = 0, -1
+    for tenure in tenures:
+        count += tenure.acquire.end_time < latest_end
+        end = tenure.release.invoke.time if tenure.release else tenure.end_time
+        latest_end = max(latest_end, FOREVER if end is None else end)
     return count
 
 
-def judge(
+def check_tenures(
     history: History,
-    held: Sequence[Section],
-    speech: Speech,
-    rules: Sequence[Callable[[Turns], Iterator[Violation]]],
+    tenures: Sequence[LockTenure],
+    vocab: RecipeVocabulary,
+    rules: Sequence[Callable[[TenureSequence], Iterator[Violation]]],
     data: dict[str, Any],
-) -> Result:
+) -> CheckResult:
     """The verdict of these rules on each lock; unknown where there is too little to judge by."""
-    writes = [call for section in held for call in section.writes if call.is_ok]
-    if not held:
-        finding = Code.NO_SUCCESSFUL_OPERATIONS.finding(speech.got, operation=speech.takes)
-        return Result.unknown(finding, data)
-    if any(number_in(section.acquire, "token") is None for section in held):
-        why = f"{speech.take} says no token, so the order of the holders is not known"
-        return Result.unknown(Code.MISSING_FIELD.finding(why, field="token"), data)
+    writes = [call for tenure in tenures for call in tenure.writes if call.is_ok]
+    if not tenures:
+        finding = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+            vocab.never_acquired, operation=vocab.acquire_op
+        )
+        return CheckResult.unknown(finding, data)
+    if any(result_int_field(tenure.acquire, "token") is None for tenure in tenures):
+        reason = f"{vocab.acquire_noun} says no token, so the order of the holders is not known"
+        return CheckResult.unknown(FindingCode.MISSING_FIELD.finding(reason, field="token"), data)
     if not writes:
         message = "nothing was written by a holder"
-        return Result.unknown(
-            Code.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="write"), data
+        return CheckResult.unknown(
+            FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="write"), data
         )
     if any(call.position is None for call in writes):
-        why = "a write says no zxid, so the order of the writes is not known"
-        return Result.unknown(Code.MISSING_FIELD.finding(why, field="position"), data)
-    violations = [one for turns in by_lock(held) for rule in rules for one in rule(turns)]
-    return counted(history, violations, data)
+        reason = "a write says no zxid, so the order of the writes is not known"
+        return CheckResult.unknown(
+            FindingCode.MISSING_FIELD.finding(reason, field="position"), data
+        )
+    violations = [
+        violation
+        for of_lock in group_by_lock(tenures)
+        for rule in rules
+        for violation in rule(of_lock)
+    ]
+    return result_with_counts(history, violations, data)
 
 
-def twice(turns: Turns) -> Iterator[Violation]:
+def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
     """T1: a token that was given before."""
     first: dict[int, Call] = {}
-    for section in turns:
-        b, token = section.acquire, zxid(section.token)
-        if (a := first.setdefault(section.token, b)) is not b:
-            text = f"{who(a)} and {who(b)} were both given {token}, which is one znode's"
-            edges = (edge(a, b, "zxid", token), edge(b, a, "zxid", token))
-            yield Violation(TWICE, text, b, (a,), edges)
+    for tenure in tenures:
+        b, token = tenure.acquire, format_zxid(tenure.token)
+        if (a := first.setdefault(tenure.token, b)) is not b:
+            message = f"{format_process(a)} and {format_process(b)} were both given {token}, which is one znode's"
+            edges = (make_edge(a, b, "zxid", token), make_edge(b, a, "zxid", token))
+            yield Violation(TOKEN_REUSED, message, b, (a,), edges)
 
 
-def went_back(turns: Turns) -> Iterator[Violation]:
+def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
     """T2: a token below one that had been given before it was asked for."""
-    acquires = [section.acquire for section in turns]
-    highest_before = greatest_before(acquires, _token)
+    acquires = [tenure.acquire for tenure in tenures]
+    highest_before = index_max_before(acquires, _fencing_token)
     for b in acquires:
-        if (a := highest_before(b)) and _token(a) > _token(b):
-            old, new = zxid(_token(b)), zxid(_token(a))
-            text = f"{who(b)} was given {old}, though {who(a)} had been given {new} before it asked"
-            edges = (edge(a, b, "rt"), edge(b, a, "token", f"{old} is below {new}"))
-            yield Violation(BACK, text, b, (a,), edges)
+        if (a := highest_before(b)) and _fencing_token(a) > _fencing_token(b):
+            old, new = format_zxid(_fencing_token(b)), format_zxid(_fencing_token(a))
+            message = f"{format_process(b)} was given {old}, though {format_process(a)} had been given {new} before it asked"
+            edges = (make_edge(a, b, "rt"), make_edge(b, a, "token", f"{old} is below {new}"))
+            yield Violation(TOKEN_NOT_INCREASING, message, b, (a,), edges)
 
 
-def two(turns: Turns) -> Iterator[Violation]:
+def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
     """T3: who held it in a state before the one in which an earlier one itself gave it up. Of two
     in one state, the one that gave it up last counts as the earlier."""
-    known = [section for section in turns if section.acquire.position is not None]
-    known.sort(key=lambda section: (zxid_of(section.acquire), -(section.freed_at or 0)))
-    freed_last = greatest_so_far(known, lambda section: section.freed_at or 0)
-    for last, section in zip(freed_last, known[1:], strict=False):
-        if zxid_of(section.acquire) < (last.freed_at or 0):
-            yield _both(last, section.acquire)
+    with_zxid = [tenure for tenure in tenures if tenure.acquire.position is not None]
+    with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), -(tenure.release_zxid or 0)))
+    last_released = running_max(with_zxid, lambda tenure: tenure.release_zxid or 0)
+    for last, tenure in zip(last_released, with_zxid[1:], strict=False):
+        if call_zxid(tenure.acquire) < (last.release_zxid or 0):
+            yield _explain_two_holders(last, tenure.acquire)
 
 
-def _both(earlier: Section, b: Call) -> Violation:
-    speech, a, release = earlier.speech, earlier.acquire, earlier.release
+def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
+    vocab, first_acquire, release = earlier.vocab, earlier.acquire, earlier.release
     assert release is not None
-    text = (
-        f"{who(b)} {speech.held} {at_zxid(b)}, though {who(a)}, which {speech.had} from zxid "
-        f"{zxid(a.position)} on, {speech.gave} only {at_zxid(release)}"
+    message = (
+        f"{format_process(acquire)} {vocab.held_phrase} {format_at_zxid(acquire)}, though {format_process(first_acquire)}, which {vocab.held_short_phrase} from zxid "
+        f"{format_zxid(first_acquire.position)} on, {vocab.released_phrase} only {format_at_zxid(release)}"
     )
-    first = edge(release, b, "token", "must be over first")
-    edges = (then(a, b, "zxid"), then(b, release, "zxid"), first)
-    return Violation(speech.two, text, b, (a, release), edges)
+    required = make_edge(release, acquire, "token", "must be over first")
+    edges = (
+        zxid_edge(first_acquire, acquire, "zxid"),
+        zxid_edge(acquire, release, "zxid"),
+        required,
+    )
+    return Violation(vocab.two_holders_rule, message, acquire, (first_acquire, release), edges)
 
 
-def stale(turns: Turns, *, guarded: bool = True) -> Iterator[Violation]:
+def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:
     """T4 and T5: writes in zxid order, each against the newest token of a write before it or at its
     zxid. Where there is no guard, also against that of a holder before it."""
-    newest_first = sorted(turns, key=lambda section: -section.token)
-    events = [(section, call) for section in newest_first for call in section.writes if call.is_ok]
-    if not guarded:  # at one zxid writes come first: they are part of the state that a holder saw
-        events += [(s, s.acquire) for s in turns if s.acquire.position is not None]
-    events.sort(key=lambda event: zxid_of(event[1]))
-    for (new, before), (old, late) in setbacks(events, lambda event: event[0].token):
-        if late is not old.acquire:
-            yield _overtaken(old, late, new, before)
+    newest_first = sorted(tenures, key=lambda tenure: -tenure.token)
+    events = [(tenure, call) for tenure in newest_first for call in tenure.writes if call.is_ok]
+    if not fenced:  # at one zxid writes come first: they are part of the state that a holder saw
+        events += [(s, s.acquire) for s in tenures if s.acquire.position is not None]
+    events.sort(key=lambda event: call_zxid(event[1]))
+    for (new, earlier), (old, write) in find_regressions(events, lambda event: event[0].token):
+        if write is not old.acquire:
+            yield _explain_stale_write(old, write, new, earlier)
 
 
-def _overtaken(old: Section, late: Call, new: Section, before: Call) -> Violation:
-    speech, a, b = old.speech, zxid(old.token), zxid(new.token)
-    if before is new.acquire:
-        did = f"{who(before)} had {speech.had} with token {b} since zxid {zxid(before.position)}"
-        edges = [then(before, late, "zxid")]
+def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier: Call) -> Violation:
+    vocab, old_token, new_token = old.vocab, format_zxid(old.token), format_zxid(new.token)
+    if earlier is new.acquire:
+        evidence = f"{format_process(earlier)} had {vocab.held_short_phrase} with token {new_token} since zxid {format_zxid(earlier.position)}"
+        edges = [zxid_edge(earlier, write, "zxid")]
     else:
-        did = f"{formatting.say(before)} with the newer token {b} had been {at_zxid(before)}"
-        edges = [edge(new.acquire, before, "rt", f"token {b}"), then(before, late)]
-    edges.insert(0, edge(old.acquire, late, "rt", f"token {a}"))
-    edges.append(edge(late, new.acquire, "token", f"{a} is below {b}"))
-    text = (
-        f"{formatting.say(late)} with token {a} was accepted {at_zxid(late)}, though {did}: "
-        f"{who(late)} {speech.lost}"
+        evidence = f"{formatting.describe_call(earlier)} with the newer token {new_token} had been {format_at_zxid(earlier)}"
+        edges = [
+            make_edge(new.acquire, earlier, "rt", f"token {new_token}"),
+            zxid_edge(earlier, write),
+        ]
+    edges.insert(0, make_edge(old.acquire, write, "rt", f"token {old_token}"))
+    edges.append(make_edge(write, new.acquire, "token", f"{old_token} is below {new_token}"))
+    message = (
+        f"{formatting.describe_call(write)} with token {old_token} was accepted {format_at_zxid(write)}, though {evidence}: "
+        f"{format_process(write)} {vocab.lost_phrase}"
     )
-    return Violation(speech.stale, text, late, (old.acquire, new.acquire, before), edges)
+    return Violation(
+        vocab.stale_write_rule, message, write, (old.acquire, new.acquire, earlier), edges
+    )
 
 
-class Atomicity:
+class LockAtomicityChecker:
     """The checker `atomicity`: every ok read under the lock found the same value in all parts.
 
     A lock does not promise this: a holder that dies lets go of the lock, with its work as far as it
@@ -329,47 +368,52 @@ class Atomicity:
 
     name = "atomicity"
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first torn read; `data` counts the reads, those that were torn, and the
         znodes that repairs put right. Unknown where nothing was read after a write."""
-        reads = [(s.acquire, call) for s in sections(history) for call in s.reads if parts_of(call)]
+        reads = [
+            (s.acquire, call)
+            for s in parse_tenures(history)
+            for call in s.reads
+            if result_list(call)
+        ]
         reads.sort(key=lambda pair: pair[1].invoke.time)
         torn = [(a, read) for a, read in reads if any(v != read.result[0] for v in read.result)]
-        repaired = sum(number(call.result) or 0 for call in answered(history.calls, "repair"))
+        repaired = sum(as_int(call.result) or 0 for call in ok_calls(history.calls, "repair"))
         data = {"reads": len(reads), "torn": len(torn), "repaired": repaired}
         if torn:
-            first = _half_done(history, *torn[0])
-            cause = first.words + in_all(len(torn), "in all")
-            return result_of(history, [first], data, cause=cause)
+            first = _explain_partial_update(history, *torn[0])
+            cause = first.message + total_suffix(len(torn), "in all")
+            return result_from_violations(history, [first], data, cause=cause)
         if all(value is None for _, read in reads for value in read.result):
             message = "nobody read what was written under the lock"
-            return Result.unknown(
-                Code.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="read"), data
+            return CheckResult.unknown(
+                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="read"), data
             )
-        return Result(Verdict.VALID, None, data)
+        return CheckResult(Verdict.VALID, None, data)
 
 
-def _half_done(history: History, acquire: Call, read: Call) -> Violation:
-    values, token = read.result, zxid(number_in(acquire, "token"))
-    writes = calls_of(history.calls, "write")
+def _explain_partial_update(history: History, acquire: Call, read: Call) -> Violation:
+    values, token = read.result, format_zxid(result_int_field(acquire, "token"))
+    writes = filter_calls(history.calls, "write")
     writers = [c for c in writes if c.invoke.key == read.invoke.key and c.invoke.value in values]
-    text = f"{who(read)}, which held the lock with token {token}, read {list(values)}"
-    if left := next((call for call in writers if not call.is_ok), None):
-        text += (
-            f": {who(left)} ended after it had written {left.invoke.value} to "
-            f"{values.count(left.invoke.value)} of {len(values)} znodes, and nobody put that right"
+    message = f"{format_process(read)}, which held the lock with token {token}, read {list(values)}"
+    if interrupted := next((call for call in writers if not call.is_ok), None):
+        message += (
+            f": {format_process(interrupted)} ended after it had written {interrupted.invoke.value} to "
+            f"{values.count(interrupted.invoke.value)} of {len(values)} znodes, and nobody put that right"
         )
-    edges = [edge(acquire, read, "rt", "held the lock")]
-    edges += [edge(call, read, "wr", str(call.invoke.value)) for call in writers]
-    rule = Rule(
-        Code.PARTIAL_UPDATE_VISIBLE,
+    edges = [make_edge(acquire, read, "rt", "held the lock")]
+    edges += [make_edge(call, read, "wr", str(call.invoke.value)) for call in writers]
+    rule = ConsistencyRule(
+        FindingCode.PARTIAL_UPDATE_VISIBLE,
         "half-done work",
         "a client that held the lock found half-done work",
     )
-    return Violation(rule, text, read, (acquire, *writers), edges).named
+    return Violation(rule, message, read, (acquire, *writers), edges).with_rule_name
 
 
-class Progress:
+class LockProgressChecker:
     """The checker `progress`: invalid where for longer than `limit` somebody waited for a lock that
     nobody held, while there was no excuse.
 
@@ -385,65 +429,99 @@ class Progress:
         self,
         limit: str | float = "4s",
         *,
-        session: str | float = "6s",
-        after: str | float = "3s",
-        orphans: bool = False,
-        speech: Speech = LOCK,
+        session_timeout: str | float = "6s",
+        grace_period: str | float = "3s",
+        allow_orphans: bool = False,
+        vocab: RecipeVocabulary = LOCK_VOCABULARY,
     ) -> None:
-        self._speech, self._orphans = speech, orphans
-        self._limit, self._session, self._after = map(duration, (limit, session, after))
+        self._vocab, self._allow_orphans = vocab, allow_orphans
+        self._limit, self._session_timeout, self._grace_period = map(
+            parse_duration, (limit, session_timeout, grace_period)
+        )
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """`data`: for each lock the longest such time, in ns, and when it began."""
-        idle = list(self._idle(history))
+        idle = list(self._longest_idle_spans(history))
         data: dict[str, Any] = {"idle": {}}
         if not idle:
-            return Result.unknown(Code.NO_SUCCESSFUL_OPERATIONS.finding(self._speech.asked), data)
+            return CheckResult.unknown(
+                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(self._vocab.never_requested), data
+            )
         for key, span, _ in idle:
-            data["idle"][str(key)] = {"longest_ns": length(span), "from_ns": span[0]}
-        _, (start, end), call = max(idle, key=lambda one: length(one[1]))
+            data["idle"][str(key)] = {"longest_ns": interval_length(span), "from_ns": span[0]}
+        _, (start, end), call = max(idle, key=lambda entry: interval_length(entry[1]))
         if end - start <= self._limit:
-            return Result(Verdict.VALID, None, data)
-        sentence = (
-            f"{self._speech.idle}: {who(call)} {self._speech.vacant} "
-            f"for {show(end - start)} from {show(start)} on, while there was no fault; the "
-            f"limit is {show(self._limit)}"
+            return CheckResult(Verdict.VALID, None, data)
+        message = (
+            f"{self._vocab.no_progress}: {format_process(call)} {self._vocab.waited_phrase} "
+            f"for {format_duration(end - start)} from {format_duration(start)} on, while there was no fault; the "
+            f"limit is {format_duration(self._limit)}"
         )
-        said = f"{self._speech.idle} for {show(end - start)}, though there was no fault"
-        rule, fields = Rule(Code.NO_PROGRESS, "stuck", said), {"duration_ns": end - start}
-        return result_of(history, [Violation(rule, sentence, call, fields=fields)], data)
+        headline = f"{self._vocab.no_progress} for {format_duration(end - start)}, though there was no fault"
+        rule, fields = (
+            ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline),
+            {"duration_ns": end - start},
+        )
+        return result_from_violations(
+            history, [Violation(rule, message, call, fields=fields)], data
+        )
 
-    def _idle(self, history: History) -> Iterator[tuple[Any, Span, Call]]:
+    def _longest_idle_spans(self, history: History) -> Iterator[tuple[Any, Interval, Call]]:
         """Each lock with its longest such time, and the first of those who waited then."""
-        last = max(history.times, default=0)
-        held = grouped(sections(history, self._speech), lambda s: name_of(s.acquire.invoke.key))
-        for calls in by_key(calls_of(history.calls, self._speech.takes)):
+        history_end = max(history.times, default=0)
+        by_key_name = group_by(
+            parse_tenures(history, self._vocab), lambda s: value_key(s.acquire.invoke.key)
+        )
+        for calls in group_by_key(filter_calls(history.calls, self._vocab.acquire_op)):
             key = calls[0].invoke.key
-            waits = [(call.invoke.time, call.end if call.completion else last) for call in calls]
-            fine = excuses(history, key, self._session, self._after, orphans=self._orphans)
-            for section in held.get(name_of(key), ()):
-                fine.append((section.acquire.end, last if section.until is None else section.until))
-            start, end = max(without(union(waits), union(fine)), key=length, default=(0, 0))
-            during = [c for c, (a, b) in zip(calls, waits, strict=True) if a < end and b > start]
-            yield key, (start, end), min(during or calls, key=lambda call: call.invoke.time)
+            waits = [
+                (call.invoke.time, call.end_time if call.completion else history_end)
+                for call in calls
+            ]
+            exempt = find_exempt_spans(
+                history,
+                key,
+                self._session_timeout,
+                self._grace_period,
+                allow_orphans=self._allow_orphans,
+            )
+            for tenure in by_key_name.get(value_key(key), ()):
+                exempt.append(
+                    (
+                        tenure.acquire.end_time,
+                        history_end if tenure.end_time is None else tenure.end_time,
+                    )
+                )
+            start, end = max(
+                subtract_intervals(merge_intervals(waits), merge_intervals(exempt)),
+                key=interval_length,
+                default=(0, 0),
+            )
+            waiters = [c for c, (a, b) in zip(calls, waits, strict=True) if a < end and b > start]
+            yield key, (start, end), min(waiters or calls, key=lambda call: call.invoke.time)
 
 
-def excuses(
-    history: History, key: Any, session: Nanos, after: Nanos, *, orphans: bool = False
-) -> list[Span]:
+def find_exempt_spans(
+    history: History,
+    key: Any,
+    session_timeout: Nanos,
+    grace_period: Nanos,
+    *,
+    allow_orphans: bool = False,
+) -> list[Interval]:
     """When the recipe at a key need not make progress (see Progress). A new leader gives each
     session its whole timeout again, so a fault prolongs a session that has not yet expired."""
-    faults = intervals(history)
-    spans = [(fault.start, fault.end + after) for fault in faults]
-    name = name_of(key)
+    faults = find_fault_intervals(history)
+    spans = [(fault.start, fault.end + grace_period) for fault in faults]
+    name = value_key(key)
     for op in history.ops:
-        given_up = orphans and op.f == "session" and op.value == "closed"
-        retired = op.is_client and op.type == INFO and name_of(op.key) == name
-        if not given_up and not retired:
+        abandoned = allow_orphans and op.f == "session" and op.value == "closed"
+        crashed = op.is_client and op.type == INFO and value_key(op.key) == name
+        if not abandoned and not crashed:
             continue
-        over = op.time + session
+        expiry = op.time + session_timeout
         for fault in faults:
-            if op.time <= fault.end and fault.start <= over:
-                over = max(over, fault.end + after + session)
-        spans.append((op.time - session, over + after))
-    return union(spans)
+            if op.time <= fault.end and fault.start <= expiry:
+                expiry = max(expiry, fault.end + grace_period + session_timeout)
+        spans.append((op.time - session_timeout, expiry + grace_period))
+    return merge_intervals(spans)

@@ -24,217 +24,275 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from weaklink.checker.base.op_queries import (
-    answered,
-    by_end,
-    by_key,
-    calls_of,
-    first_from,
-    greatest_before,
+    as_int,
+    call_zxid,
+    filter_calls,
+    find_regressions,
+    group_by_key,
+    index_first_at_least,
+    index_max_before,
     is_list,
-    number,
-    setbacks,
-    zxid_of,
+    ok_calls,
+    sort_by_completion,
 )
-from weaklink.checker.base.violation import Rule, Violation, at_zxid, counted, edge, then, who
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_at_zxid,
+    format_process,
+    make_edge,
+    result_with_counts,
+    zxid_edge,
+)
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.harness.contracts.checker import Budget, Result
-from weaklink.harness.contracts.findings import Code, Finding
-from weaklink.harness.history.formatting import zxid
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 
-TWICE = Rule(Code.DUPLICATE_DELIVERY, "taken twice", "the queue delivered an item twice")
-NOWHERE = Rule(
-    Code.ELEMENT_UNEXPECTED,
+DUPLICATE_DELIVERY = ConsistencyRule(
+    FindingCode.DUPLICATE_DELIVERY, "taken twice", "the queue delivered an item twice"
+)
+UNEXPECTED_ITEM = ConsistencyRule(
+    FindingCode.ELEMENT_UNEXPECTED,
     "item from nowhere",
     "the queue delivered an item that had not been put in",
 )
-ORDER = Rule(Code.OUT_OF_ORDER_DELIVERY, "out of order", "items of the queue are out of order")
-LOST = Rule(Code.ELEMENT_LOST, "item lost", "the queue lost an acknowledged item")
+OUT_OF_ORDER = ConsistencyRule(
+    FindingCode.OUT_OF_ORDER_DELIVERY, "out of order", "items of the queue are out of order"
+)
+ITEM_LOST = ConsistencyRule(
+    FindingCode.ELEMENT_LOST, "item lost", "the queue lost an acknowledged item"
+)
 
-EMPTY = "no-node"
+EMPTY_QUEUE_ERROR = "no-node"
 
 
-class Queue:
+class QueueRecipeChecker:
     """The checker `queue`."""
 
     name = "queue"
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Invalid with the first broken rule in words; `data` counts puts and takes that came out
         ok, those of unknown outcome, takes that found nothing, and each broken rule. Unknown where
         nothing was taken, numbers or zxids are missing, or a queue was not drained."""
-        calls = calls_of(history.calls, "put", "take")
+        calls = filter_calls(history.calls, "put", "take")
         violations: list[Violation] = []
-        for group in by_key(calls):
-            puts, takes = _answered(group, "put"), _answered(group, "take")
-            violations += [*_taken_twice(takes), *_nowhere(takes, group)]
-            violations += [*_order(puts), *_order(takes), *_out_of_order([*puts, *takes])]
-            violations += _lost(puts, takes, group)
+        for queue_calls in group_by_key(calls):
+            puts, takes = (
+                _ok_calls_by_zxid(queue_calls, "put"),
+                _ok_calls_by_zxid(queue_calls, "take"),
+            )
+            violations += [
+                *_find_duplicate_takes(takes),
+                *_find_unexpected_items(takes, queue_calls),
+            ]
+            violations += [
+                *_check_item_order(puts),
+                *_check_item_order(takes),
+                *_check_real_time_order([*puts, *takes]),
+            ]
+            violations += _find_lost_items(puts, takes, queue_calls)
         data: dict[str, Any] = {
-            "put": len(answered(calls, "put")),
-            "taken": len(answered(calls, "take")),
-            "unknown": sum(call.is_unsure for call in calls),
-            "empty": sum(map(_is_empty, calls)),
+            "put": len(ok_calls(calls, "put")),
+            "taken": len(ok_calls(calls, "take")),
+            "unknown": sum(call.is_indeterminate for call in calls),
+            "empty": sum(map(_is_empty_take, calls)),
         }
-        return counted(history, violations, data, _missing(calls))
+        return result_with_counts(history, violations, data, _find_unknown_reason(calls))
 
 
-def _missing(calls: Sequence[Call]) -> Finding | None:
+def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
     """Return the reason why the history cannot be checked, or None."""
     oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "take" for call in oks):
-        return Code.NO_SUCCESSFUL_OPERATIONS.finding("nothing was taken", operation="take")
-    if any(_item(call) is None for call in oks):
-        return Code.MISSING_FIELD.finding(
+        return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("nothing was taken", operation="take")
+    if any(_item_number(call) is None for call in oks):
+        return FindingCode.MISSING_FIELD.finding(
             "an operation does not say its item's number", field="value"
         )
     if any(call.position is None for call in oks):
-        return Code.MISSING_FIELD.finding("an operation says no zxid", field="position")
-    for group in by_key(calls):
-        last = max((call.end for call in group if call.invoke.f == "put"), default=0)
-        if not any(_is_empty(call) and call.invoke.time >= last for call in group):
-            return Code.NO_FINAL_READ.finding(f"queue {group[0].invoke.key} was not drained")
+        return FindingCode.MISSING_FIELD.finding("an operation says no zxid", field="position")
+    for queue_calls in group_by_key(calls):
+        last_put_end = max(
+            (call.end_time for call in queue_calls if call.invoke.f == "put"), default=0
+        )
+        if not any(
+            _is_empty_take(call) and call.invoke.time >= last_put_end for call in queue_calls
+        ):
+            return FindingCode.NO_FINAL_READ.finding(
+                f"queue {queue_calls[0].invoke.key} was not drained"
+            )
     return None
 
 
-def _is_empty(call: Call) -> bool:
-    return call.invoke.f == "take" and call.is_failed and call.last.code == EMPTY
+def _is_empty_take(call: Call) -> bool:
+    return call.invoke.f == "take" and call.is_failed and call.last_op.code == EMPTY_QUEUE_ERROR
 
 
-def _pair(call: Call) -> Sequence[Any]:
+def _number_and_value(call: Call) -> Sequence[Any]:
     """The number and the value of the item that a call says it is about."""
     return call.result if is_list(call.result, 2) else (None, None)
 
 
-def _item(call: Call) -> int | None:
-    return number(_pair(call)[0])
+def _item_number(call: Call) -> int | None:
+    return as_int(_number_and_value(call)[0])
 
 
-def _number(call: Call) -> int:
+def _item_sort_key(call: Call) -> int:
     """The number of the item; 0 where the call does not say it."""
-    return _item(call) or 0
+    return _item_number(call) or 0
 
 
-def _value(call: Call) -> Any:
+def _item_value(call: Call) -> Any:
     """What was put, or is said to have been taken."""
-    return call.invoke.value if call.invoke.f == "put" else _pair(call)[1]
+    return call.invoke.value if call.invoke.f == "put" else _number_and_value(call)[1]
 
 
-def _answered(group: Sequence[Call], f: str) -> list[Call]:
+def _ok_calls_by_zxid(queue_calls: Sequence[Call], f: str) -> list[Call]:
     """The calls of `f` that came out ok and say their item: by zxid, at one the highest first."""
-    calls = [call for call in answered(group, f) if _item(call) is not None]
-    return sorted(calls, key=lambda call: (zxid_of(call), -_number(call)))
+    calls = [call for call in ok_calls(queue_calls, f) if _item_number(call) is not None]
+    return sorted(calls, key=lambda call: (call_zxid(call), -_item_sort_key(call)))
 
 
-def _did(call: Call) -> str:
+def _format_action(call: Call) -> str:
     verb = "put" if call.invoke.f == "put" else "took"
-    return f"{who(call)} {verb} item {_item(call)} of queue {call.invoke.key} {at_zxid(call)}"
+    return f"{format_process(call)} {verb} item {_item_number(call)} of queue {call.invoke.key} {format_at_zxid(call)}"
 
 
-def _had(call: Call) -> str:
-    return f"{who(call)} had {'put' if call.invoke.f == 'put' else 'taken'}"
+def _format_prior_action(call: Call) -> str:
+    return f"{format_process(call)} had {'put' if call.invoke.f == 'put' else 'taken'}"
 
 
-def _taken_twice(takes: Sequence[Call]) -> Iterator[Violation]:
+def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
     """Q1."""
     first: dict[str, Call] = {}
-    for b in by_end(takes):
-        for what in (f"item {_item(b)}", f"value {_value(b)}"):
-            if (a := first.setdefault(what, b)) is b:
+    for b in sort_by_completion(takes):
+        for label in (f"item {_item_number(b)}", f"value {_item_value(b)}"):
+            if (a := first.setdefault(label, b)) is b:
                 continue
-            text = f"{who(a)} and {who(b)} both took {what} of queue {b.invoke.key}, "
-            text += f"{at_zxid(a)} and {at_zxid(b)}"
-            edges = (edge(a, b, "order", f"took {what}"), edge(b, a, "order", f"took {what}"))
-            yield Violation(TWICE, text, b, (a,), edges)
+            message = f"{format_process(a)} and {format_process(b)} both took {label} of queue {b.invoke.key}, "
+            message += f"{format_at_zxid(a)} and {format_at_zxid(b)}"
+            edges = (
+                make_edge(a, b, "order", f"took {label}"),
+                make_edge(b, a, "order", f"took {label}"),
+            )
+            yield Violation(DUPLICATE_DELIVERY, message, b, (a,), edges)
             break
 
 
-def _nowhere(takes: Sequence[Call], group: Sequence[Call]) -> Iterator[Violation]:
+def _find_unexpected_items(
+    takes: Sequence[Call], queue_calls: Sequence[Call]
+) -> Iterator[Violation]:
     """Q2."""
-    asked = {str(call.invoke.value): call for call in group if call.invoke.f == "put"}
-    highest_before = greatest_before(answered(asked.values(), "put"), _number)
+    puts = {str(call.invoke.value): call for call in queue_calls if call.invoke.f == "put"}
+    highest_before = index_max_before(ok_calls(puts.values(), "put"), _item_sort_key)
     for take in takes:
-        put = asked.get(str(_value(take)))
+        put = puts.get(str(_item_value(take)))
         if put is None:
-            why = "which nobody put"
+            reason = "which nobody put"
         elif put.is_failed:
-            why = f"though {who(put)} was told that it was not put"
-        elif put.invoke.time > take.end:
-            why = f"which {who(put)} put only later"
-        elif put.is_ok and _item(put) != _item(take):
-            why = f"though {who(put)} had put it as item {_item(put)}"
-        elif put.is_ok and 0 < zxid_of(take) <= zxid_of(put):
-            why = f"{at_zxid(take)}, though {who(put)} put it only {at_zxid(put)}"
-        elif put.is_unsure and (top := highest_before(put)) and _number(top) > _number(take):
-            why = f"though item {_number(top)} had been put before {who(put)} put it"
+            reason = f"though {format_process(put)} was told that it was not put"
+        elif put.invoke.time > take.end_time:
+            reason = f"which {format_process(put)} put only later"
+        elif put.is_ok and _item_number(put) != _item_number(take):
+            reason = f"though {format_process(put)} had put it as item {_item_number(put)}"
+        elif put.is_ok and 0 < call_zxid(take) <= call_zxid(put):
+            reason = f"{format_at_zxid(take)}, though {format_process(put)} put it only {format_at_zxid(put)}"
+        elif (
+            put.is_indeterminate
+            and (highest := highest_before(put))
+            and _item_sort_key(highest) > _item_sort_key(take)
+        ):
+            reason = f"though item {_item_sort_key(highest)} had been put before {format_process(put)} put it"
         else:
             continue
-        text = f"{who(take)} took {_value(take)} as item {_item(take)} of queue {take.invoke.key}, "
-        core = () if put is None else (put,)
-        edges = tuple(edge(one, take, "taken", str(_value(take))) for one in core)
-        yield Violation(NOWHERE, text + why, take, core, edges)
+        message = f"{format_process(take)} took {_item_value(take)} as item {_item_number(take)} of queue {take.invoke.key}, "
+        related = () if put is None else (put,)
+        edges = tuple(
+            make_edge(source, take, "taken", str(_item_value(take))) for source in related
+        )
+        yield Violation(UNEXPECTED_ITEM, message + reason, take, related, edges)
 
 
-def _order(calls: Sequence[Call]) -> Iterator[Violation]:
+def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Q3 for puts, or takes, by zxid: numbers must grow."""
-    for top, call in setbacks(filter(zxid_of, calls), _number):
-        text = f"{_did(call)}, though {_had(top)} the higher {_item(top)} {at_zxid(top)}"
-        edges = (then(top, call), edge(call, top, "order", f"{_item(call)} is below {_item(top)}"))
-        yield Violation(ORDER, text, call, (top,), edges)
+    for highest, call in find_regressions(filter(call_zxid, calls), _item_sort_key):
+        message = f"{_format_action(call)}, though {_format_prior_action(highest)} the higher {_item_number(highest)} {format_at_zxid(highest)}"
+        edges = (
+            zxid_edge(highest, call),
+            make_edge(
+                call, highest, "order", f"{_item_number(call)} is below {_item_number(highest)}"
+            ),
+        )
+        yield Violation(OUT_OF_ORDER, message, call, (highest,), edges)
 
 
-def _out_of_order(calls: Sequence[Call]) -> Iterator[Violation]:
+def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Q3 for real time: one that was called after another had returned has a higher zxid."""
-    highest_before = greatest_before(calls, zxid_of)
-    for call in filter(zxid_of, calls):
-        if (first := highest_before(call)) and zxid_of(first) >= zxid_of(call):
-            text = f"{_did(call)}, though {_had(first)} item {_item(first)} {at_zxid(first)}"
-            edges = (edge(first, call, "rt"), then(call, first))
-            yield Violation(ORDER, f"{text} before it asked", call, (first,), edges)
+    highest_before = index_max_before(calls, call_zxid)
+    for call in filter(call_zxid, calls):
+        if (first := highest_before(call)) and call_zxid(first) >= call_zxid(call):
+            message = f"{_format_action(call)}, though {_format_prior_action(first)} item {_item_number(first)} {format_at_zxid(first)}"
+            edges = (make_edge(first, call, "rt"), zxid_edge(call, first))
+            yield Violation(OUT_OF_ORDER, f"{message} before it asked", call, (first,), edges)
 
 
-def _lost(
-    puts: Sequence[Call], takes: Sequence[Call], group: Sequence[Call]
+def _find_lost_items(
+    puts: Sequence[Call], takes: Sequence[Call], queue_calls: Sequence[Call]
 ) -> Iterator[Violation]:
     """Q4: items that must have been there when a take went past them. A take may have deleted its
     item from its call on, and any item if it does not say which."""
-    tries = [call for call in calls_of(group, "take") if not call.is_failed]
-    called = {_item(call): call.invoke.time for call in reversed(tries)}  # the first of each
-    taken = {_item(call): call for call in takes}
-    empties = by_end(filter(_is_empty, group))
-    first_take = first_from(takes, _number)
+    attempts = [call for call in filter_calls(queue_calls, "take") if not call.is_failed]
+    # the first of each
+    first_attempt = {_item_number(call): call.invoke.time for call in reversed(attempts)}
+    taken = {_item_number(call): call for call in takes}
+    empties = sort_by_completion(filter(_is_empty_take, queue_calls))
+    first_take = index_first_at_least(takes, _item_sort_key)
     for put in puts:
-        item = _number(put)
-        since = min(called.get(item, FOREVER), called.get(None, FOREVER))
-        empty = next((call for call in empties if call.invoke.time > put.end), None)
-        past = by_end(filter(None, (empty, first_take(item + 1))))
-        if past and since > past[0].end:
-            yield _passed(put, past[0])
-        elif item in taken and zxid_of(put):
-            there = range(zxid_of(put), zxid_of(taken[item]))
-            if empty := next((call for call in empties if zxid_of(call) in there), None):
-                yield _missed(put, empty, taken[item])
+        item = _item_sort_key(put)
+        earliest_take = min(first_attempt.get(item, FOREVER), first_attempt.get(None, FOREVER))
+        empty = next((call for call in empties if call.invoke.time > put.end_time), None)
+        skipping = sort_by_completion(filter(None, (empty, first_take(item + 1))))
+        if skipping and earliest_take > skipping[0].end_time:
+            yield _explain_skipped_item(put, skipping[0])
+        elif item in taken and call_zxid(put):
+            present = range(call_zxid(put), call_zxid(taken[item]))
+            if empty := next((call for call in empties if call_zxid(call) in present), None):
+                yield _explain_false_empty(put, empty, taken[item])
 
 
-def _missed(put: Call, empty: Call, take: Call) -> Violation:
+def _explain_false_empty(put: Call, empty: Call, take: Call) -> Violation:
     """A take that found nothing at a zxid at which an item was there."""
-    text = (
-        f"{who(empty)} found queue {put.invoke.key} empty {at_zxid(empty)}, though item "
-        f"{_item(put)} was there from {zxid(put.position)}, when {who(put)} put it, to "
-        f"{zxid(take.position)}, when {who(take)} took it"
+    message = (
+        f"{format_process(empty)} found queue {put.invoke.key} empty {format_at_zxid(empty)}, though item "
+        f"{_item_number(put)} was there from {format_zxid(put.position)}, when {format_process(put)} put it, to "
+        f"{format_zxid(take.position)}, when {format_process(take)} took it"
     )
-    first = edge(take, empty, "unseen", "must be gone first")
-    return Violation(LOST, text, empty, (put, take), (then(put, empty), then(empty, take), first))
+    required = make_edge(take, empty, "unseen", "must be gone first")
+    return Violation(
+        ITEM_LOST,
+        message,
+        empty,
+        (put, take),
+        (zxid_edge(put, empty), zxid_edge(empty, take), required),
+    )
 
 
-def _passed(put: Call, gone: Call) -> Violation:
-    if _is_empty(gone):
-        did, why = "found the queue empty", edge(put, gone, "rt", "then it was empty")
+def _explain_skipped_item(put: Call, take: Call) -> Violation:
+    if _is_empty_take(take):
+        action, order_edge = (
+            "found the queue empty",
+            make_edge(put, take, "rt", "then it was empty"),
+        )
     else:
-        did = f"took the higher item {_item(gone)}"
-        why = edge(put, gone, "order", f"{_item(put)}, then {_item(gone)}")
-    text = (
-        f"{_had(put)} {_value(put)} as item {_item(put)} of queue {put.invoke.key} {at_zxid(put)}, "
-        f"but {who(gone)} {did}, and nobody had asked to take {_item(put)} by then"
+        action = f"took the higher item {_item_number(take)}"
+        order_edge = make_edge(
+            put, take, "order", f"{_item_number(put)}, then {_item_number(take)}"
+        )
+    message = (
+        f"{_format_prior_action(put)} {_item_value(put)} as item {_item_number(put)} of queue {put.invoke.key} {format_at_zxid(put)}, "
+        f"but {format_process(take)} {action}, and nobody had asked to take {_item_number(put)} by then"
     )
-    return Violation(LOST, text, gone, (put,), (why,))
+    return Violation(ITEM_LOST, message, take, (put,), (order_edge,))

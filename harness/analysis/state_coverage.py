@@ -6,16 +6,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from weaklink.harness.analysis.fault_intervals import role_of
+from weaklink.harness.analysis.fault_intervals import parse_role_report
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS
 
-NOBODY = "nobody"  # has said what it is, or all are dead
-Situation = tuple[str, str]  # a state, and a fault that was in force; "" for none
+NO_ROLES = "nobody"  # has said what it is, or all are dead
+CoveragePoint = tuple[str, str]  # a state, and a fault that was in force; "" for none
 
 
-def situations(history: History) -> frozenset[Situation]:
+def find_coverage_points(history: History) -> frozenset[CoveragePoint]:
     """Every state of a run by itself and with each fault that was in force.
 
     A state says how many nodes last reported each role, nodes that were killed left out: "2
@@ -25,21 +25,23 @@ def situations(history: History) -> frozenset[Situation]:
     roles: dict[NodeId, str] = {}
     down: dict[str, tuple[NodeId, ...]] = {}  # nodes that a package has killed
     faults: dict[str, str] = {}  # in force, by package
-    seen: set[Situation] = set()
+    points: set[CoveragePoint] = set()
     for op in history.ops:
-        if (role := role_of(op)) is not None:
+        if (role := parse_role_report(op)) is not None:
             roles[str(op.node)] = role[0]
         elif op.process == NEMESIS and isinstance(op.value, dict) and "state" in op.value:
-            _hear(op.value, roles, faults, down)
+            _apply_fault_report(op.value, roles, faults, down)
         else:
             continue
         dead = {node for nodes in down.values() for node in nodes}
-        state = _counted({node: name for node, name in roles.items() if node not in dead})
-        seen |= {(state, ""), *((state, fault) for fault in faults.values())}
-    return frozenset(seen)
+        state = _format_role_counts(
+            {node: name for node, name in roles.items() if node not in dead}
+        )
+        points |= {(state, ""), *((state, fault) for fault in faults.values())}
+    return frozenset(points)
 
 
-def _hear(
+def _apply_fault_report(
     report: Mapping[str, object],
     roles: Mapping[NodeId, str],
     faults: dict[str, str],
@@ -51,8 +53,8 @@ def _hear(
     if report["state"] == "installed":
         targets = report.get("targets")
         nodes = tuple(map(str, targets)) if isinstance(targets, list | tuple) else ()
-        hit = sorted({roles[node] for node in nodes if node in roles})
-        faults[package] = f"{kind} of {' and '.join(hit)}" if hit else kind
+        target_roles = sorted({roles[node] for node in nodes if node in roles})
+        faults[package] = f"{kind} of {' and '.join(target_roles)}" if target_roles else kind
         if kind == "kill":
             down[package] = nodes
     elif report["state"] == "healed":
@@ -60,6 +62,6 @@ def _hear(
         down.pop(package, None)
 
 
-def _counted(roles: Mapping[NodeId, str]) -> str:
+def _format_role_counts(roles: Mapping[NodeId, str]) -> str:
     counts = sorted(Counter(roles.values()).items())
-    return ", ".join(f"{count} {name}" for name, count in counts) or NOBODY
+    return ", ".join(f"{count} {name}" for name, count in counts) or NO_ROLES

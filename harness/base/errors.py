@@ -40,7 +40,7 @@ class ErrorFields(TypedDict, total=False):
         log_tail: The last lines of that log.
         fatal_error: The panic message or exception type of the crash report that ends that log.
         output: Text from another program or from user code, such as a command's error output.
-        exception: The type of an unexpected exception; see `exception_type`.
+        exception: The type of an unexpected exception; see `stable_exception_name`.
         function: The qualified name of the function that raised that exception.
         peers_down: Whether other nodes were down or partitioned when the node failed.
         time_ns: When the error occurred, since the start of the run.
@@ -173,7 +173,7 @@ class PlanError(UserError):
         self.issues = tuple(issues)
 
     @classmethod
-    def at(cls, location: SourceLocation, message: str, code: str) -> PlanError:
+    def from_location(cls, location: SourceLocation, message: str, code: str) -> PlanError:
         """Create the error for a single problem with a file or a flag as a whole."""
         return cls([ValidationIssue(location, "", message, code)])
 
@@ -188,7 +188,7 @@ class HistoryError(UserError):
     code: str = ErrorCode.INVALID_HISTORY
 
     @classmethod
-    def at(cls, location: SourceLocation, message: str) -> HistoryError:
+    def from_location(cls, location: SourceLocation, message: str) -> HistoryError:
         """Create the error for one line. The source is empty if the history is not from a file."""
         source, line = location
         if not source:
@@ -203,7 +203,7 @@ class InfrastructureError(WeaklinkError):
         super().__init__(message, code=code, **fields)
 
 
-class InvariantViolated(WeaklinkError):
+class InvariantViolationError(WeaklinkError):
     """A state machine violated an invariant of its protocol during a simulated run.
 
     Give each invariant its own `code`, such as "election-safety". Violations with the same code
@@ -222,15 +222,15 @@ def describe_exception(error: BaseException) -> ErrorInfo:
     """
     if isinstance(error, WeaklinkError):
         return error.info
-    name, place = type(error).__name__, raised_at(error)
-    first_line = shortened("".join(str(error).splitlines()[:1]))
-    fields = ErrorFields(exception=exception_type(error), output=first_line)
+    name, location = type(error).__name__, format_user_code_location(error)
+    first_line = truncate_middle("".join(str(error).splitlines()[:1]))
+    fields = ErrorFields(exception=stable_exception_name(error), output=first_line)
     for frame, _ in walk_tb(error.__traceback__):
         fields["function"] = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}"
     if isinstance(error, OSError):
         fields["errno"] = error.errno
-    code = ErrorCode.USER_CODE_ERROR if place else ErrorCode.INTERNAL_ERROR
-    return ErrorInfo(str(code), f"{name}{': ' if first_line else ''}{first_line}{place}", fields)
+    code = ErrorCode.USER_CODE_ERROR if location else ErrorCode.INTERNAL_ERROR
+    return ErrorInfo(str(code), f"{name}{': ' if first_line else ''}{first_line}{location}", fields)
 
 
 def is_internal_name(name: str) -> bool:
@@ -238,7 +238,7 @@ def is_internal_name(name: str) -> bool:
     return name.partition(".")[0] in ("weaklink", "weaklink_guest")
 
 
-def exception_type(error: BaseException) -> str:
+def stable_exception_name(error: BaseException) -> str:
     """Return a name for an exception's type that does not change between releases.
 
     Weaklink's own exceptions are named by their code, or else by their nearest built-in base class.
@@ -248,23 +248,30 @@ def exception_type(error: BaseException) -> str:
     return next(cls.__name__ for cls in type(error).__mro__ if not is_internal_name(cls.__module__))
 
 
-def raised_at(error: BaseException) -> str:
+def format_user_code_location(error: BaseException) -> str:
     """Return the innermost line of user code in a traceback, as " (file.py:12)", or ""."""
-    libraries = (sysconfig.get_path("stdlib"), "<")
-    place = ""
+    library_prefixes = (sysconfig.get_path("stdlib"), "<")
+    location = ""
     for frame, line in walk_tb(error.__traceback__):
-        names, file = frame.f_globals, frame.f_code.co_filename
+        frame_globals, file = frame.f_globals, frame.f_code.co_filename
         # The frames of compiled modules, such as uvloop, have relative file names.
-        is_installed = "site-packages" in f"{file} {names.get('__file__')}"
-        is_ours = is_internal_name(str(names.get("__package__") or names.get("__name__")))
-        if not (is_ours or is_installed or file.startswith(libraries) or file.endswith(".pyx")):
-            place = f" ({file}:{line})"
-    return place
+        is_installed = "site-packages" in f"{file} {frame_globals.get('__file__')}"
+        is_internal = is_internal_name(
+            str(frame_globals.get("__package__") or frame_globals.get("__name__"))
+        )
+        if not (
+            is_internal
+            or is_installed
+            or file.startswith(library_prefixes)
+            or file.endswith(".pyx")
+        ):
+            location = f" ({file}:{line})"
+    return location
 
 
 # Codes of operation errors. True: the operation certainly did not take effect (fail);
 # False: it may have (info), unless the operation only reads.
-OUTCOMES: dict[str, bool] = {
+IS_DEFINITE_FAILURE: dict[str, bool] = {
     "timeout": False,
     "connection-lost": False,
     "odd-answer": False,  # there was one, and its client could not read it
@@ -291,28 +298,27 @@ OUTCOMES: dict[str, bool] = {
 }
 
 
-def nearest(word: str, known: Collection[str]) -> str:
+def suggest_spelling(name: str, candidates: Collection[str]) -> str:
     """A hint to append to "unknown ...": the nearest right spelling, or what there is.
 
-    >>> nearest("zookeper", ["craq", "zookeeper"])
+    >>> suggest_spelling("zookeper", ["craq", "zookeeper"])
     "did you mean 'zookeeper'?"
-    >>> nearest("xyz", ["craq", "raft"])
+    >>> suggest_spelling("xyz", ["craq", "raft"])
     'one of craq, raft'
     """
-    close = get_close_matches(word, sorted(known), n=1)
-    return f"did you mean {close[0]!r}?" if close else f"one of {', '.join(sorted(known))}"
+    matches = get_close_matches(name, sorted(candidates), n=1)
+    return f"did you mean {matches[0]!r}?" if matches else f"one of {', '.join(sorted(candidates))}"
 
 
-CUT = (
-    " ... "  # in place of the middle of a text; harness/plan/redaction.py looks on both sides of it
-)
+# in place of the middle of a text; harness/plan/redaction.py looks on both sides of it
+TRUNCATION_MARKER = " ... "
 
 
-def shortened(text: str, most: int = 400) -> str:
+def truncate_middle(text: str, max_length: int = 400) -> str:
     """What a message shows of a text that a program wrote: of a very long one both ends.
 
-    >>> shortened("a" * 9 + "b" * 9, 11)
+    >>> truncate_middle("a" * 9 + "b" * 9, 11)
     'aaa ... bbb'
     """
-    half = (most - len(CUT)) // 2
-    return text if len(text) <= most else f"{text[:half]}{CUT}{text[-half:]}"
+    half = (max_length - len(TRUNCATION_MARKER)) // 2
+    return text if len(text) <= max_length else f"{text[:half]}{TRUNCATION_MARKER}{text[-half:]}"

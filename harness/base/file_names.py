@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-LOG = "weaklink.log"
+RUN_LOG_FILE = "weaklink.log"
 
 # The subdirectories of a node's directory that hold its disk.
-WORK, SAFE, DATA = "work", "safe", "data"
-DISK_DIRECTORIES = (WORK, SAFE, DATA)
+WORK_DIR, SYNCED_DIR, DATA_DIR = "work", "safe", "data"
+DISK_DIRECTORIES = (WORK_DIR, SYNCED_DIR, DATA_DIR)

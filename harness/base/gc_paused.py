@@ -10,9 +10,9 @@ class gc_paused:
     kept, it would search all of them again and again, and find nothing."""
 
     def __enter__(self) -> None:
-        self._was_on = gc.isenabled()
+        self._was_enabled = gc.isenabled()
         gc.disable()
 
     def __exit__(self, *_: object) -> None:
-        if self._was_on:
+        if self._was_enabled:
             gc.enable()

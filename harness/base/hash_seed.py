@@ -13,42 +13,46 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-VARIABLE = "PYTHONHASHSEED"
-FIXED = {VARIABLE: "0"}
-THEIRS = "WEAKLINK_HASHSEED"  # the user's value, while the command starts again
-UNFIXED = (
+HASH_SEED_VARIABLE = "PYTHONHASHSEED"
+FIXED_HASH_SEED_ENV = {HASH_SEED_VARIABLE: "0"}
+USER_HASH_SEED_VARIABLE = "WEAKLINK_HASHSEED"  # the user's value, while the command starts again
+RANDOM_HASH_SEED_WARNING = (
     "if your code iterates over a set of strings, this seed gives another run in another process: "
-    f"start Python with {VARIABLE}=0"
+    f"start Python with {HASH_SEED_VARIABLE}=0"
 )
 
 
-def is_fixed() -> bool:
+def is_hash_seed_fixed() -> bool:
     """Whether this process orders sets as all those do that run plans."""
     return not sys.flags.hash_randomization
 
 
-def start_again() -> None:
+def reexec_with_fixed_hash_seed() -> None:
     """Replace this process by the same command with the fixed seed, in which this returns. Where
     Python ignores its environment (-E, -I), it returns at once."""
-    if THEIRS in os.environ:
-        _set(os.environ.pop(THEIRS))
-    elif not (is_fixed() or sys.flags.ignore_environment):
-        environment = {**os.environ, THEIRS: os.environ.get(VARIABLE, ""), **FIXED}
+    if USER_HASH_SEED_VARIABLE in os.environ:
+        _set_hash_seed_variable(os.environ.pop(USER_HASH_SEED_VARIABLE))
+    elif not (is_hash_seed_fixed() or sys.flags.ignore_environment):
+        environment = {
+            **os.environ,
+            USER_HASH_SEED_VARIABLE: os.environ.get(HASH_SEED_VARIABLE, ""),
+            **FIXED_HASH_SEED_ENV,
+        }
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 
 @contextmanager
-def inherited() -> Iterator[None]:
+def fix_hash_seed_for_children() -> Iterator[None]:
     """A Python that is started meanwhile has the fixed seed."""
-    theirs = os.environ.get(VARIABLE, "")
-    os.environ.update(FIXED)
+    previous = os.environ.get(HASH_SEED_VARIABLE, "")
+    os.environ.update(FIXED_HASH_SEED_ENV)
     try:
         yield
     finally:
-        _set(theirs)
+        _set_hash_seed_variable(previous)
 
 
-def _set(value: str) -> None:
-    os.environ[VARIABLE] = value
+def _set_hash_seed_variable(value: str) -> None:
+    os.environ[HASH_SEED_VARIABLE] = value
     if not value:
-        del os.environ[VARIABLE]
+        del os.environ[HASH_SEED_VARIABLE]

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import re
 
-_GUARDED = "{\N{MEDIUM LEFT CURLY BRACKET ORNAMENT}"
+_GUARDED_BRACE = "{\N{MEDIUM LEFT CURLY BRACKET ORNAMENT}"
 _PLACEHOLDER_START = re.compile(r"\{(?=[\w.|=:-]+\})")
 
 
 def protect_braces(text: str) -> str:
     """Guard each brace that could start a placeholder."""
-    return _PLACEHOLDER_START.sub(_GUARDED, text)
+    return _PLACEHOLDER_START.sub(_GUARDED_BRACE, text)
 
 
 def restore_braces(text: str) -> str:
@@ -23,4 +23,4 @@ def restore_braces(text: str) -> str:
     >>> restore_braces(protect_braces("a{node}{{b}}"))
     'a{node}{{b}}'
     """
-    return text.replace(_GUARDED, "{")
+    return text.replace(_GUARDED_BRACE, "{")

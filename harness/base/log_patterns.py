@@ -12,7 +12,7 @@ INITIAL_BUDGET_S = 2.0
 BUDGET_PER_LINE_S = 0.001
 
 
-class PatternTimeout(UserError):
+class PatternTimeoutError(UserError):
     """A regular expression took too long, usually because of catastrophic backtracking."""
 
     code: str = ErrorCode.PATTERN_TIMEOUT
@@ -39,7 +39,7 @@ class LogPattern:
         try:
             match = self._search(line, timeout=self._budget_s)
         except TimeoutError:
-            raise PatternTimeout(
+            raise PatternTimeoutError(
                 f"the log pattern {self.pattern!r} takes too long to search. Avoid repeating a "
                 "group that can match the same text in several ways, such as (a|aa)+"
             ) from None

@@ -38,9 +38,9 @@ from typing import (
 
 from msgspec import NODEFAULT, UNSET, Meta, Struct, StructMeta, UnsetType, field
 
-from weaklink.harness.base.durations import MS, Nanos, duration, serialize_duration
+from weaklink.harness.base.durations import MS, Nanos, parse_duration, serialize_duration
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.base.errors import UserError, suggest_spelling
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
@@ -79,7 +79,7 @@ class OptionErrors(UserError, ValueError):
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.errors,)
 
-    def under(self, *prefix: str | int) -> OptionErrors:
+    def with_path_prefix(self, *prefix: str | int) -> OptionErrors:
         """Return the same errors with `prefix` prepended to each path."""
         return OptionErrors(OptionError((*prefix, *e.path), e.message, e.code) for e in self.errors)
 
@@ -112,8 +112,8 @@ class OptionError(OptionErrors):
 
 def raise_errors(errors: Iterable[OptionError]) -> None:
     """Raise the errors together as OptionErrors, if there are any."""
-    if found := list(errors):
-        raise OptionErrors(found)
+    if collected := list(errors):
+        raise OptionErrors(collected)
 
 
 @contextmanager
@@ -122,7 +122,7 @@ def collect_errors(errors: list[OptionError], *prefix: str | int) -> Iterator[No
     try:
         yield
     except OptionErrors as caught:
-        errors += caught.under(*prefix).errors
+        errors += caught.with_path_prefix(*prefix).errors
 
 
 def format_path(path: OptionPath) -> str:
@@ -162,7 +162,7 @@ class Options(Struct, metaclass=_KeywordOnly, frozen=True, forbid_unknown_fields
         return iter(())
 
 
-class Scalar:
+class ScalarType:
     """A custom type, used as `Annotated[T, Scalar(...)]`.
 
     Args:
@@ -186,7 +186,7 @@ class Scalar:
         self.dump = dump
 
 
-class Marker(Enum):
+class OptionMarker(Enum):
     """Annotations that change how a list or a mapping is written."""
 
     ONE_OR_MANY = "one-or-many"
@@ -197,7 +197,7 @@ class Marker(Enum):
 def _parse_duration(minimum: Nanos, value: str | float) -> Nanos:
     if not isinstance(value, str) and value < 0:
         raise OptionError((), f"expected 0 or more, got {value!r}", OptionCode.OUT_OF_RANGE)
-    nanos = duration(value)
+    nanos = parse_duration(value)
     if nanos < minimum:
         bound = "more than 0" if minimum == 1 else f"at least {serialize_duration(minimum)}"
         raise OptionError((), f"expected {bound}, got {value!r}", OptionCode.OUT_OF_RANGE)
@@ -215,9 +215,9 @@ def _parse_signed_duration(value: str | float) -> Nanos:
 DURATION_PATTERN = r"(\s*\d+(\.\d+)?\s*(ns|us|ms|s|m|h))+\s*"
 
 
-def _duration_type(parse: Callable[[Any], Nanos], sign: str = "", **bounds: float) -> Scalar:
+def _duration_type(parse: Callable[[Any], Nanos], sign: str = "", **bounds: float) -> ScalarType:
     schema = {"type": ["string", "number"], "pattern": f"^{sign}{DURATION_PATTERN}$", **bounds}
-    return Scalar("a duration such as 10s", schema, parse, serialize_duration)
+    return ScalarType("a duration such as 10s", schema, parse, serialize_duration)
 
 
 # Durations are written as "10s" or as a number of seconds, and are held as integer nanoseconds.
@@ -231,12 +231,12 @@ Count = Annotated[int, Meta(ge=1, le=MAX_COUNT)]
 # Text that is passed to the operating system: an argument, a path or the value of a variable.
 OsString = Annotated[str, Meta(pattern=r"^[^\x00]*$", title="text without NUL characters")]
 # A list in which a single item may be written without the brackets.
-OneOrMany = Annotated[tuple[T, ...], Marker.ONE_OR_MANY]
+OneOrMany = Annotated[tuple[T, ...], OptionMarker.ONE_OR_MANY]
 # A field that collects the keys which no other field of the struct declares.
-ExtraKeys = Annotated[Mapping[str, T], Marker.EXTRA_KEYS]
+ExtraKeys = Annotated[Mapping[str, T], OptionMarker.EXTRA_KEYS]
 # A field that is not an option: it records the struct's keys in the order in which they are
 # written.
-KeyOrder = Annotated[tuple[str, ...], Marker.KEY_ORDER]
+KeyOrder = Annotated[tuple[str, ...], OptionMarker.KEY_ORDER]
 
 
 def convert_options(cls: type[S], data: object) -> S:
@@ -258,7 +258,7 @@ def convert_fields(
 
 def convert_value(annotation: Any, data: object) -> Any:
     """Convert plain data to any supported annotation, as `convert_options` does for a struct."""
-    return shape_of(annotation).convert(data)
+    return compile_shape(annotation).convert(data)
 
 
 def dump_options(
@@ -324,20 +324,20 @@ def _has_json_type(value: object, name: str) -> bool:
     return isinstance(value, _JSON_TYPES[name]) and isinstance(value, bool) == (name == "boolean")
 
 
-def _convert_all(items: Iterable[tuple[str | int, Shape, object]]) -> list[Any]:
+def _convert_all(items: Iterable[tuple[str | int, OptionShape, object]]) -> list[Any]:
     """Convert each `(key, shape, value)`, and raise the errors of all of them together."""
     converted, errors = [], list[OptionError]()
     for key, shape, value in items:
         try:
             converted.append(shape.convert(value))
         except OptionErrors as error:
-            errors += error.under(key).errors
+            errors += error.with_path_prefix(key).errors
     if errors:
         raise OptionErrors(errors)
     return converted
 
 
-class Shape:
+class OptionShape:
     """The compiled form of an annotation. This base class is `Any`: it accepts every value."""
 
     expected = "any value"
@@ -346,7 +346,7 @@ class Shape:
         """Return whether written data has the right basic type, without looking inside it."""
         return True
 
-    def holds(self, value: object) -> bool:
+    def matches_converted(self, value: object) -> bool:
         """Return whether a converted value can have come from this shape."""
         return self.accepts(value)
 
@@ -375,7 +375,7 @@ class Shape:
         return value
 
 
-class PrimitiveShape(Shape):
+class PrimitiveShape(OptionShape):
     """None, a boolean, a number or a string."""
 
     def __init__(self, json_type: str, expected: str) -> None:
@@ -393,36 +393,38 @@ class PrimitiveShape(Shape):
         return float(data)
 
 
-class ChoiceShape(Shape):
+class ChoiceShape(OptionShape):
     """A `Literal` or an enum. `choices` pairs each written value with its converted value."""
 
     def __init__(self, values: Iterable[Any]) -> None:
-        self.choices = [(it.value if isinstance(it, Enum) else it, it) for it in values]
+        self.choices = [
+            (choice.value if isinstance(choice, Enum) else choice, choice) for choice in values
+        ]
         self.expected = _join_alternatives(describe_value(written) for written, _ in self.choices)
 
     def accepts(self, data: object) -> bool:
         data = self.dump(data)
         return any(type(data) is type(written) for written, _ in self.choices)
 
-    def holds(self, value: object) -> bool:
-        return any(type(value) is type(it) and value == it for _, it in self.choices)
+    def matches_converted(self, value: object) -> bool:
+        return any(type(value) is type(choice) and value == choice for _, choice in self.choices)
 
     def _convert(self, data: Any) -> Any:
         data = self.dump(data)
         for written, value in self.choices:
             if type(data) is type(written) and data == written:
                 return value
-        hint = nearest(str(data), {str(written) for written, _ in self.choices})
+        hint = suggest_spelling(str(data), {str(written) for written, _ in self.choices})
         raise OptionError((), f"unknown value {describe_value(data)}: {hint}")
 
     def dump(self, value: Any) -> Any:
         return value.value if isinstance(value, Enum) else value
 
 
-class ScalarShape(Shape):
+class ScalarShape(OptionShape):
     """A custom type with its own parser."""
 
-    def __init__(self, scalar: Scalar, annotation: Any) -> None:
+    def __init__(self, scalar: ScalarType, annotation: Any) -> None:
         self.scalar = scalar
         self.expected = scalar.expected
         self._annotation = annotation
@@ -432,7 +434,7 @@ class ScalarShape(Shape):
     def accepts(self, data: object) -> bool:
         return any(_has_json_type(data, name) for name in self.json_types)
 
-    def holds(self, value: object) -> bool:
+    def matches_converted(self, value: object) -> bool:
         cls = get_origin(self._annotation) or self._annotation
         if cls in (Any, Union, UnionType) or not isinstance(cls, type):
             return value is not None
@@ -458,10 +460,10 @@ _BOUNDS = (
 )
 
 
-class ConstrainedShape(Shape):
+class ConstrainedShape(OptionShape):
     """A shape with the constraints of a msgspec `Meta`, which apply to the converted value."""
 
-    def __init__(self, inner: Shape, meta: Meta) -> None:
+    def __init__(self, inner: OptionShape, meta: Meta) -> None:
         self.inner = inner
         self.meta = meta
         self.expected = inner.expected
@@ -469,16 +471,16 @@ class ConstrainedShape(Shape):
     def accepts(self, data: object) -> bool:
         return self.inner.accepts(data)
 
-    def holds(self, value: object) -> bool:
-        return self.inner.holds(value)
+    def matches_converted(self, value: object) -> bool:
+        return self.inner.matches_converted(value)
 
     def _convert(self, data: Any) -> Any:
         value, meta = self.inner.convert(data), self.meta
         if value is None:
             return None
         if bound := self._violated_bound(value):
-            got = describe_value(data) if isinstance(value, (int, float)) else len(value)
-            raise OptionError((), f"expected {bound}, got {got}", OptionCode.OUT_OF_RANGE)
+            actual = describe_value(data) if isinstance(value, (int, float)) else len(value)
+            raise OptionError((), f"expected {bound}, got {actual}", OptionCode.OUT_OF_RANGE)
         if meta.pattern is not None and not re.search(meta.pattern, value):
             expected = meta.title or f"a string that matches {meta.pattern}"
             raise OptionError((), f"expected {expected}, got {describe_value(data)}")
@@ -501,10 +503,10 @@ class ConstrainedShape(Shape):
         return self.inner.dump(value)
 
 
-class ListShape(Shape):
+class ListShape(OptionShape):
     """A list, a set or a tuple of any length."""
 
-    def __init__(self, item: Shape, container: type, *, allows_single: bool = False) -> None:
+    def __init__(self, item: OptionShape, container: type, *, allows_single: bool = False) -> None:
         self.item = item
         self.container = container
         self.allows_single = allows_single
@@ -513,23 +515,23 @@ class ListShape(Shape):
     def accepts(self, data: object) -> bool:
         return isinstance(data, (list, tuple)) or (self.allows_single and self.item.accepts(data))
 
-    def holds(self, value: object) -> bool:
+    def matches_converted(self, value: object) -> bool:
         return isinstance(value, (list, tuple, abc.Set))
 
     def _convert(self, data: Any) -> Any:
         if not isinstance(data, (list, tuple)):
             return self.container([self.item.convert(data)])
-        return self.container(_convert_all((i, self.item, it) for i, it in enumerate(data)))
+        return self.container(_convert_all((i, self.item, item) for i, item in enumerate(data)))
 
     def dump(self, value: Any) -> Any:
-        items = [self.item.dump(it) for it in value]
+        items = [self.item.dump(item) for item in value]
         return sorted(items, key=str) if isinstance(value, abc.Set) else items
 
 
-class TupleShape(Shape):
+class TupleShape(OptionShape):
     """A tuple of fixed length."""
 
-    def __init__(self, items: Sequence[Shape]) -> None:
+    def __init__(self, items: Sequence[OptionShape]) -> None:
         self.items = items
         self.expected = f"a list of {len(items)} items"
 
@@ -542,15 +544,15 @@ class TupleShape(Shape):
         return tuple(_convert_all(zip(range(len(data)), self.items, data, strict=True)))
 
     def dump(self, value: Any) -> Any:
-        return [shape.dump(it) for shape, it in zip(self.items, value, strict=True)]
+        return [shape.dump(item) for shape, item in zip(self.items, value, strict=True)]
 
 
-class MappingShape(Shape):
+class MappingShape(OptionShape):
     """A mapping whose keys the user chooses. Keys are always strings in a plan."""
 
     expected = "a mapping"
 
-    def __init__(self, key: Shape, value: Shape) -> None:
+    def __init__(self, key: OptionShape, value: OptionShape) -> None:
         self.key = key
         self.value = value
 
@@ -571,7 +573,7 @@ class OptionField(NamedTuple):
     """One field of a struct: its attribute name, its shape, and its default or NODEFAULT."""
 
     name: str
-    shape: Shape
+    shape: OptionShape
     default: Any
 
     @property
@@ -584,7 +586,7 @@ class OptionField(NamedTuple):
         return isinstance(self.shape, MappingShape) and self.default == {}
 
 
-class StructShape(Shape):
+class StructShape(OptionShape):
     """A struct. Its fields are compiled on first use, so a struct may refer to itself."""
 
     expected = "a mapping"
@@ -598,14 +600,14 @@ class StructShape(Shape):
         return _compile_fields(self.cls)[0]
 
     @property
-    def extra(self) -> OptionField | None:
+    def extra_keys_field(self) -> OptionField | None:
         """The `ExtraKeys` field, if there is one."""
         return _compile_fields(self.cls)[1]
 
     def accepts(self, data: object) -> bool:
         return isinstance(data, (Mapping, self.cls))
 
-    def holds(self, value: object) -> bool:
+    def matches_converted(self, value: object) -> bool:
         return isinstance(value, self.cls)
 
     def match_tags(self, data: Mapping[str, Any]) -> list[bool]:
@@ -625,7 +627,7 @@ class StructShape(Shape):
 
     def convert_fields(self, data: Mapping[str, Any]) -> tuple[dict[str, Any], list[OptionError]]:
         """Return the valid fields by attribute name, and the errors of the others."""
-        fields, extra = self.fields, self.extra
+        fields, extra = self.fields, self.extra_keys_field
         values, errors = dict[str, Any](), list[OptionError]()
         for key, value in data.items():
             if key in fields:
@@ -634,9 +636,13 @@ class StructShape(Shape):
                 try:
                     values[fields[key].name] = fields[key].shape.convert(value)
                 except OptionErrors as error:
-                    errors += error.under(key).errors
+                    errors += error.with_path_prefix(key).errors
             elif extra is None:
-                hint = nearest(str(key), set(fields)) if fields else "no keys are allowed here"
+                hint = (
+                    suggest_spelling(str(key), set(fields))
+                    if fields
+                    else "no keys are allowed here"
+                )
                 errors.append(OptionError((key,), f"unknown key: {hint}", OptionCode.UNKNOWN_KEY))
         if name := _compile_fields(self.cls)[2]:
             values[name] = tuple(data)
@@ -671,31 +677,38 @@ class StructShape(Shape):
 
     def dump_fields(self, value: Struct, *, omit_defaults: bool) -> dict[str, Any]:
         """Return the written form of each field."""
-        data = self.extra.shape.dump(getattr(value, self.extra.name)) if self.extra else {}
+        data = (
+            self.extra_keys_field.shape.dump(getattr(value, self.extra_keys_field.name))
+            if self.extra_keys_field
+            else {}
+        )
         for key, option in self.fields.items():
-            held = getattr(value, option.name)
-            is_same_kind = isinstance(held, bool) == isinstance(option.default, bool)  # 0 == False
-            is_default = is_same_kind and held == option.default
-            if held is not UNSET and not (omit_defaults and is_default):
-                data[key] = option.shape.dump(held)
+            field_value = getattr(value, option.name)
+            # 0 == False
+            is_same_kind = isinstance(field_value, bool) == isinstance(option.default, bool)
+            is_default = is_same_kind and field_value == option.default
+            if field_value is not UNSET and not (omit_defaults and is_default):
+                data[key] = option.shape.dump(field_value)
         return dict(data)
 
 
-class UnionShape(Shape):
+class UnionShape(OptionShape):
     """A union. The first member that converts the data wins."""
 
-    def __init__(self, members: Sequence[Shape]) -> None:
+    def __init__(self, members: Sequence[OptionShape]) -> None:
         self.members = members
-        self.expected = _join_alternatives(it.expected for it in members if it is not _NULL)
+        self.expected = _join_alternatives(
+            member.expected for member in members if member is not _NULL_SHAPE
+        )
 
     def accepts(self, data: object) -> bool:
         return any(member.accepts(data) for member in self.members)
 
-    def holds(self, value: object) -> bool:
-        return any(member.holds(value) for member in self.members)
+    def matches_converted(self, value: object) -> bool:
+        return any(member.matches_converted(value) for member in self.members)
 
     def _convert(self, data: Any) -> Any:
-        failures: list[tuple[Shape, OptionErrors]] = []
+        failures: list[tuple[OptionShape, OptionErrors]] = []
         for member in self.members:
             if member.accepts(data):
                 try:
@@ -704,15 +717,15 @@ class UnionShape(Shape):
                     failures.append((member, error))
         if len(failures) == 1:
             raise failures[0][1]
-        structs = [(it, error) for it, error in failures if isinstance(it, StructShape)]
+        structs = [(shape, error) for shape, error in failures if isinstance(shape, StructShape)]
         if structs:
-            raise self._closest_struct(structs, data)
+            raise self._closest_struct_errors(structs, data)
         if isinstance(data, (Mapping, list, tuple)):
             raise min((error for _, error in failures), key=lambda error: len(error.errors))
         raise OptionError((), f"expected {self.expected}, got {describe_value(data)}")
 
     @staticmethod
-    def _closest_struct(
+    def _closest_struct_errors(
         failures: Sequence[tuple[StructShape, OptionErrors]], data: Mapping[str, Any]
     ) -> OptionErrors:
         """Return the errors of the struct that the data resembles most."""
@@ -720,19 +733,29 @@ class UnionShape(Shape):
         has_tag = any(True in shape.match_tags(data) for shape, _ in failures)
         _, error = max(
             failures,
-            key=lambda it: (has_tag and all(it[0].match_tags(data)), it[0].similarity(data)),
+            key=lambda option: (
+                has_tag and all(option[0].match_tags(data)),
+                option[0].similarity(data),
+            ),
         )
-        required = [[k for k, it in s.fields.items() if it.is_required] for s, _ in failures]
-        known = {key for shape, _ in failures for key in shape.fields}
-        selecting = {key for keys in required for key in keys} if all(required) else known
-        is_selected = not selecting.isdisjoint(data) or not (data or all(required))
+        required = [
+            [k for k, option in struct.fields.items() if option.is_required]
+            for struct, _ in failures
+        ]
+        known_keys = {key for shape, _ in failures for key in shape.fields}
+        selecting_keys = {key for keys in required for key in keys} if all(required) else known_keys
+        is_selected = not selecting_keys.isdisjoint(data) or not (data or all(required))
         if len(failures) == 1 or is_selected:
             return error
         # No key selects a member, so the errors of any single member would mislead.
         unknown = [
-            OptionError((key,), f"unknown key: {nearest(str(key), known)}", OptionCode.UNKNOWN_KEY)
+            OptionError(
+                (key,),
+                f"unknown key: {suggest_spelling(str(key), known_keys)}",
+                OptionCode.UNKNOWN_KEY,
+            )
             for key in data
-            if key not in known
+            if key not in known_keys
         ]
         if unknown:
             return OptionErrors(unknown)
@@ -740,7 +763,10 @@ class UnionShape(Shape):
         return OptionError((), f"expected a mapping with {keys}", OptionCode.MISSING_KEY)
 
     def dump(self, value: Any) -> Any:
-        return next((it.dump(value) for it in self.members if it.holds(value)), value)
+        return next(
+            (member.dump(value) for member in self.members if member.matches_converted(value)),
+            value,
+        )
 
 
 def _join_alternatives(texts: Iterable[str]) -> str:
@@ -748,12 +774,12 @@ def _join_alternatives(texts: Iterable[str]) -> str:
     return f"{', '.join(first)} or {last}" if first else last
 
 
-_NULL = PrimitiveShape("null", "null")
-_SIMPLE_SHAPES: dict[Any, Shape] = {
-    Any: Shape(),
-    object: Shape(),
-    None: _NULL,
-    NoneType: _NULL,
+_NULL_SHAPE = PrimitiveShape("null", "null")
+_SIMPLE_SHAPES: dict[Any, OptionShape] = {
+    Any: OptionShape(),
+    object: OptionShape(),
+    None: _NULL_SHAPE,
+    NoneType: _NULL_SHAPE,
     bool: PrimitiveShape("boolean", "true or false"),
     int: PrimitiveShape("integer", "an integer"),
     float: PrimitiveShape("number", "a number"),
@@ -769,22 +795,22 @@ _CONTAINERS: dict[Any, type] = {
 }
 
 
-def shape_of(annotation: Any) -> Shape:
+def compile_shape(annotation: Any) -> OptionShape:
     """Compile an annotation. Raises TypeError if options cannot have that type."""
     origin, args = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
         return _annotated_shape(args[0], args[1:])
     if origin in (Union, UnionType):
-        members = [shape_of(member) for member in args if member is not UnsetType]
+        members = [compile_shape(member) for member in args if member is not UnsetType]
         return members[0] if len(members) == 1 else UnionShape(members)
     if origin is Literal:
         return ChoiceShape(args)
     if origin is tuple and args[-1] is not ...:
-        return TupleShape([shape_of(item) for item in args])
+        return TupleShape([compile_shape(item) for item in args])
     if origin in _CONTAINERS:
-        return ListShape(shape_of(args[0]), _CONTAINERS[origin])
+        return ListShape(compile_shape(args[0]), _CONTAINERS[origin])
     if origin in (dict, Mapping):
-        return MappingShape(shape_of(args[0]), shape_of(args[1]))
+        return MappingShape(compile_shape(args[0]), compile_shape(args[1]))
     if annotation in _SIMPLE_SHAPES:
         return _SIMPLE_SHAPES[annotation]
     if isinstance(annotation, type) and issubclass(annotation, Enum):
@@ -794,14 +820,14 @@ def shape_of(annotation: Any) -> Shape:
     raise TypeError(f"unsupported type for an option: {annotation!r}")
 
 
-def _annotated_shape(base: Any, metadata: Sequence[object]) -> Shape:
-    scalars = [it for it in metadata if isinstance(it, Scalar)]
+def _annotated_shape(base: Any, metadata: Sequence[object]) -> OptionShape:
+    scalars = [item for item in metadata if isinstance(item, ScalarType)]
     if scalars:
-        shape: Shape = ScalarShape(scalars[-1], base)
-    elif Marker.ONE_OR_MANY in metadata:
-        shape = ListShape(shape_of(get_args(base)[0]), tuple, allows_single=True)
+        shape: OptionShape = ScalarShape(scalars[-1], base)
+    elif OptionMarker.ONE_OR_MANY in metadata:
+        shape = ListShape(compile_shape(get_args(base)[0]), tuple, allows_single=True)
     else:
-        shape = shape_of(base)
+        shape = compile_shape(base)
     for meta in metadata:
         if isinstance(meta, Meta):
             shape = ConstrainedShape(shape, meta)
@@ -823,8 +849,8 @@ def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionFi
     for name, key, default in zip(names, cls.__struct_encode_fields__, defaults, strict=True):
         if type(default).__name__ == "Factory":  # How msgspec stores a mutable default.
             default = default.factory()
-        option = OptionField(name, shape_of(hints[name]), default)
-        if Marker.EXTRA_KEYS in getattr(hints[name], "__metadata__", ()):
+        option = OptionField(name, compile_shape(hints[name]), default)
+        if OptionMarker.EXTRA_KEYS in getattr(hints[name], "__metadata__", ()):
             extra = option
         elif hints[name] == KeyOrder:
             key_order = name

@@ -10,35 +10,35 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 
 # Earlier versions were imported under these top-level names.
-OLD_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
-OF_CHECKOUT = ("weaklink.bugs", "weaklink.papers")  # the folders of bench/ that no wheel has
+LEGACY_PACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
+DEV_PACKAGES = ("weaklink.bugs", "weaklink.papers")  # the folders of bench/ that no wheel has
 
 
-def own(where: str) -> Any:
+def import_object(import_path: str) -> Any:
     """What "module:name" names, imported now. Raises UserError that says why that cannot be."""
-    module, _, name = where.partition(":")
+    module, _, name = import_path.partition(":")
     try:
         return getattr(import_module(module), name)
     except ModuleNotFoundError as error:
         hint = "" if module.startswith("weaklink.") else "; PYTHONPATH says where to look"
         if Path(f"{error.name}.py").is_file():
             hint = f"; {error.name}.py is here: put PYTHONPATH=. before the command"
-        elif error.name in OLD_NAMES:
+        elif error.name in LEGACY_PACKAGE_NAMES:
             hint += "; if you meant Weaklink's package, import its public names from `weaklink`"
         raise UserError(f"{error}{hint}", code=ErrorCode.IMPORT_FAILED) from error
     except (ImportError, AttributeError, TypeError, ValueError, SyntaxError) as error:
         raise UserError(str(error), code=ErrorCode.IMPORT_FAILED) from error
 
 
-def of_checkout(name: str) -> Any:
+def import_dev_module(name: str) -> Any:
     """A module of weaklink.bugs or weaklink.papers. Raises UserError where
     weaklink was installed without them."""
     try:
         return import_module(name)
     except ModuleNotFoundError as error:
-        if error.name not in OF_CHECKOUT:
+        if error.name not in DEV_PACKAGES:
             raise
-        what = "planted bugs and papers' measurements come with a checkout of the project only"
+        message = "planted bugs and papers' measurements come with a checkout of the project only"
         raise UserError(
-            f"{what} (pip install -e CHECKOUT)", code=ErrorCode.IMPORT_FAILED
+            f"{message} (pip install -e CHECKOUT)", code=ErrorCode.IMPORT_FAILED
         ) from error

@@ -25,7 +25,7 @@ def add_verbosity_options(command: Any) -> None:
 
 def remove_completion_installer(command: Any) -> None:
     """Remove Typer's --install-completion, which overwrites files in the user's home directory."""
-    command.params = [it for it in command.params if it.name != "install_completion"]
+    command.params = [param for param in command.params if param.name != "install_completion"]
 
 
 def print_version(requested: bool) -> None:
@@ -33,19 +33,19 @@ def print_version(requested: bool) -> None:
     if requested:
         from importlib.metadata import version
 
-        from weaklink.harness.cli.terminal import say
+        from weaklink.harness.cli.terminal import echo
 
-        say(f"weaklink {version('weaklink')}")
+        echo(f"weaklink {version('weaklink')}")
         raise typer.Exit
 
 
-def _set_quiet(given: bool) -> None:
-    if given:
+def _set_quiet(enabled: bool) -> None:
+    if enabled:
         set_quiet(True)
 
 
-def _set_verbose(given: bool) -> None:
-    if given:
+def _set_verbose(enabled: bool) -> None:
+    if enabled:
         log_to_stderr(logging.DEBUG)
 
 

@@ -14,35 +14,35 @@ import tempfile
 from collections.abc import Iterator, Sequence
 
 from weaklink.harness.base.log import log_command
-from weaklink.harness.drivers.live.hosts.child_env import child_environment, private_home
-from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+from weaklink.harness.drivers.live.hosts.child_env import child_environment, private_home_variables
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 
-LIMIT = 5.0  # seconds; some start instead of saying anything
-OPTION = re.compile(r"(?<![\w-])(--?[A-Za-z][\w-]*)")
-LISTENING = ("port", "listen", "bind", "addr", "address")  # the most telling first
-AN_ADDRESS = re.compile(r"(\w+=)?(\w+://)?[\w.-]+:\d{2,5}\b")
+HELP_TIMEOUT_S = 5.0  # seconds; some start instead of saying anything
+OPTION_PATTERN = re.compile(r"(?<![\w-])(--?[A-Za-z][\w-]*)")
+PORT_KEYWORDS = ("port", "listen", "bind", "addr", "address")  # the most telling first
+ADDRESS_PATTERN = re.compile(r"(\w+=)?(\w+://)?[\w.-]+:\d{2,5}\b")
 
 
-def manual(command: Sequence[str]) -> str:
+def read_help_text(command: Sequence[str]) -> str:
     """What the program says of itself when it is asked; "" where it does not."""
-    words = [*itertools.takewhile(lambda word: not word.startswith("-"), command), "--help"]
-    words = [word for word in words if "{" not in word]
-    log_command("local", words)
+    argv = [*itertools.takewhile(lambda arg: not arg.startswith("-"), command), "--help"]
+    argv = [arg for arg in argv if "{" not in arg]
+    log_command("local", argv)
     # A file, because a pipe would stay open as long as any descendant lives.
-    with tempfile.TemporaryFile() as said, ScratchDirectory() as home:
+    with tempfile.TemporaryFile() as output, ScratchDirectory() as home:
         try:
             process = subprocess.Popen(
-                words,
+                argv,
                 stdin=subprocess.DEVNULL,
-                stdout=said,
-                stderr=said,
-                env=child_environment(words, private_home(str(home))),
+                stdout=output,
+                stderr=output,
+                env=child_environment(argv, private_home_variables(str(home))),
                 start_new_session=True,
             )
         except OSError:
             return ""
         try:
-            process.wait(LIMIT)
+            process.wait(HELP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             pass
         finally:
@@ -51,79 +51,89 @@ def manual(command: Sequence[str]) -> str:
             except ProcessLookupError:
                 pass
             process.wait()
-        said.seek(0)
-        return said.read(200_000).decode(errors="replace")
+        output.seek(0)
+        return output.read(200_000).decode(errors="replace")
 
 
-def lines_about(text: str, *words: str) -> list[str]:
+def find_matching_lines(help_text: str, *keywords: str) -> list[str]:
     """Its first lines on this.
 
-    >>> lines_about("-v  be loud\\n-p <num>  port to listen at", "port", "listen")
+    >>> find_matching_lines("-v  be loud\\n-p <num>  port to listen at", "port", "listen")
     ['-p <num>  port to listen at']
     """
-    about = re.compile(rf"(?<![^\W_])(?:{'|'.join(words)})", re.IGNORECASE)
-    return [line.strip() for line in text.splitlines() if about.search(line)][:8]
+    pattern = re.compile(rf"(?<![^\W_])(?:{'|'.join(keywords)})", re.IGNORECASE)
+    return [line.strip() for line in help_text.splitlines() if pattern.search(line)][:8]
 
 
-def takes_port(text: str) -> str:
+def guess_port_option(help_text: str) -> str:
     """The option that a port is given to, with `{client}` in its place; "" where none looks so.
 
-    >>> takes_port("-l, --listen=<addr>  where\\n-p, --port=<num>  TCP port (default: 11211)")
+    >>> guess_port_option("-l, --listen=<addr>  where\\n-p, --port=<num>  TCP port (default: 11211)")
     '--port={client}'
-    >>> takes_port(" -l ADDR   listen on address\\n -p PORT   listen on port")
+    >>> guess_port_option(" -l ADDR   listen on address\\n -p PORT   listen on port")
     '-p {client}'
-    >>> takes_port("--listen-urls 'http://localhost:2379'  List of URLs to listen on.")
+    >>> guess_port_option("--listen-urls 'http://localhost:2379'  List of URLs to listen on.")
     '--listen-urls http://{address}:{client}'
     """
-    found = [
-        (rank, place, _with_value(line, name))
-        for place, line in enumerate(text.splitlines())
-        for name in OPTION.findall(line[:60])
-        if (rank := _rank(name, line)) is not None
+    candidates = [
+        (rank, line_number, _format_port_option(line, name))
+        for line_number, line in enumerate(help_text.splitlines())
+        for name in OPTION_PATTERN.findall(line[:60])
+        if (rank := _rank_port_option(name, line)) is not None
     ]
-    return min(found)[-1] if found else ""
+    return min(candidates)[-1] if candidates else ""
 
 
-def _rank(name: str, line: str) -> tuple[int, int] | None:
+def _rank_port_option(option: str, line: str) -> tuple[int, int] | None:
     """How surely an option is the port's: by its own name, or by what is said of a letter."""
-    own = name.strip("-").lower()
-    if re.search("peer|metric|advertise|admin|debug", own):  # not where clients come
+    bare_name = option.strip("-").lower()
+    if re.search("peer|metric|advertise|admin|debug", bare_name):  # not where clients come
         return None
-    for place, word in enumerate(LISTENING):
-        if own == word:
-            return place, 0
-        if len(own) == 1 and re.search(rf"\b{word}\b", line, re.IGNORECASE) and own == word[0]:
-            return place, 1
-        if word in re.split(r"[-_]", own):
-            return place, 2
+    for index, keyword in enumerate(PORT_KEYWORDS):
+        if bare_name == keyword:
+            return index, 0
+        if (
+            len(bare_name) == 1
+            and re.search(rf"\b{keyword}\b", line, re.IGNORECASE)
+            and bare_name == keyword[0]
+        ):
+            return index, 1
+        if keyword in re.split(r"[-_]", bare_name):
+            return index, 2
     return None
 
 
-def _with_value(line: str, name: str) -> str:
-    joint = "=" if f"{name}=" in line else " "
-    if "port" in name or (len(name) == 2 and re.search(r"\bport\b", line, re.IGNORECASE)):
-        return f"{name}{joint}{{client}}"
+def _format_port_option(line: str, option: str) -> str:
+    separator = "=" if f"{option}=" in line else " "
+    if "port" in option or (len(option) == 2 and re.search(r"\bport\b", line, re.IGNORECASE)):
+        return f"{option}{separator}{{client}}"
     url = re.search(r"\w+://", line)
-    return f"{name}{joint}{url[0] if url else ''}{{address}}:{{client}}"
+    return f"{option}{separator}{url[0] if url else ''}{{address}}:{{client}}"
 
 
-def form_of_peers(text: str, option: str) -> str:
+def guess_peer_format(help_text: str, option: str) -> str:
     """How this option wants other nodes to be written, by the example or default that the help has
     of it, with `{port}` for the port; "" where it has none.
 
-    >>> form_of_peers("--initial-cluster 'default=http://localhost:2380'", "--initial-cluster")
+    >>> guess_peer_format("--initial-cluster 'default=http://localhost:2380'", "--initial-cluster")
     '{node}=http://{address}:{port}'
     """
-    name = re.search(rf"(?<![\w-])--?{re.escape(option.lstrip('-'))}(?![\w-])", text)
-    found = AN_ADDRESS.search(text, name.end(), name.end() + 200) if name else None
-    if found is None:
+    option_match = re.search(rf"(?<![\w-])--?{re.escape(option.lstrip('-'))}(?![\w-])", help_text)
+    example = (
+        ADDRESS_PATTERN.search(help_text, option_match.end(), option_match.end() + 200)
+        if option_match
+        else None
+    )
+    if example is None:
         return ""
-    return f"{'{node}=' if found[1] else ''}{found[2] or ''}{{address}}:{{port}}"
+    return f"{'{node}=' if example[1] else ''}{example[2] or ''}{{address}}:{{port}}"
 
 
-def forms_of_peers(text: str, option: str) -> Iterator[str]:
+def candidate_peer_formats(help_text: str, option: str) -> Iterator[str]:
     """All usual forms, the likeliest first."""
-    usual = [
-        f"{name}{url}{{address}}:{{port}}" for name in ("{node}=", "") for url in ("", "http://")
+    common_formats = [
+        f"{name}{scheme}{{address}}:{{port}}"
+        for name in ("{node}=", "")
+        for scheme in ("", "http://")
     ]
-    yield from dict.fromkeys(filter(None, (form_of_peers(text, option), *usual)))
+    yield from dict.fromkeys(filter(None, (guess_peer_format(help_text, option), *common_formats)))

@@ -12,14 +12,14 @@ from typing import cast
 
 from weaklink.harness.base.crash_report import find_fatal_error
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, shortened
+from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, truncate_middle
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.findings import Code, Finding
-from weaklink.harness.contracts.system import is_own, short_name
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.error_findings import error_finding
-from weaklink.harness.store.run_directory import ask_inside, contents
-from weaklink.harness.store.run_result import Judged, custom_finding
+from weaklink.harness.store.error_findings import error_to_finding
+from weaklink.harness.store.run_directory import ensure_inside, safe_read_bytes
+from weaklink.harness.store.run_result import CheckOutcome, make_custom_finding
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 _LOG_TAIL = re.compile(r"; last lines of .*?: ((?:\n  (?:(?!; node | \(all of it: ).)*)*)")
@@ -45,23 +45,23 @@ _RECORDED_ERRORS = {
 }
 _STOP_TIME = re.compile(r"; the run was stopped there, at [\d.]+ s\Z")
 _SIMULATED_CRASH = re.compile(r"(\S+) ended by itself with (\w+) in (\S+), line \d+(?:: (.*))?")
-_SIMULATOR_COMPLAINT = re.compile(
+_SIMULATOR_ERROR = re.compile(
     r"^time stands still: |list of effects is expected|: expected (?:whole ns|Send, Persist)"
     r"|that its type does not allow"
 )
 _CHECKER_CRASH = re.compile(r"the checker broke: (\w+): ")
 _EXHAUSTED_RESOURCES = {
-    "processor time limit of ": Code.TIME_LIMIT,
-    "wall-clock time limit of ": Code.TIME_LIMIT,
-    "memory limit of ": Code.MEMORY_LIMIT,
-    "the machine has no more memory": Code.OUT_OF_MEMORY,
-    "a worker process ended by itself ": Code.WORKER_CRASHED,
+    "processor time limit of ": FindingCode.TIME_LIMIT,
+    "wall-clock time limit of ": FindingCode.TIME_LIMIT,
+    "memory limit of ": FindingCode.MEMORY_LIMIT,
+    "the machine has no more memory": FindingCode.OUT_OF_MEMORY,
+    "a worker process ended by itself ": FindingCode.WORKER_CRASHED,
 }
 # Findings identify Weaklink's own exceptions by their codes, which version 1 did not record.
-_OWN_EXCEPTIONS = {"UserError", "PlanError", "HistoryError", "WorldError", "InvariantViolated"}
+_WEAKLINK_EXCEPTIONS = {"UserError", "PlanError", "HistoryError", "WorldError", "InvariantViolated"}
 
 
-def recorded_error(record: str, folder: Path) -> ErrorInfo | None:
+def parse_recorded_error(record: str, folder: Path) -> ErrorInfo | None:
     """Return the error that a record describes, if the record and the run's logs determine it."""
     tail = _LOG_TAIL.search(record)
     fields = ErrorFields(log_tail=tail[1] if tail else "")
@@ -89,9 +89,9 @@ def _log_until(tail: str, record: str, folder: Path) -> str:
     if not quoted or not (path := _LOG_PATH.search(record)):
         return ""
     with suppress(OSError, UserError):
-        ask_inside(folder, folder / path[1])
-        lines = contents(folder / path[1]).decode(errors="replace").splitlines()
-        shown = list(map(shortened, lines))
+        ensure_inside(folder, folder / path[1])
+        lines = safe_read_bytes(folder / path[1]).decode(errors="replace").splitlines()
+        shown = list(map(truncate_middle, lines))
         ends = [
             n for n in range(len(quoted), len(lines) + 1) if shown[n - len(quoted) : n] == quoted
         ]
@@ -102,36 +102,44 @@ def _log_until(tail: str, record: str, folder: Path) -> str:
     return ""
 
 
-def recorded_finding(check: str, judged: Judged, plan: Plan, folder: Path) -> Finding | None:
+def parse_recorded_finding(
+    check: str, outcome: CheckOutcome, plan: Plan, folder: Path
+) -> Finding | None:
     """Return the finding of a saved result, if its text alone determines it."""
-    record = judged.cause or judged.headline
+    record = outcome.cause or outcome.headline
     if check == "node-crashes":
-        error = recorded_error(record, folder)
-        return error_finding(error) if error else None
+        error = parse_recorded_error(record, folder)
+        return error_to_finding(error) if error else None
     if check == "invariants":
-        error = _simulation_error(_STOP_TIME.sub("", record), plan)
-        return error_finding(error) if error else None
-    if judged.verdict == Verdict.UNKNOWN and (crash := _CHECKER_CRASH.match(record)):
-        is_own_type = crash[1] in _OWN_EXCEPTIONS
-        return None if is_own_type else Code.CHECKER_CRASHED.finding(record, exception=crash[1])
-    if judged.verdict == Verdict.INVALID and _is_python_property(check, plan):
-        return Code.PROPERTY_FUNCTION_FAILED.finding(record, message=normalize_summary(record))
-    if judged.verdict == Verdict.UNKNOWN:  # Another check need not run out of the same resource.
+        error = _parse_simulation_error(_STOP_TIME.sub("", record), plan)
+        return error_to_finding(error) if error else None
+    if outcome.verdict == Verdict.UNKNOWN and (crash := _CHECKER_CRASH.match(record)):
+        is_weaklink_error = crash[1] in _WEAKLINK_EXCEPTIONS
+        return (
+            None
+            if is_weaklink_error
+            else FindingCode.CHECKER_CRASHED.finding(record, exception=crash[1])
+        )
+    if outcome.verdict == Verdict.INVALID and _is_python_property(check, plan):
+        return FindingCode.PROPERTY_FUNCTION_FAILED.finding(
+            record, message=normalize_summary(record)
+        )
+    if outcome.verdict == Verdict.UNKNOWN:  # Another check need not run out of the same resource.
         for prefix, code in _EXHAUSTED_RESOURCES.items():
             if record.startswith(prefix):
                 return code.finding(record)
-    is_custom = check in {short_name(name) for name in plan.checkers if is_own(name)}
+    is_custom = check in {short_name(name) for name in plan.checkers if is_import_path(name)}
     # Anomalies come from a built-in checker that the user's checker wraps.
-    return custom_finding(record) if is_custom and not judged.anomalies else None
+    return make_custom_finding(record) if is_custom and not outcome.anomalies else None
 
 
 def can_recheck(check: str, plan: Plan) -> bool:
     """Return whether a check can be repeated without the driver and without the user's code."""
-    needs_user_code = is_own(plan.workload.name) or _is_python_property(check, plan)
+    needs_user_code = is_import_path(plan.workload.name) or _is_python_property(check, plan)
     return check not in ("invariants", "node-crashes") and not needs_user_code
 
 
-def record_words(*texts: str) -> tuple[str, ...]:
+def seed_independent_words(*texts: str) -> tuple[str, ...]:
     """Return the words of a record that contain no digit, and so do not vary with the seed."""
     return tuple(word for text in texts for word in text.split() if not re.search(r"\d", word))
 
@@ -140,14 +148,14 @@ def _is_python_property(check: str, plan: Plan) -> bool:
     return any(entry.get("name") == check and entry.get("python") for entry in plan.properties)
 
 
-def _simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
+def _parse_simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
     if crash := _SIMULATED_CRASH.match(record):
         node, exception, function, output = crash.groups("")
-        if exception in _OWN_EXCEPTIONS:
+        if exception in _WEAKLINK_EXCEPTIONS:
             return None
         fields = ErrorFields(node=node, exception=exception, function=function, output=output)
         return ErrorInfo(ErrorCode.NODE_CRASHED, record, fields)
-    if is_own(plan.system.name) and not _SIMULATOR_COMPLAINT.search(record):
+    if is_import_path(plan.system.name) and not _SIMULATOR_ERROR.search(record):
         return ErrorInfo(ErrorCode.INVARIANT_VIOLATED, record)
     return None
 
@@ -168,25 +176,27 @@ def is_same_failure(
         aborted: Whether an error ended the run. Only then does the same message count.
     """
     identity = {name: str(value) for name, value in finding.identity.items()}
-    if finding.code == Code.CUSTOM:
+    if finding.code == FindingCode.CUSTOM:
         return identity.get("message", "") == normalize_summary(record)
-    names_own_type = any(name in record for name in _OWN_EXCEPTIONS)
-    if names_own_type and identity.get("exception") in set(ErrorCode):
+    names_weaklink_error = any(name in record for name in _WEAKLINK_EXCEPTIONS)
+    if names_weaklink_error and identity.get("exception") in set(ErrorCode):
         del identity["exception"]
-    names = [identity[name] in record for name in ("exception", "service") if name in identity]
+    name_matches = [
+        identity[name] in record for name in ("exception", "service") if name in identity
+    ]
     if "function" in identity:
-        names.append(f", in {identity['function'].rpartition('.')[2]}\n" in traceback)
-    texts = [
+        name_matches.append(f", in {identity['function'].rpartition('.')[2]}\n" in traceback)
+    text_matches = [
         _contains_normalized(record, identity[name])
         for name in ("output", "message", "found", "program")
         if name in identity
     ]
     if tail := _LOG_TAIL.search(record):
-        texts.append(_last_line(tail[1]) == _last_line(finding.details.get("log_tail", "")))
-    words = record_words(finding.message)
-    same_message = aborted and words == record_words(record.partition(" (all of it: ")[0])
-    is_confirmed = same_history or same_message or bool(texts) or "function" in identity
-    return all(names + texts) and is_confirmed
+        text_matches.append(_last_line(tail[1]) == _last_line(finding.details.get("log_tail", "")))
+    words = seed_independent_words(finding.message)
+    same_message = aborted and words == seed_independent_words(record.partition(" (all of it: ")[0])
+    is_confirmed = same_history or same_message or bool(text_matches) or "function" in identity
+    return all(name_matches + text_matches) and is_confirmed
 
 
 def _contains_normalized(record: str, normalized: str) -> bool:

@@ -19,7 +19,12 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from weaklink.harness.base import hash_seed
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_STOPPED, EXIT_UNREAD, EXIT_USAGE
+from weaklink.harness.base.exit_codes import (
+    EXIT_BROKEN_PIPE,
+    EXIT_ERROR,
+    EXIT_INTERRUPTED,
+    EXIT_USAGE,
+)
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet
 from weaklink.harness.cli.global_options import (
     add_verbosity_options,
@@ -28,9 +33,9 @@ from weaklink.harness.cli.global_options import (
 )
 
 # Errors that are no bug of ours.
-OF_THE_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 # Commands that may simulate code of the user's own.
-SIMULATING = frozenset({"run", "chaos", "explore", "doubt", "shrink", "replay"})
+SIMULATING_COMMANDS = frozenset({"run", "chaos", "explore", "doubt", "shrink", "replay"})
 COMPLETION_VARIABLE = "_WEAKLINK_COMPLETE"  # set by the completion script of the shell
 
 app = typer.Typer(
@@ -42,14 +47,14 @@ app = typer.Typer(
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
 
-Plans = Annotated[
+PlansArgument = Annotated[
     list[str], typer.Argument(metavar="PLAN...", help="files, folders, or names of plans")
 ]
-Run = Annotated[str, typer.Argument(metavar="RUN", help="a run's folder, or `latest`")]
-Driver = Annotated[
+RunArgument = Annotated[str, typer.Argument(metavar="RUN", help="a run's folder, or `latest`")]
+DriverOption = Annotated[
     str | None, typer.Option(help="sim (simulated) or live (real processes)", metavar="sim|live")
 ]
-Hosts = Annotated[
+HostsOption = Annotated[
     str | None,
     typer.Option(
         help="where live nodes run: on this machine, each in a network namespace of its own, or on "
@@ -57,35 +62,37 @@ Hosts = Annotated[
         metavar="local|namespaces|ssh://user@host:port,...",
     ),
 ]
-Seed = Annotated[int | None, typer.Option(help="the first seed; the plan's own otherwise")]
-FreshSeed = Annotated[
+SeedOption = Annotated[int | None, typer.Option(help="the first seed; the plan's own otherwise")]
+RandomSeedOption = Annotated[
     int | None,
     typer.Option(
         help="the first seed; otherwise it is random, and earlier failures are tried first"
     ),
 ]
-Budget = Annotated[str, typer.Option(help="how long to go on, such as 60s or 30m")]
-TimeLimit = Annotated[str | None, typer.Option(help="how long clients go on, such as 20s or 2m")]
-Sets = Annotated[
+MaxTimeOption = Annotated[str, typer.Option(help="how long to go on, such as 60s or 30m")]
+TimeLimitOption = Annotated[
+    str | None, typer.Option(help="how long clients go on, such as 20s or 2m")
+]
+SetOption = Annotated[
     list[str] | None,
     typer.Option("--set", metavar="KEY=VALUE", help="change the plan: --set system.bug=x"),
 ]
-Results = Annotated[Path, typer.Option(help="where runs are kept")]
-Json = Annotated[bool, typer.Option("--json", help="one JSON object a line")]
-Jobs = Annotated[
+ResultsDirOption = Annotated[Path, typer.Option(help="where runs are kept")]
+JsonOption = Annotated[bool, typer.Option("--json", help="one JSON object a line")]
+JobsOption = Annotated[
     int | None,
     typer.Option(min=1, help="runs at a time; simulated ones on all processors otherwise"),
 ]
-Shard = Annotated[
+ShardOption = Annotated[
     str, typer.Option(metavar="K/N", help="the Kth of N parts, for machines that share the work")
 ]
-Cluster = Annotated[
+DaskSchedulerOption = Annotated[
     str,
     typer.Option(
         metavar="ADDRESS", help="have a Dask cluster do the runs: its scheduler's address"
     ),
 ]
-JUnit = Annotated[Path | None, typer.Option("--junit", help="write JUnit XML for CI")]
+JUnitXmlOption = Annotated[Path | None, typer.Option("--junit", help="write JUnit XML for CI")]
 
 
 @app.callback()
@@ -102,54 +109,66 @@ def _global_options(
 
 @app.command()
 def run(
-    plans: Plans,
-    driver: Driver = None,
-    hosts: Hosts = None,
-    seed: Seed = None,
-    time_limit: TimeLimit = None,
+    plans: PlansArgument,
+    driver: DriverOption = None,
+    hosts: HostsOption = None,
+    seed: SeedOption = None,
+    time_limit: TimeLimitOption = None,
     test_count: Annotated[
         int | None, typer.Option(help="how often, with seeds seed, seed+1, ...")
     ] = None,
-    set_: Sets = None,
-    jobs: Jobs = None,
-    shard: Shard = "",
-    cluster: Cluster = "",
-    results: Results = Path("results"),
-    json: Json = False,
-    junit: JUnit = None,
+    set_: SetOption = None,
+    jobs: JobsOption = None,
+    shard: ShardOption = "",
+    cluster: DaskSchedulerOption = "",
+    results: ResultsDirOption = Path("results"),
+    json: JsonOption = False,
+    junit: JUnitXmlOption = None,
 ) -> int:
     """Run plans and say whether each came out as it expects."""
     from weaklink.harness.cli.commands import run as commands
-    from weaklink.harness.cli.execution import Hands
-    from weaklink.harness.runner.plan_loader import Flags
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    flags = Flags(driver, seed, time_limit, test_count, tuple(set_ or ()), results, hosts)
-    return commands.run(plans, flags, json=json, report=junit, hands=Hands(jobs, shard, cluster))
+    overrides = PlanOverrides(
+        driver, seed, time_limit, test_count, tuple(set_ or ()), results, hosts
+    )
+    return commands.run_plans(
+        plans,
+        overrides,
+        as_json=json,
+        junit_path=junit,
+        executor=ExecutorConfig(jobs, shard, cluster),
+    )
 
 
 @app.command()
 def chaos(
-    plans: Plans,
-    budget: Budget = "60s",
-    junit: JUnit = None,
-    driver: Driver = None,
-    hosts: Hosts = None,
-    seed: FreshSeed = None,
-    time_limit: TimeLimit = None,
-    set_: Sets = None,
-    jobs: Jobs = None,
-    shard: Shard = "",
-    cluster: Cluster = "",
-    results: Results = Path("results"),
+    plans: PlansArgument,
+    budget: MaxTimeOption = "60s",
+    junit: JUnitXmlOption = None,
+    driver: DriverOption = None,
+    hosts: HostsOption = None,
+    seed: RandomSeedOption = None,
+    time_limit: TimeLimitOption = None,
+    set_: SetOption = None,
+    jobs: JobsOption = None,
+    shard: ShardOption = "",
+    cluster: DaskSchedulerOption = "",
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """Run plans with fresh seeds until the budget is spent; keep and draw what fails."""
     from weaklink.harness.cli.commands import fuzz as commands
-    from weaklink.harness.cli.execution import Hands
-    from weaklink.harness.runner.plan_loader import Flags
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    flags = Flags(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
-    return commands.chaos(
-        plans, flags, budget=budget, report=junit, hands=Hands(jobs, shard, cluster)
+    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
+    return commands.run_chaos(
+        plans,
+        overrides,
+        max_time=budget,
+        junit_path=junit,
+        executor=ExecutorConfig(jobs, shard, cluster),
     )
 
 
@@ -158,43 +177,47 @@ def explore(
     names: Annotated[
         list[str], typer.Argument(metavar="SYSTEM|PLAN...", help="craq, raft, etcd ...; or plans")
     ],
-    budget: Budget = "60s",
-    junit: JUnit = None,
-    driver: Driver = None,
-    hosts: Hosts = None,
-    seed: FreshSeed = None,
-    time_limit: TimeLimit = None,
-    set_: Sets = None,
-    jobs: Jobs = None,
-    shard: Shard = "",
-    cluster: Cluster = "",
-    results: Results = Path("results"),
+    budget: MaxTimeOption = "60s",
+    junit: JUnitXmlOption = None,
+    driver: DriverOption = None,
+    hosts: HostsOption = None,
+    seed: RandomSeedOption = None,
+    time_limit: TimeLimitOption = None,
+    set_: SetOption = None,
+    jobs: JobsOption = None,
+    shard: ShardOption = "",
+    cluster: DaskSchedulerOption = "",
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """Run plans that are drawn, each only once: other faults, nodes, clocks and readers each time.
 
     They are drawn from the plans given, or from all of a system's: those say what it promises.
     """
     from weaklink.harness.cli.commands import fuzz as commands
-    from weaklink.harness.cli.execution import Hands
-    from weaklink.harness.runner.plan_loader import Flags
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    flags = Flags(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
-    return commands.explore(
-        names, flags, budget=budget, report=junit, hands=Hands(jobs, shard, cluster)
+    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
+    return commands.run_fuzz(
+        names,
+        overrides,
+        max_time=budget,
+        junit_path=junit,
+        executor=ExecutorConfig(jobs, shard, cluster),
     )
 
 
 @app.command()
 def doubt(
-    plans: Plans,
+    plans: PlansArgument,
     seeds: Annotated[int, typer.Option(min=1, help="runs for each lie")] = 10,
-    driver: Driver = None,
-    hosts: Hosts = None,
-    seed: Seed = None,
-    time_limit: TimeLimit = None,
-    set_: Sets = None,
-    jobs: Jobs = None,
-    results: Results = Path("results"),
+    driver: DriverOption = None,
+    hosts: HostsOption = None,
+    seed: SeedOption = None,
+    time_limit: TimeLimitOption = None,
+    set_: SetOption = None,
+    jobs: JobsOption = None,
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """Would this plan notice? Lie on the system's behalf, once in a run, and say what was missed.
 
@@ -202,11 +225,13 @@ def doubt(
     transaction is shown, or a node comes back without its data. Nothing of these runs is kept.
     """
     from weaklink.harness.cli.commands import mutate as commands
-    from weaklink.harness.cli.execution import Hands
-    from weaklink.harness.runner.plan_loader import Flags
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    flags = Flags(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
-    return commands.doubt(plans, flags, seeds=seeds, hands=Hands(jobs))
+    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
+    return commands.run_mutation_tests(
+        plans, overrides, runs_per_mutation=seeds, executor=ExecutorConfig(jobs)
+    )
 
 
 @app.command()
@@ -299,7 +324,7 @@ def check(
             "says nothing of the value",
         ),
     ] = False,
-    json: Json = False,
+    json: JsonOption = False,
 ) -> int:
     """Judge recorded histories, of this tool or of others.
 
@@ -323,8 +348,8 @@ def check(
                 "--cas-mismatch": cas_mismatch or None,
             }
         )
-        return commands.check_folders(histories, time_limit, memory_limit, json=json)
-    how = commands.terms(
+        return commands.check_directories(histories, time_limit, memory_limit, as_json=json)
+    options = commands.parse_check_options(
         model,
         time_limit,
         memory_limit,
@@ -335,24 +360,24 @@ def check(
         unique,
         cas_mismatch,
         level,
-        initial=initial,
-        allow=allow,
+        initial_value=initial,
+        allowed_anomalies=allow,
         columns=columns,
     )
-    return commands.check(histories, how, json=json, pictures=pictures)
+    return commands.check_files(histories, options, as_json=json, plot_dir=pictures)
 
 
 @app.command()
-def report(run: Run) -> int:
+def report(run: RunArgument) -> int:
     """Draw a run's report again from its history."""
     from weaklink.harness.cli.commands import report as commands
 
-    return commands.redraw(run)
+    return commands.regenerate_report(run)
 
 
 @app.command()
 def github(
-    results: Results = Path("results"),
+    results: ResultsDirOption = Path("results"),
     pictures: Annotated[
         bool, typer.Option("--pictures", help="show pictures: they become a commit on no branch")
     ] = False,
@@ -361,44 +386,44 @@ def github(
     """Tell a GitHub job what the last night found: its summary, annotations and issues."""
     from weaklink.harness.cli.commands import github as commands
 
-    return commands.github(results, pictures=pictures, issues=issues)
+    return commands.publish_to_github(results, upload_images=pictures, file_issues=issues)
 
 
 @app.command()
-def validate(plans: Plans, driver: Driver = None, set_: Sets = None) -> int:
+def validate(plans: PlansArgument, driver: DriverOption = None, set_: SetOption = None) -> int:
     """Look for mistakes in plans, without running them."""
     from weaklink.harness.cli.commands import list_plans
-    from weaklink.harness.runner.plan_loader import Flags
+    from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    list_plans.validate(plans, Flags(driver, sets=tuple(set_ or ())))
+    list_plans.validate_plans(plans, PlanOverrides(driver, set_options=tuple(set_ or ())))
     return 0
 
 
 @app.command()
 def schema() -> int:
     """Print the JSON Schema of plans, for completion and checking in editors."""
-    from weaklink.harness.cli.terminal import say
+    from weaklink.harness.cli.terminal import echo
     from weaklink.harness.runner.plan_schema import format_plan_schema
 
-    say(format_plan_schema())
+    echo(format_plan_schema())
     return 0
 
 
 @app.command()
 def shrink(
-    run: Run,
+    run: RunArgument,
     budget: Annotated[str, typer.Option(help="how long to go on, such as 60s")] = "60s",
-    results: Results = Path("results"),
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """Make the plan of a run smaller, as long as what was wrong stays wrong."""
     from weaklink.harness.cli.commands import shrink as commands
 
-    return commands.shrink(run, budget=budget, results=results)
+    return commands.run_shrink(run, max_time=budget, results_dir=results)
 
 
 @app.command()
 def replay(
-    run: Run,
+    run: RunArgument,
     results: Annotated[
         Path | None,
         typer.Option(
@@ -413,7 +438,7 @@ def replay(
     """Run a kept run again, with its seed; a simulated one must give the same history."""
     from weaklink.harness.cli.commands import run as commands
 
-    return commands.replay(run, results, debug, at)
+    return commands.replay_run(run, results, debug, at)
 
 
 @app.command()
@@ -440,7 +465,7 @@ def bugs(
     list_: Annotated[
         bool, typer.Option("--list", help="say which there are, and run none")
     ] = False,
-    results: Results = Path("results"),
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """Hunt a system's planted bugs in the simulator: which are caught, by what, how soon.
 
@@ -448,24 +473,24 @@ def bugs(
     over is made ten times, others three times; "seeds" is the median. What was done is kept, so
     that a hunt that was stopped goes on. Takes a checkout of the project.
     """
-    from weaklink.harness.base.plugins import of_checkout
+    from weaklink.harness.base.plugins import import_dev_module
 
-    commands = of_checkout("weaklink.bugs.command")
+    commands = import_dev_module("weaklink.bugs.cli")
 
     if list_:
         return int(commands.list_bugs(system))
-    code = commands.bugs(
+    exit_code = commands.bugs(
         system,
         only or [],
         seeds=seeds,
         correct=correct,
         jobs=jobs,
         results=results,
-        table=table,
+        table_path=table,
         explores=explore,
         from_outside=outside,
     )
-    return int(code)
+    return int(exit_code)
 
 
 @app.command()
@@ -484,7 +509,7 @@ def claims(
     list_: Annotated[
         bool, typer.Option("--list", help="say which there are, and measure none")
     ] = False,
-    results: Results = Path("results"),
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """Measure what the lectures and papers claim of the systems: the paper's figure beside ours.
 
@@ -493,13 +518,15 @@ def claims(
     kept in results/claims/. 0 if every row holds, 1 if one does not, 255 if one broke.
     Takes a checkout of the project.
     """
-    from weaklink.harness.base.plugins import of_checkout
+    from weaklink.harness.base.plugins import import_dev_module
 
-    commands = of_checkout("weaklink.papers.command")
+    commands = import_dev_module("weaklink.papers.cli")
 
     if list_:
         return int(commands.list_claims())
-    return int(commands.claims(names or [], live=live, jobs=jobs, results=results, table=table))
+    return int(
+        commands.claims(names or [], live=live, jobs=jobs, results=results, table_path=table)
+    )
 
 
 @app.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -510,7 +537,7 @@ def new(
             metavar="COMMAND [WORD]...", help="such as: ./kvd --port {client} --peers {peers}"
         ),
     ],
-    results: Results = Path("results"),
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """Put a program of your own under test: write its plan, and try it.
 
@@ -520,10 +547,10 @@ def new(
     """
     from weaklink.harness.drivers.live.hosts import unshare
 
-    unshare.take_rights()  # before there are threads
+    unshare.enter_user_namespace()  # before there are threads
     from weaklink.harness.cli.commands import init as commands
 
-    return commands.new(command, results)
+    return commands.init_plan(command, results)
 
 
 @app.command()
@@ -531,16 +558,16 @@ def known(
     name: Annotated[
         str, typer.Argument(metavar="[NAME]", help="a finding, or a database; lists all otherwise")
     ] = "",
-    results: Results = Path("results"),
+    results: ResultsDirOption = Path("results"),
 ) -> int:
     """See for yourself what is known to go wrong in real databases.
 
     Says what it installs before it does.
     """
     from weaklink.harness.cli.commands import demo as commands
-    from weaklink.harness.runner.plan_loader import Flags
+    from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    return commands.known(name, Flags(results=results))
+    return commands.run_demo(name, PlanOverrides(results_dir=results))
 
 
 @app.command()
@@ -560,7 +587,7 @@ def shell(
             "--set", metavar="KEY=VALUE", help="the system's: --set system.session_timeout=5s"
         ),
     ] = None,
-    hosts: Hosts = None,
+    hosts: HostsOption = None,
 ) -> int:
     """Start a system and talk to it: read, write, kill nodes, cut links, and see what they answer.
 
@@ -568,10 +595,10 @@ def shell(
     """
     from weaklink.harness.drivers.live.hosts import unshare
 
-    unshare.take_rights()  # before there are threads
+    unshare.enter_user_namespace()  # before there are threads
     from weaklink.harness.cli.commands import shell as commands
 
-    return commands.shell(system, nodes=nodes, sets=set_ or [], hosts=hosts)
+    return commands.run_shell(system, node_count=nodes, set_options=set_ or [], hosts=hosts)
 
 
 @app.command()
@@ -588,19 +615,19 @@ def doctor(
             help="how to log in: --set driver_options.identity=FILE",
         ),
     ] = None,
-    json: Json = False,
+    json: JsonOption = False,
 ) -> int:
     """What this machine can do: hosts, faults, databases; and how to get what is missing."""
     from weaklink.harness.cli.commands import doctor as commands
 
-    return commands.doctor(hosts or [], sets=set_ or [], json=json)
+    return commands.report_host_capabilities(hosts or [], set_options=set_ or [], as_json=json)
 
 
-maelstrom = typer.Typer(no_args_is_help=True, rich_markup_mode=None)
-app.add_typer(maelstrom, name="maelstrom", help="Test programs written for Maelstrom.")
+maelstrom_app = typer.Typer(no_args_is_help=True, rich_markup_mode=None)
+app.add_typer(maelstrom_app, name="maelstrom", help="Test programs written for Maelstrom.")
 
 
-@maelstrom.command("test")
+@maelstrom_app.command("test")
 def maelstrom_test(
     bin: Annotated[str, typer.Option(metavar="FILE", help="the program that is a node")],
     args: Annotated[
@@ -668,21 +695,23 @@ def maelstrom_test(
     log_net_recv: Annotated[bool, typer.Option("--log-net-recv", help="the same")] = False,
     test_count: Annotated[int, typer.Option(min=1, help="how often")] = 1,
     seed: Annotated[int, typer.Option(help="the first seed")] = 0,
-    results: Results = Path("results"),
-    json: Json = False,
+    results: ResultsDirOption = Path("results"),
+    json: JsonOption = False,
 ) -> int:
     """Run a program's nodes under a workload and faults, and judge what clients saw.
 
     The flags are Maelstrom's: docs/how-to/maelstrom.md.
     """
-    given = {name: value for name, value in locals().items() if name != "json"}
+    flags = {name: value for name, value in locals().items() if name != "json"}
     from weaklink.harness.cli.commands import maelstrom as commands
 
-    return commands.carry_out(commands.Flags(**{**given, "args": tuple(args or ())}), json=json)
+    return commands.run_maelstrom_test(
+        commands.MaelstromFlags(**{**flags, "args": tuple(args or ())}), as_json=json
+    )
 
 
 @app.command("list")
-def list_(
+def list_command(
     plans: Annotated[
         Path | None, typer.Option(help="a folder of plans; ./plans and the bundled ones otherwise")
     ] = None,
@@ -700,42 +729,42 @@ _UsageError: Any = typer.BadParameter.__mro__[2]
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command; its exit code. Every kind of failure ends here."""
-    name = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
-    if arguments is None and name in SIMULATING:
-        hash_seed.start_again()
-    before, log_level = _listen(), LOGGER.level
+    command_name = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
+    if arguments is None and command_name in SIMULATING_COMMANDS:
+        hash_seed.reexec_with_fixed_hash_seed()
+    old_handlers, log_level = _install_signal_handlers(), LOGGER.level
     try:
-        return _run(arguments)
+        return _invoke_command(arguments)
     finally:
         set_quiet(False)
         if LOGGER.level != log_level:
             log_to_stderr(logging.NOTSET)
             LOGGER.setLevel(log_level)
-        for number, handler in before.items():
-            signal.signal(number, handler)
+        for signum, handler in old_handlers.items():
+            signal.signal(signum, handler)
 
 
-def _listen() -> dict[signal.Signals, Any]:
+def _install_signal_handlers() -> dict[signal.Signals, Any]:
     """Let SIGINT, SIGTERM and a closed terminal stop the command; what was there before.
 
     A shell starts background jobs with SIGINT ignored, and `kill -INT` is to stop those too; what
     runs under nohup is to go on.
     """
-    numbers = [signal.SIGINT, signal.SIGTERM]
+    signals = [signal.SIGINT, signal.SIGTERM]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        numbers.append(signal.SIGHUP)
-    return {number: signal.signal(number, _stop) for number in numbers}
+        signals.append(signal.SIGHUP)
+    return {signum: signal.signal(signum, _raise_interrupt) for signum in signals}
 
 
-def _run(arguments: Sequence[str] | None) -> int:
+def _invoke_command(arguments: Sequence[str] | None) -> int:
     from typer.main import get_command
 
     from weaklink.harness.base.errors import UserError, WeaklinkError
 
-    words = list(sys.argv[1:] if arguments is None else arguments)
-    wants_json = "--json" in words  # The parser consumes `words`.
+    argv = list(sys.argv[1:] if arguments is None else arguments)
+    wants_json = "--json" in argv  # The parser consumes `words`.
     try:
-        _ask_for_surroundings()
+        _check_stdio_and_cwd()
         # Not `app(...)`, which turns Ctrl-C into a bare exit code and loses what was kept.
         command = get_command(app)
         add_verbosity_options(command)
@@ -745,65 +774,65 @@ def _run(arguments: Sequence[str] | None) -> int:
 
             return shell_complete(command, {}, "weaklink", COMPLETION_VARIABLE, instruction)
         try:
-            context = command.make_context("weaklink", words)
-        except SystemExit as end:  # --show-completion ends this way
-            return int(end.code or 0)
+            context = command.make_context("weaklink", argv)
+        except SystemExit as exit_request:  # --show-completion ends this way
+            return int(exit_request.code or 0)
         with context:
-            from weaklink.checker.base.budget import tell_compiling
+            from weaklink.checker.base.budget import set_compile_listener
             from weaklink.harness.cli.terminal import print_plan_warnings
 
-            tell_compiling(_say_compiling)
+            set_compile_listener(_announce_compilation)
             with print_plan_warnings():
-                code = command.invoke(context)
+                result = command.invoke(context)
         sys.stdout.flush()
-        return code if isinstance(code, int) else 0
-    except typer.Exit as end:
-        return end.exit_code
+        return result if isinstance(result, int) else 0
+    except typer.Exit as exit_request:
+        return exit_request.exit_code
     except _UsageError as error:
         if wants_json:
             _print_json_error(UserError(error.format_message()), EXIT_USAGE)
-        shown = io.StringIO()
-        error.show(shown)
-        return _say(shown.getvalue().rstrip("\n"), EXIT_USAGE)
+        buffer = io.StringIO()
+        error.show(buffer)
+        return _print_error(buffer.getvalue().rstrip("\n"), EXIT_USAGE)
     except WeaklinkError as error:
-        exit_code = EXIT_USAGE if isinstance(error, UserError) else EXIT_BROKEN
+        exit_code = EXIT_USAGE if isinstance(error, UserError) else EXIT_ERROR
         if wants_json:
             _print_json_error(error, exit_code)
-        return _say(str(error), exit_code)
+        return _print_error(str(error), exit_code)
     except (KeyboardInterrupt, typer.Abort) as error:
-        return _say(_stopped(error), EXIT_STOPPED)
+        return _print_error(_format_interrupt(error), EXIT_INTERRUPTED)
     except BrokenPipeError:  # `weaklink list | head`
         sys.stdout = None
-        return EXIT_UNREAD
+        return EXIT_BROKEN_PIPE
     except (Exception, SystemExit) as error:  # code of the user's own may want to exit
-        if isinstance(error, OSError) and error.errno in OF_THE_MACHINE:
+        if isinstance(error, OSError) and error.errno in RESOURCE_ERRNOS:
             sys.stdout = None  # it may be where there is no room
-            where = f"{error.filename}: " if error.filename else ""
-            return _say(f"{where}{error.strerror}", EXIT_BROKEN)
+            prefix = f"{error.filename}: " if error.filename else ""
+            return _print_error(f"{prefix}{error.strerror}", EXIT_ERROR)
         if wants_json:
-            _print_json_error(error, EXIT_BROKEN)
-        return _say(_broke(error), EXIT_BROKEN)
+            _print_json_error(error, EXIT_ERROR)
+        return _print_error(_report_internal_error(error), EXIT_ERROR)
 
 
 def _print_json_error(error: BaseException, exit_code: int) -> None:
     from weaklink.harness.base.errors import PlanError, describe_exception
-    from weaklink.harness.cli.terminal import say_json
+    from weaklink.harness.cli.terminal import echo_json
 
     document: dict[str, object] = {"error": describe_exception(error), "exit": exit_code}
     if isinstance(error, PlanError):
         document["issues"] = [
             issue._asdict() | {"location": issue.location._asdict()} for issue in error.issues
         ]
-    say_json(document)
+    echo_json(document)
 
 
-def _ask_for_surroundings() -> None:
+def _check_stdio_and_cwd() -> None:
     """Raises UserError where nobody hears what is said, or the folder that we are in is gone."""
     from weaklink.harness.base.errors import UserError
 
-    for number in range(3):  # else the next file that is opened would be taken for one of these
+    for fd in range(3):  # else the next file that is opened would be taken for one of these
         try:
-            os.fstat(number)
+            os.fstat(fd)
         except OSError:
             os.open(os.devnull, os.O_RDWR)
     if sys.stderr is None:
@@ -817,25 +846,25 @@ def _ask_for_surroundings() -> None:
 
 
 @cache
-def _say_compiling(is_on: bool) -> None:
+def _announce_compilation(is_compiling: bool) -> None:
     """Compiling is no time of any check, but the user waits: up to half a minute, once."""
-    if is_on and sys.stderr.isatty() and not is_quiet():
-        _say("compiling the checker's kernels, once on this machine ...", 0)
+    if is_compiling and sys.stderr.isatty() and not is_quiet():
+        _print_error("compiling the checker's kernels, once on this machine ...", 0)
 
 
-def _say(text: str, code: int) -> int:
-    from weaklink.harness.cli.terminal import say
+def _print_error(message: str, exit_code: int) -> int:
+    from weaklink.harness.cli.terminal import echo
 
-    say(text, err=True)
-    return code
+    echo(message, err=True)
+    return exit_code
 
 
-def _stop(*_: object) -> NoReturn:
+def _raise_interrupt(*_: object) -> NoReturn:
     """Every way to be stopped is that of Ctrl-C, so that everything is healed and reaped."""
     raise KeyboardInterrupt
 
 
-def _stopped(error: BaseException) -> str:
+def _format_interrupt(error: BaseException) -> str:
     """The message for an interrupted command: "stopped", then the notes on the exception."""
     cause: BaseException | None = error
     notes: list[str] = []
@@ -845,13 +874,13 @@ def _stopped(error: BaseException) -> str:
     return "; ".join(["stopped", *notes])
 
 
-def _broke(error: BaseException) -> str:
+def _report_internal_error(error: BaseException) -> str:
     """A bug of ours: one line here, everything in weaklink.log."""
-    from weaklink.harness.cli.terminal import one_line, write_traceback
+    from weaklink.harness.cli.terminal import format_exception_line, write_traceback
 
-    log = write_traceback(Path("results"))
-    where = f" (all of it: {log})" if log else ""
-    return f"weaklink broke: {one_line(error)}{where}"
+    log_path = write_traceback(Path("results"))
+    suffix = f" (all of it: {log_path})" if log_path else ""
+    return f"weaklink broke: {format_exception_line(error)}{suffix}"
 
 
 if __name__ == "__main__":

@@ -10,147 +10,151 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.contracts.nemesis import kind_of
-from weaklink.harness.history.formatting import clean
+from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 from weaklink.harness.plan.schema import Plan
 
 if TYPE_CHECKING:
-    from weaklink.harness.contracts.driver import Status
+    from weaklink.harness.contracts.driver import DriverStatus
 
-LINE_EVERY = 5.0  # seconds between two lines in a pipe
-BAR_AFTER = 0.3  # seconds before there is a bar of keys
+LINE_INTERVAL_S = 5.0  # seconds between two lines in a pipe
+BAR_DELAY_S = 0.3  # seconds before there is a bar of keys
 
 
-class Tally:
+class RunProgress:
     """How many operations ended how, and which faults are in force; fed with a growing list."""
 
     def __init__(self) -> None:
         self.counts = {OK: 0, FAIL: 0, INFO: 0}
-        self._seen = 0
-        self._open: set[str] = set()  # nemesis ops asked for and not yet done
-        self._faults: dict[tuple[str, str], str] = {}
+        self._next_index = 0
+        self._pending_faults: set[str] = set()  # nemesis ops asked for and not yet done
+        self._active_faults: dict[tuple[str, str], str] = {}
 
-    def feed(self, ops: Sequence[Op]) -> None:
+    def update(self, ops: Sequence[Op]) -> None:
         """Count the ops that are new since the last call."""
-        for op in ops[self._seen :]:
+        for op in ops[self._next_index :]:
             if op.process == "nemesis":
-                self._fault(op)
+                self._track_fault(op)
             elif op.type != INVOKE and isinstance(op.process, int):
                 self.counts[op.type] += 1
-        self._seen = len(ops)
+        self._next_index = len(ops)
 
-    def _fault(self, op: Op) -> None:
-        if op.f not in self._open:
-            self._open.add(op.f)
+    def _track_fault(self, op: Op) -> None:
+        if op.f not in self._pending_faults:
+            self._pending_faults.add(op.f)
             return
-        self._open.discard(op.f)
-        kind = kind_of(op.f)
+        self._pending_faults.discard(op.f)
+        kind = find_fault_kind(op.f)
         if kind is None:
             return
         report = op.value if isinstance(op.value, dict) else {}
-        name = (kind.name, str(report.get("package", "")))
-        if op.f in kind.ends:
-            self._faults.pop(name, None)
+        key = (kind.name, str(report.get("package", "")))
+        if op.f in kind.end_ops:
+            self._active_faults.pop(key, None)
         elif report.get("state") != "skipped":
             targets = " ".join(str(node) for node in report.get("targets", ()))
-            self._faults[name] = f"{kind.name} {report.get('shape') or targets}".strip()
+            self._active_faults[key] = f"{kind.name} {report.get('shape') or targets}".strip()
 
     @property
-    def faults(self) -> str:
+    def faults_text(self) -> str:
         """The faults in force, in words; "none" where there is none."""
-        return ", ".join(self._faults.values()) or "none"
+        return ", ".join(self._active_faults.values()) or "none"
 
     @property
-    def words(self) -> str:
+    def counts_text(self) -> str:
         """How many operations are done, and how they ended."""
         counts = self.counts
         done = sum(counts.values())
         return f"{done:,} ops ({counts[OK]:,} ok, {counts[FAIL]:,} failed, {counts[INFO]:,} open)"
 
 
-def progress(plan: Plan, label: str, out: TextIO | None = None) -> Lines | Bar:
+def show_run_progress(
+    plan: Plan, label: str, out: TextIO | None = None
+) -> RunProgressLines | RunProgressBar:
     """Shows how one run goes: a bar where `out` (standard error) is a terminal, else lines. `with`
     it, and give the driver `update`."""
-    out, label = out or _default_stream(), clean(label)
+    out, label = out or _default_stream(), sanitize_line(label)
     total = plan.time_limit + plan.recovery_time
-    return Bar(label, total) if out.isatty() else Lines(label, total, out)
+    return RunProgressBar(label, total) if out.isatty() else RunProgressLines(label, total, out)
 
 
 def _default_stream() -> TextIO:
     return io.StringIO() if is_quiet() else sys.stderr
 
 
-class Lines:
+class RunProgressLines:
     """A plain line every few seconds; one key alone has none."""
 
     def __init__(self, label: str, total: Nanos, out: TextIO) -> None:
         self._label = label
         self._total = total
         self._out = out
-        self._tally = Tally()
-        self._last = time.monotonic()
+        self._progress = RunProgress()
+        self._last_write = time.monotonic()
 
-    def __enter__(self) -> Lines:
+    def __enter__(self) -> RunProgressLines:
         return self
 
     def __exit__(self, *_: object) -> None:
         return None
 
-    def update(self, status: Status, ops: Sequence[Op]) -> None:
+    def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
         """Write a line if the last one is long enough ago."""
         now = time.monotonic()
-        if now - self._last < LINE_EVERY:
+        if now - self._last_write < LINE_INTERVAL_S:
             return
-        self._last = now
-        self._tally.feed(ops)
-        left = words_left(status.now, self._total)
-        text = f"{self._tally.words}, faults: {self._tally.faults}, {left}"
+        self._last_write = now
+        self._progress.update(ops)
+        remaining = format_time_left(status.now, self._total)
+        text = f"{self._progress.counts_text}, faults: {self._progress.faults_text}, {remaining}"
         self._out.write(f"{self._label}: {text}\n")
         self._out.flush()
 
 
-class Bar:
+class RunProgressBar:
     """A bar on the terminal's last line, which goes away at the end."""
 
     def __init__(self, label: str, total: Nanos) -> None:
         self._total = total
-        self._tally = Tally()
-        self._rich = _bar(auto_refresh=False)
-        self._task = self._rich.add_task(label, total=total, said="starting ...")
+        self._progress = RunProgress()
+        self._display = _make_rich_progress(auto_refresh=False)
+        self._task = self._display.add_task(label, total=total, said="starting ...")
 
-    def __enter__(self) -> Bar:
-        self._rich.start()
-        self._rich.refresh()
+    def __enter__(self) -> RunProgressBar:
+        self._display.start()
+        self._display.refresh()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._rich.stop()
+        self._display.stop()
 
-    def update(self, status: Status, ops: Sequence[Op]) -> None:
+    def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
         """Draw the bar again."""
-        self._tally.feed(ops)
-        left = words_left(status.now, self._total)
-        text = f"{self._tally.words}  faults: {self._tally.faults}  {left}"
+        self._progress.update(ops)
+        remaining = format_time_left(status.now, self._total)
+        text = f"{self._progress.counts_text}  faults: {self._progress.faults_text}  {remaining}"
         done = min(status.now, self._total)
-        self._rich.update(self._task, completed=done, said=text, refresh=True)
+        self._display.update(self._task, completed=done, said=text, refresh=True)
 
 
-def counted(label: str, what: str, out: TextIO | None = None) -> CountLines | CountBar:
+def show_count_progress(
+    label: str, unit: str, out: TextIO | None = None
+) -> CountProgressLines | CountProgressBar:
     """Shows how many of something are done ("keys decided"), of how many: a bar where `out`
     (standard error) is a terminal, else a line every few seconds. `with` it, and tell `update`."""
-    out, label = out or _default_stream(), clean(label)
-    return CountBar(label, what) if out.isatty() else CountLines(label, what, out)
+    out, label = out or _default_stream(), sanitize_line(label)
+    return CountProgressBar(label, unit) if out.isatty() else CountProgressLines(label, unit, out)
 
 
-class CountLines:
+class CountProgressLines:
     """Writes a plain line every few seconds."""
 
-    def __init__(self, label: str, what: str, out: TextIO) -> None:
-        self._label, self._what, self._out = label, what, out
-        self._last = time.monotonic()
+    def __init__(self, label: str, unit: str, out: TextIO) -> None:
+        self._label, self._unit, self._out = label, unit, out
+        self._last_write = time.monotonic()
 
-    def __enter__(self) -> CountLines:
+    def __enter__(self) -> CountProgressLines:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -159,25 +163,25 @@ class CountLines:
     def update(self, done: int, total: int) -> None:
         """Write a line if the last one is long enough ago."""
         now = time.monotonic()
-        if total > 1 and now - self._last >= LINE_EVERY:
-            self._last = now
-            self._out.write(f"{self._label}: {done:,} of {total:,} {self._what}\n")
+        if total > 1 and now - self._last_write >= LINE_INTERVAL_S:
+            self._last_write = now
+            self._out.write(f"{self._label}: {done:,} of {total:,} {self._unit}\n")
             self._out.flush()
 
     def pause(self) -> None:
         """Nothing to remove."""
 
 
-class CountBar:
+class CountProgressBar:
     """A bar on the terminal's last line; one thing alone has none, nor what is soon over."""
 
-    def __init__(self, label: str, what: str) -> None:
-        self._label, self._what = label, what
-        self._begun = time.monotonic()
-        self._rich: Any = None
+    def __init__(self, label: str, unit: str) -> None:
+        self._label, self._unit = label, unit
+        self._start_time = time.monotonic()
+        self._display: Any = None
         self._task: Any = None
 
-    def __enter__(self) -> CountBar:
+    def __enter__(self) -> CountProgressBar:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -185,30 +189,30 @@ class CountBar:
 
     def update(self, done: int, total: int) -> None:
         """Draw the bar again."""
-        if total == 1 or time.monotonic() - self._begun < BAR_AFTER:
+        if total == 1 or time.monotonic() - self._start_time < BAR_DELAY_S:
             return
-        if self._rich is None:
+        if self._display is None:
             self._start(total)
-        text = f"{done:,} of {total:,} {self._what}"
-        self._rich.update(self._task, completed=done, said=text)
+        text = f"{done:,} of {total:,} {self._unit}"
+        self._display.update(self._task, completed=done, said=text)
 
     def pause(self) -> None:
         """Remove the bar until the next update, so that something can be said."""
-        if self._rich is not None:
-            self._rich.stop()
-            self._rich = None
+        if self._display is not None:
+            self._display.stop()
+            self._display = None
 
     def _start(self, total: int) -> None:
         from rich.progress import TimeElapsedColumn
 
-        self._rich = _bar(TimeElapsedColumn())
-        self._task = self._rich.add_task(self._label, total=total, said="")
-        self._rich.tasks[0].start_time = self._begun
-        self._rich.start()
+        self._display = _make_rich_progress(TimeElapsedColumn())
+        self._task = self._display.add_task(self._label, total=total, said="")
+        self._display.tasks[0].start_time = self._start_time
+        self._display.start()
 
 
-def _bar(*more: Any, **options: Any) -> Any:
-    """A bar of Rich's on standard error, with a label before it, words after it, and `more`."""
+def _make_rich_progress(*extra_columns: Any, **options: Any) -> Any:
+    """A bar of Rich's on standard error, with a label before it, words after it, and `extra_columns`."""
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn
 
@@ -216,15 +220,15 @@ def _bar(*more: Any, **options: Any) -> Any:
         TextColumn("{task.description}", markup=False),
         BarColumn(bar_width=24),
         TextColumn("{task.fields[said]}", markup=False),
-        *more,
+        *extra_columns,
     )
     return Progress(*columns, console=Console(stderr=True), transient=True, **options)
 
 
-def words_left(now: Nanos, total: Nanos) -> str:
+def format_time_left(now: Nanos, total: Nanos) -> str:
     """The time that is left, in words; at the end what is still done, whose time nobody knows."""
-    left = seconds_left(now, total)
-    return f"{left} s left" if left else "reading once more, judging"
+    remaining = seconds_left(now, total)
+    return f"{remaining} s left" if remaining else "reading once more, judging"
 
 
 def seconds_left(now: Nanos, total: Nanos) -> int:

@@ -16,21 +16,26 @@ from typing import Any
 import msgspec
 import typer
 
-from weaklink.harness.base.errors import PlanDeprecationWarning, UserError, raised_at, shortened
-from weaklink.harness.base.file_names import LOG
+from weaklink.harness.base.errors import (
+    PlanDeprecationWarning,
+    UserError,
+    format_user_code_location,
+    truncate_middle,
+)
+from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.history.formatting import visible
-from weaklink.harness.store.run_directory import ask_inside
+from weaklink.harness.history.formatting import strip_control_chars
+from weaklink.harness.store.run_directory import ensure_inside
 
 HISTORY_LENGTH = 1000
 
 
-def say(text: str, *, err: bool = False, colour: str = "") -> None:
+def echo(text: str, *, err: bool = False, color: str = "") -> None:
     """Say lines to the user, the first in this colour. Whatever file the words come from, the
     terminal shows them and obeys none."""
-    first, *rest = visible(text).split("\n")
-    if colour:
-        first = typer.style(first, fg=colour, bold=True)
+    first, *rest = strip_control_chars(text).split("\n")
+    if color:
+        first = typer.style(first, fg=color, bold=True)
     typer.echo("\n".join([first, *rest]), err=err)
 
 
@@ -45,20 +50,20 @@ def print_plan_warnings() -> Iterator[None]:
             show_other(message, category, *args, **kwargs)
         elif str(message) not in printed:
             printed.add(str(message))
-            say(f"warning: {message}", err=True)
+            echo(f"warning: {message}", err=True)
 
     with warnings.catch_warnings(action="always", category=PlanDeprecationWarning):
         warnings.showwarning = show
         yield
 
 
-def say_progress(text: str, *, err: bool = False) -> None:
+def echo_progress(text: str, *, err: bool = False) -> None:
     """Say what a command is doing, unless -q was given."""
     if not is_quiet():
-        say(text, err=err)
+        echo(text, err=err)
 
 
-def say_json(value: Any) -> None:
+def echo_json(value: Any) -> None:
     """Say an object on a line; what a terminal would obey is escaped, which JSON reads back."""
     text = msgspec.json.encode(value).decode()
     if not text.isprintable():
@@ -66,22 +71,22 @@ def say_json(value: Any) -> None:
     typer.echo(text)
 
 
-class Terminal:
+class ShellTerminal:
     """Reads commands. In a pipe each is said again after its prompt, so that what comes out reads
     as a session does."""
 
-    def __init__(self, words: Sequence[str]) -> None:
+    def __init__(self, completions: Sequence[str]) -> None:
         self.is_interactive = sys.stdin.isatty() and sys.stdout.isatty()
         self._lock = threading.Lock()
         self._prompt: str | None = None  # while a line is being typed
-        self._readline = _readline(words) if self.is_interactive else None
+        self._readline = _configure_readline(completions) if self.is_interactive else None
 
-    def read(self, prompt: str) -> str | None:
+    def read_line(self, prompt: str) -> str | None:
         """The next line; None at the end."""
         if not self.is_interactive:
             line = sys.stdin.readline()
             if line:
-                self.say(prompt + line.rstrip("\n"))
+                self.write_line(prompt + line.rstrip("\n"))
             return line or None
         with self._lock:
             self._prompt = prompt
@@ -97,19 +102,19 @@ class Terminal:
                 typer.echo()
         return line
 
-    def say(self, text: str) -> None:
+    def write_line(self, text: str) -> None:
         """Say something; above the line that is being typed, if one is."""
-        text = visible(text)
+        text = strip_control_chars(text)
         with self._lock:
             if self._prompt is None:
                 typer.echo(text)
                 return
-            typed = self._readline.get_line_buffer() if self._readline is not None else ""
-            typer.echo(f"\r\x1b[K{text}\n{self._prompt}{typed}", nl=False)
+            pending_input = self._readline.get_line_buffer() if self._readline is not None else ""
+            typer.echo(f"\r\x1b[K{text}\n{self._prompt}{pending_input}", nl=False)
         sys.stdout.flush()
 
 
-def _readline(words: Sequence[str]) -> ModuleType | None:
+def _configure_readline(completions: Sequence[str]) -> ModuleType | None:
     """Line editing, with the commands of this session and the words that complete; None where this
     Python has none."""
     try:
@@ -117,10 +122,10 @@ def _readline(words: Sequence[str]) -> ModuleType | None:
     except ImportError:
         return None
 
-    def complete(text: str, place: int) -> str | None:
+    def complete(text: str, index: int) -> str | None:
         is_first = readline.get_begidx() == 0
-        matches = [f"{word} " for word in words if is_first and word.startswith(text)]
-        return matches[place] if place < len(matches) else None
+        matches = [f"{word} " for word in completions if is_first and word.startswith(text)]
+        return matches[index] if index < len(matches) else None
 
     readline.set_completer(complete)
     readline.set_completer_delims(" ")
@@ -130,15 +135,15 @@ def _readline(words: Sequence[str]) -> ModuleType | None:
     return readline
 
 
-def write_traceback(folder: Path) -> Path | None:
+def write_traceback(directory: Path) -> Path | None:
     """Append the traceback of the exception at hand to weaklink.log in this folder; None where
     that cannot be written, or has another name elsewhere."""
-    path = folder / LOG
+    path = directory / RUN_LOG_FILE
     try:
-        ask_inside(folder, path)
+        ensure_inside(directory, path)
         if path.exists() and path.stat().st_nlink > 1:
             return None
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         with path.open("a", encoding="utf-8") as file:
             file.write(traceback.format_exc())
     except (OSError, UserError):
@@ -146,8 +151,8 @@ def write_traceback(folder: Path) -> Path | None:
     return path
 
 
-def one_line(error: BaseException) -> str:
+def format_exception_line(error: BaseException) -> str:
     """The exception's type, the first line of what it says, and where the user's own code raised
     it."""
-    message = "".join(f": {shortened(line)}" for line in str(error).splitlines()[:1])
-    return f"{type(error).__name__}{message}{raised_at(error)}"
+    message = "".join(f": {truncate_middle(line)}" for line in str(error).splitlines()[:1])
+    return f"{type(error).__name__}{message}{format_user_code_location(error)}"

@@ -30,16 +30,16 @@ class Verdict(StrEnum):
 _BY_SEVERITY = tuple(Verdict)
 
 
-def worst(verdicts: Iterable[Verdict]) -> Verdict:
+def worst_verdict(verdicts: Iterable[Verdict]) -> Verdict:
     """Return the most severe verdict, or VALID if there are none.
 
-    >>> print(worst([Verdict.VALID, Verdict.INVALID, Verdict.UNKNOWN]))
+    >>> print(worst_verdict([Verdict.VALID, Verdict.INVALID, Verdict.UNKNOWN]))
     invalid
     """
     return max(verdicts, key=_BY_SEVERITY.index, default=Verdict.VALID)
 
 
-class Edge(Struct, frozen=True):
+class DependencyEdge(Struct, frozen=True):
     """One operation must come before another, and why.
 
     Operations are named by the index of their invocation. `kind`: rt (real time), wr (reads-from),
@@ -53,7 +53,7 @@ class Edge(Struct, frozen=True):
     label: str = ""
 
 
-class Fold(Struct, frozen=True):
+class FoldedChain(Struct, frozen=True):
     """A chain of operations that is drawn as one arrow from one operation to another: each follows
     from the one before. `ops` are those between, in order; all by the index of their invocation."""
 
@@ -62,7 +62,7 @@ class Fold(Struct, frozen=True):
     ops: tuple[int, ...]
 
 
-class Step(Struct, frozen=True):
+class LinearizationStep(Struct, frozen=True):
     """One operation of an order, by the index of its invocation, with the state of the object
     before and after it in words."""
 
@@ -71,7 +71,7 @@ class Step(Struct, frozen=True):
     after: str
 
 
-class Refusal(Struct, frozen=True):
+class IllegalNextOp(Struct, frozen=True):
     """An operation that could come next in an order after so many of its steps (`place`), and in
     words why it cannot."""
 
@@ -80,7 +80,7 @@ class Refusal(Struct, frozen=True):
     place: int
 
 
-class Attempt(Struct, frozen=True):
+class PartialLinearization(Struct, frozen=True):
     """A partial linearization: from state `start` the operations of `steps`, one after the other,
     and then nothing more, for the reasons in `refusals`. Of these the first is the operation that
     must come next, since it is the first to return of those that are left; last are the places
@@ -90,8 +90,8 @@ class Attempt(Struct, frozen=True):
     """
 
     start: str
-    steps: tuple[Step, ...]
-    refusals: tuple[Refusal, ...]
+    steps: tuple[LinearizationStep, ...]
+    refusals: tuple[IllegalNextOp, ...]
     earlier: int = 0
     assumed: bool = False
     whole: bool = False
@@ -104,45 +104,45 @@ OTHER_VALUE = "another value"
 class Anomaly(Struct, frozen=True):
     """Why one part of a history is not legal: what to draw and what to say.
 
-    `at` is the invocation index of the operation that cannot be placed; `core` the few operations
-    that contradict one another; `window` the stretch of time (ns) worth drawing, `ops` the
-    operations in it (both by invocation index); `edges` what forces the contradiction; `sentence`
-    says it in words; `seen` are the indices of lines that complete nothing (a watch event, the end
-    of a session) and bear on it. `name` says in a few words what is wrong with the operation at
-    `at`; `places` say of operations where in the system's own order they are ("zxid 1:35");
+    `violating_op` is the invocation index of the operation that cannot be placed; `counterexample` the few operations
+    that contradict one another; `window` the stretch of time (ns) worth drawing, `window_ops` the
+    operations in it (both by invocation index); `edges` what forces the contradiction; `description`
+    says it in words; `observations` are the indices of lines that complete nothing (a watch event, the end
+    of a session) and bear on it. `violation_label` says in a few words what is wrong with the operation at
+    `violating_op`; `position_labels` say of operations where in the system's own order they are ("zxid 1:35");
     `notes` are lines to be read beside the picture, such as entries of the log. The picture goes on
-    `until` then, where something that came after the core bears on it. `headline` is the picture's
+    `plot_until` then, where something that came after the core bears on it. `headline` is the picture's
     title: what happened to the user's data, in a few words.
 
     `kind` is the kind of violation, as the algorithm that found it calls it. `verified` says
     whether the core was judged once more, alone, and found to contradict itself (None: nobody
-    did): with its chains (`folded`), with operations that may as well not have happened
-    (`forgotten`; without `starts`, their answers do not matter), and from any of the states that
-    the core may begin in (`starts`, in words; empty: from the very beginning). `more` is how many
-    operations belong to the contradiction besides `core`, where they are too many to list.
-    `attempts` are the longest partial orders of the core, each with why it stops.
+    did): with its chains (`folded_chains`), with operations that may as well not have happened
+    (`optional_ops`; without `start_states`, their answers do not matter), and from any of the states that
+    the core may begin in (`start_states`, in words; empty: from the very beginning). `omitted_op_count` is how many
+    operations belong to the contradiction besides `counterexample`, where they are too many to list.
+    `partial_linearizations` are the longest partial orders of the core, each with why it stops.
     """
 
-    sentence: str
-    at: int
-    core: tuple[int, ...]
-    ops: tuple[int, ...]
+    description: str
+    violating_op: int
+    counterexample: tuple[int, ...]
+    window_ops: tuple[int, ...]
     window: tuple[Nanos, Nanos]
-    edges: tuple[Edge, ...] = ()
+    edges: tuple[DependencyEdge, ...] = ()
     key: Any = None
-    seen: tuple[int, ...] = ()
-    name: str = ""
-    places: tuple[tuple[int, str], ...] = ()
+    observations: tuple[int, ...] = ()
+    violation_label: str = ""
+    position_labels: tuple[tuple[int, str], ...] = ()
     notes: tuple[str, ...] = ()
     kind: str = ""
     verified: bool | None = None
-    folded: tuple[Fold, ...] = ()
-    forgotten: tuple[int, ...] = ()
-    starts: tuple[str, ...] = ()
-    attempts: tuple[Attempt, ...] = ()
-    more: int = 0
-    until: Nanos | None = None
-    alike: tuple[int, ...] = ()  # others of the core of which `name` is true as well
+    folded_chains: tuple[FoldedChain, ...] = ()
+    optional_ops: tuple[int, ...] = ()
+    start_states: tuple[str, ...] = ()
+    partial_linearizations: tuple[PartialLinearization, ...] = ()
+    omitted_op_count: int = 0
+    plot_until: Nanos | None = None
+    similar_ops: tuple[int, ...] = ()  # others of the core of which `name` is true as well
     headline: str = ""
     finding: Finding | None = None
 
@@ -153,13 +153,13 @@ class Anomaly(Struct, frozen=True):
         import networkx as nx
 
         graph: nx.DiGraph[int] = nx.DiGraph()
-        graph.add_nodes_from(self.core)
+        graph.add_nodes_from(self.counterexample)
         for edge in self.edges:
             graph.add_edge(edge.source, edge.target, kind=edge.kind, label=edge.label)
         return graph
 
 
-class Quote(Struct, frozen=True):
+class LogExcerpt(Struct, frozen=True):
     """Node output that shows a bug: a summary (`sentence`), and `lines` to display verbatim."""
 
     sentence: str
@@ -168,16 +168,16 @@ class Quote(Struct, frozen=True):
     lines: tuple[str, ...] = ()
 
 
-def quoted(quotes: Sequence[Quote], cause: str | None) -> list[str]:
+def format_log_excerpts(excerpts: Sequence[LogExcerpt], cause: str | None) -> list[str]:
     """The lines that show these quotes below a cause, which may be the sentence of one."""
     return [
         line
-        for quote in quotes
-        for line in (*[f"also: {quote.sentence}"] * (quote.sentence != cause), *quote.lines)
+        for excerpt in excerpts
+        for line in (*[f"also: {excerpt.sentence}"] * (excerpt.sentence != cause), *excerpt.lines)
     ]
 
 
-class Result(Struct, frozen=True):
+class CheckResult(Struct, frozen=True):
     """The verdict of a checker, with its reasons.
 
     Use `Result.invalid` and `Result.unknown` to create a result from a finding. A user-defined
@@ -199,7 +199,7 @@ class Result(Struct, frozen=True):
     data: dict[str, Any] = {}
     anomalies: tuple[Anomaly, ...] = ()
     headline: str = ""
-    quotes: tuple[Quote, ...] = ()
+    quotes: tuple[LogExcerpt, ...] = ()
     findings: tuple[Finding, ...] = ()
 
     def __post_init__(self) -> None:
@@ -211,20 +211,20 @@ class Result(Struct, frozen=True):
         return any(finding.code in codes for finding in self.findings)
 
     @classmethod
-    def invalid(cls, finding: Finding, data: dict[str, Any] | None = None) -> Result:
+    def invalid(cls, finding: Finding, data: dict[str, Any] | None = None) -> CheckResult:
         """Create an invalid result whose cause is the finding's message."""
         return cls(Verdict.INVALID, finding.message, data or {}, findings=(finding,))
 
     @classmethod
-    def unknown(cls, finding: Finding, data: dict[str, Any] | None = None) -> Result:
+    def unknown(cls, finding: Finding, data: dict[str, Any] | None = None) -> CheckResult:
         """Create an unknown result whose cause is the finding's message."""
         return cls(Verdict.UNKNOWN, finding.message, data or {}, findings=(finding,))
 
 
-class Budget(Protocol):
+class CheckBudget(Protocol):
     """What a check may use; made at the edge, since checkers see no clock."""
 
-    def expired(self) -> Finding | None:
+    def exceeded_limit(self) -> Finding | None:
         """Return the limit that was reached, or None. Cheap to call."""
         ...
 
@@ -234,24 +234,24 @@ class Checker(Protocol):
 
     name: str
 
-    def check(self, history: History, budget: Budget) -> Result:
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """The verdict; never raises for what a history may contain."""
         ...
 
 
-class Alarm(Struct, frozen=True):
+class ViolationAlarm(Struct, frozen=True):
     """A violation seen while a history is recorded: the time of the completion that shows it, and
     a sentence."""
 
     time: Nanos
-    sentence: str
+    description: str
 
 
-class Online(Protocol):
+class OnlineChecker(Protocol):
     """Judges a history while it is recorded, for a run that is to end at an alarm. `feed` it every
     line; `alarm` is there once the history is invalid, whatever comes."""
 
-    alarm: Alarm | None
+    alarm: ViolationAlarm | None
 
     def feed(self, op: Op) -> None:
         """Take the next line of the history."""

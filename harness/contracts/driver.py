@@ -13,19 +13,19 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.base.notes import RunNote
 from weaklink.harness.base.options import OptionErrors, Options, convert_options
+from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
-from weaklink.harness.contracts.nemesis import Nemesis, View
+from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
 from weaklink.harness.contracts.properties import QueryProperty
-from weaklink.harness.contracts.service_time import Costs
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.contracts.service_time import ServiceTimes
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.system import System
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 
 
-class Invoke(Struct, frozen=True, gc=False):
+class InvokeCommand(Struct, frozen=True, gc=False):
     """Give this invocation to the client of `op.process`. The client is made when its process is
     first seen; `thread` (0 to concurrency - 1) is the worker it runs on, and its home is node
     `thread mod n`."""
@@ -34,41 +34,41 @@ class Invoke(Struct, frozen=True, gc=False):
     op: Op
 
 
-class Inject(Struct, frozen=True, gc=False):
+class InjectCommand(Struct, frozen=True, gc=False):
     """Carry out this nemesis op, then report its completion."""
 
     op: Op
 
 
-class Wake(Struct, frozen=True, gc=False):
+class WakeCommand(Struct, frozen=True, gc=False):
     """Call `woken` at this time (ns since the run's start). Replaces any earlier Wake."""
 
-    at: Nanos
+    time: Nanos
 
 
-class Stop(Struct, frozen=True, gc=False):
+class StopCommand(Struct, frozen=True, gc=False):
     """Nothing is left to do and nothing is open: the run is over."""
 
 
-Command = Invoke | Inject | Wake | Stop
+DriverCommand = InvokeCommand | InjectCommand | WakeCommand | StopCommand
 
 
-class Steps(Protocol):
+class InterpreterPort(Protocol):
     """The interpreter, as a driver sees it. Times are ns since the run's start."""
 
-    def start(self, now: Nanos) -> Sequence[Command]:
+    def start(self, now: Nanos) -> Sequence[DriverCommand]:
         """The first commands, once the cluster is ready."""
         ...
 
-    def completed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Take the completion of an operation of a client or the nemesis."""
         ...
 
-    def observed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Take what a client has seen, or a node said of itself, that completes nothing."""
         ...
 
-    def woken(self, now: Nanos) -> Sequence[Command]:
+    def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
         """Go on, since the time of the last Wake has come."""
         ...
 
@@ -89,7 +89,7 @@ class SystemSpec(Struct, frozen=True):
     workload_options: Mapping[str, Any] = {}
 
 
-def unchanging(node: NodeId, options: Mapping[str, Any]) -> System:
+def reject_reconfiguration(node: NodeId, options: Mapping[str, Any]) -> System:
     """For a system that nobody can make again."""
     raise InfrastructureError(
         "this system has no other version", code=ErrorCode.UPGRADE_UNAVAILABLE, node=node
@@ -98,11 +98,11 @@ def unchanging(node: NodeId, options: Mapping[str, Any]) -> System:
 
 OptionsT = TypeVar("OptionsT", bound=Options)
 ClockDrift = Annotated[float, Meta(ge=0, lt=1)]
-ClientWrapper = Callable[[ClientCore, NodeId, Random], ClientCore]
-ClientFactory = Callable[[NodeId, NodeId, Random], ClientCore]
+ClientWrapper = Callable[[ClientStateMachine, NodeId, Random], ClientStateMachine]
+ClientFactory = Callable[[NodeId, NodeId, Random], ClientStateMachine]
 
 
-class SetupHook(Protocol):
+class DriverConfigHook(Protocol):
     """Changes a run's setup after it has been built, for example to inject a mutation.
 
     A driver that rebuilds the setup in another process pickles the hook, applies it there, and
@@ -114,22 +114,22 @@ class SetupHook(Protocol):
 
     effect: str
 
-    def wrap(self, setup: Setup) -> Setup:
+    def install(self, config: DriverConfig) -> DriverConfig:
         """Return the changed setup."""
         ...
 
 
-class Setup(Struct, frozen=True):
+class DriverConfig(Struct, frozen=True):
     """All that a driver is told of a run. `nemesis` is the composition of all packages.
 
-    `options` are the plan's own words for this driver (latency, base_port, ...). `folder` is where
+    `options` are the plan's own words for this driver (latency, base_port, ...). `directory` is where
     node logs and data go; the simulator may be given None and then writes nothing. Threads
     `k * pipeline` to `(k + 1) * pipeline - 1` share one client (named after the first process).
-    `costs`: how long nodes are busy with messages; only the simulator can say. `hosts`: where the
+    `service_times`: how long nodes are busy with messages; only the simulator can say. `hosts`: where the
     nodes live (a plan's word: "local", "namespaces", or a list of ssh:// addresses); only the live
-    driver can do others than local. `promises`: what is to be asked meanwhile, and in the end.
-    `changed` makes the system again for a node that is upgraded, whose service has these options,
-    too. `moments` are those that faults wait for (harness/faults/triggers.py).
+    driver can do others than local. `properties`: what is to be asked meanwhile, and in the end.
+    `reconfigure` makes the system again for a node that is upgraded, whose service has these options,
+    too. `triggers` are those that faults wait for (harness/faults/triggers.py).
     """
 
     spec: SystemSpec
@@ -137,57 +137,57 @@ class Setup(Struct, frozen=True):
     nemesis: Nemesis
     seed: int | str
     concurrency: int
-    folder: Path | None = None
+    directory: Path | None = None
     options: Mapping[str, Any] = {}
     pipeline: int = 1
-    costs: Costs = Costs()
+    service_times: ServiceTimes = ServiceTimes()
     hosts: str | tuple[str, ...] = "local"
-    promises: Sequence[QueryProperty] = ()
-    changed: Callable[[NodeId, Mapping[str, Any]], System] = unchanging
-    moments: Sequence[str] = ()
+    properties: Sequence[QueryProperty] = ()
+    reconfigure: Callable[[NodeId, Mapping[str, Any]], System] = reject_reconfiguration
+    triggers: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None
-    hook: SetupHook | None = None  # The hook that has been applied; see `with_hook`.
+    hook: DriverConfigHook | None = None  # The hook that has been applied; see `with_hook`.
 
-    def with_hook(self, hook: SetupHook | None) -> Setup:
+    def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
         """Return this setup as changed by `hook`, or unchanged for None."""
-        return replace(hook.wrap(self), hook=hook) if hook else self
+        return replace(hook.install(self), hook=hook) if hook else self
 
     def driver_options(self, cls: type[OptionsT]) -> OptionsT:
         """Convert one driver's options. Raises OptionErrors."""
         return select_options(cls, self.options)
 
-    def create_client(self, name: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def create_client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """Create a workload client: the system's client, inside `wrap_client` if that is set."""
-        client = self.system.client(name, home, rng)
-        return self.wrap_client(client, name, rng) if self.wrap_client else client
+        client = self.system.client(client_id, home, rng)
+        return self.wrap_client(client, client_id, rng) if self.wrap_client else client
 
 
-class Ending(Struct, frozen=True):
+class DriverResult(Struct, frozen=True):
     """What a driver knows at the end of a run.
 
     Attributes:
-        dumps: The final state of each node.
+        node_states: The final state of each node.
         violation: The invariant violation or node crash that ended a simulated run.
-        figures: The driver's metrics, such as message counts and the trace hash.
+        metrics: The driver's metrics, such as message counts and the trace hash.
         node_failures: Crashes and start-up failures that are attributed to the nodes.
         infrastructure_errors: Failures that are not attributed to the nodes.
         notes: Remarks that help the user to interpret the run.
     """
 
-    dumps: Mapping[NodeId, Dump]
+    node_states: Mapping[NodeId, NodeState]
     violation: ErrorInfo | None = None
-    figures: Mapping[str, Any] = {}
+    metrics: Mapping[str, Any] = {}
     node_failures: Sequence[ErrorInfo] = ()
     infrastructure_errors: Sequence[ErrorInfo] = ()
     notes: Sequence[RunNote] = ()
 
 
-class Status(Struct, frozen=True):
+class DriverStatus(Struct, frozen=True):
     """For the progress bar; a driver calls `on_status` with it about four times a second.
     Where nodes are processes, it does so a last time just before it ends them."""
 
     now: Nanos
-    view: View
+    view: ClusterView
 
 
 class Driver(Protocol):
@@ -196,7 +196,12 @@ class Driver(Protocol):
     kind: DriverKind
     supported_actions: frozenset[type]  # the Action types it can do
 
-    def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
+    def drive(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        on_status: Callable[[DriverStatus], None],
+    ) -> DriverResult:
         """Start the cluster, wait until it is ready, run until Stop, collect dumps, stop all.
         Raises InfrastructureError where a node does not become ready."""
         ...
@@ -217,8 +222,8 @@ def select_options(cls: type[OptionsT], options: Mapping[str, Any]) -> OptionsT:
     Raises:
         OptionErrors: If a value is invalid. The paths are relative to the plan.
     """
-    own = {key: value for key, value in options.items() if key in cls.__struct_fields__}
+    declared = {key: value for key, value in options.items() if key in cls.__struct_fields__}
     try:
-        return convert_options(cls, own)
+        return convert_options(cls, declared)
     except OptionErrors as errors:
-        raise errors.under("driver_options") from None
+        raise errors.with_path_prefix("driver_options") from None

@@ -4,7 +4,7 @@ An adapter subclasses `ExternalSystem` and implements two methods, `launch` and 
 declares its properties in three structs, and adds features by implementing the methods of the
 optional `Supports...` protocols. See docs/how-to/adapter.md.
 
-The rest of the harness sees an ordinary client state machine (`Caller`). It sends each operation as
+The rest of the harness sees an ordinary client state machine (`GatewayClient`). It sends each operation as
 a message to a gateway in the live driver, which calls the adapter's client and sends the completion
 back. Composite operations, timeouts and pipelining therefore work as for any other system.
 """
@@ -23,29 +23,29 @@ from typing import Any, Protocol, runtime_checkable
 from msgspec import UNSET, DecodeError, Struct, field, json
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import WeaklinkError, raised_at
+from weaklink.harness.base.errors import WeaklinkError, format_user_code_location
 from weaklink.harness.base.log import register_secret
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
-    ClientCore,
-    Complete,
+    ClientStateMachine,
+    CompleteOp,
     Effect,
     Message,
-    Observe,
+    RecordObservation,
     Send,
     SetTimer,
 )
-from weaklink.harness.contracts.system import System, SystemCapabilities, everyone
+from weaklink.harness.contracts.system import System, SystemCapabilities, all_node_ids
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
 
-LIMIT = "limit"  # the only timer of a caller
+TIMEOUT_TIMER = "limit"  # the only timer of a caller
 # How Go's runtime reports a bug. A plain "panic" is also how programs give up on a full disk.
-GO_BUGS = (r"^panic: runtime error", r"^fatal error: (concurrent map|sync: )")
-GO_CLOCK = "it is written in Go, and reads the clock without the C library"
+GO_FATAL_LOG_PATTERNS = (r"^panic: runtime error", r"^fatal error: (concurrent map|sync: )")
+GO_CLOCK_UNSUPPORTED_REASON = "it is written in Go, and reads the clock without the C library"
 
 
 class HostRequirement(Struct, frozen=True):
@@ -87,10 +87,10 @@ class NodeAddress(Struct, frozen=True):
     address: str
     ports: Mapping[str, int]
 
-    def at(self, port: str) -> str:
+    def endpoint(self, port: str) -> str:
         """Return "address:port" for a named port.
 
-        >>> NodeAddress("n1", "10.0.0.1", {"client": 2379}).at("client")
+        >>> NodeAddress("n1", "10.0.0.1", {"client": 2379}).endpoint("client")
         '10.0.0.1:2379'
         """
         return f"{self.address}:{self.ports[port]}"
@@ -114,7 +114,7 @@ class LaunchSpec(Struct, frozen=True):
 
 
 @cache
-def secret() -> str:
+def database_password() -> str:
     """The password of all databases that this process starts; the same for a node that is started
     with other options as for those before it."""
     password = secrets.token_hex(16)
@@ -122,40 +122,42 @@ def secret() -> str:
     return password
 
 
-def error_text(error: BaseException) -> str:
+def format_client_error(error: BaseException) -> str:
     """What an error of some library says, or its name where it says nothing.
 
-    >>> error_text(OSError("gone")), error_text(TimeoutError())
+    >>> format_client_error(OSError("gone")), format_client_error(TimeoutError())
     ('gone', 'TimeoutError')
     """
-    if isinstance(error, EOFError) and hasattr(
-        error, "partial"
-    ):  # asyncio's, which is hard to read
+    # asyncio's, which is hard to read
+    if isinstance(error, EOFError) and hasattr(error, "partial"):
         return "the connection was closed before the whole answer was there"
     return str(error) or type(error).__name__
 
 
-def outcome_of(op: Op, error: BaseException, reads: Collection[str]) -> Op:
-    """What an operation came to whose client raised this: nobody knows, unless it only `reads`. An
+def complete_from_exception(op: Op, error: BaseException, read_operations: Collection[str]) -> Op:
+    """What an operation came to whose client raised this: nobody knows, unless it only `read_operations`. An
     answer that no client understands is told with the words of who did not.
 
     >>> from weaklink.harness.history.op import invoke
-    >>> outcome_of(invoke("read"), EOFError("closed"), {"read"}).error
+    >>> complete_from_exception(invoke("read"), EOFError("closed"), {"read"}).error
     ['connection-lost', 'closed']
     """
     if isinstance(error, (OSError, EOFError)):
-        what = ["connection-lost", error_text(error)]
+        op_error = ["connection-lost", format_client_error(error)]
     elif isinstance(error, WeaklinkError):
-        what = ["odd-answer", str(error)]
+        op_error = ["odd-answer", str(error)]
     else:
-        what = ["odd-answer", f"{type(error).__name__}: {error}{raised_at(error)}"]
-    return (fail if op.f in reads else info)(op, what)
+        op_error = [
+            "odd-answer",
+            f"{type(error).__name__}: {error}{format_user_code_location(error)}",
+        ]
+    return (fail if op.f in read_operations else info)(op, op_error)
 
 
-def value_of(data: bytes) -> Any:
+def decode_stored_value(data: bytes) -> Any:
     """What bytes that a database keeps stand for: JSON, or a text that somebody else wrote.
 
-    >>> value_of(b"a"), value_of(b""), value_of(b"[1]")
+    >>> decode_stored_value(b"a"), decode_stored_value(b""), decode_stored_value(b"[1]")
     ('a', None, [1])
     """
     if not data:
@@ -166,10 +168,10 @@ def value_of(data: bytes) -> Any:
         return data.decode(errors="replace")
 
 
-def in_order(elements: Iterable[Any]) -> list[Any]:
+def sort_elements(elements: Iterable[Any]) -> list[Any]:
     """The elements of a set, sorted; of several kinds, kind by kind.
 
-    >>> in_order([10, "a", 9])
+    >>> sort_elements([10, "a", 9])
     [9, 10, 'a']
     """
     return sorted(elements, key=lambda element: (type(element).__name__, element))
@@ -206,34 +208,34 @@ class ExternalClient(Protocol):
         ...
 
 
-class Asked(Struct, frozen=True, tag=True):
+class GatewayRequest(Struct, frozen=True, tag=True):
     """To a gateway: do this, and say so under this token. `pinned`: at this node and no other."""
 
-    token: int
+    request_id: int
     op: Op
     pinned: bool
 
 
-class Dropped(Struct, frozen=True, tag=True):
+class GatewayCancel(Struct, frozen=True, tag=True):
     """To a gateway: nobody waits for this any more."""
 
-    token: int
+    request_id: int
 
 
-class Begun(Struct, frozen=True, tag=True):
+class GatewayStarted(Struct, frozen=True, tag=True):
     """From a gateway: the client is there, and only now the operation's time begins."""
 
-    token: int
+    request_id: int
 
 
-class Answered(Struct, frozen=True, tag=True):
+class GatewayResponse(Struct, frozen=True, tag=True):
     """From a gateway: an operation's completion."""
 
-    token: int
+    request_id: int
     op: Op
 
 
-class Told(Struct, frozen=True, tag=True):
+class GatewayObservation(Struct, frozen=True, tag=True):
     """From a gateway: a line of the history that completes no operation."""
 
     op: Op
@@ -339,7 +341,9 @@ class ExternalSystem(System):
     capabilities: ExternalCapabilities = ExternalCapabilities()
     node_settings: NodeSettings = NodeSettings()
     client_settings: ClientSettings = ClientSettings()
-    message: Any = Asked | Dropped | Begun | Answered | Told
+    message: Any = (
+        GatewayRequest | GatewayCancel | GatewayStarted | GatewayResponse | GatewayObservation
+    )
     drivers = MappingProxyType(
         {DriverMode.SIM: DriverKind.PROCESS_SIM, DriverMode.LIVE: DriverKind.LIVE}
     )
@@ -400,17 +404,17 @@ class ExternalSystem(System):
 
         A name that is not a node is a setup task or a one-shot job, which must run to completion.
         """
-        first = self.node_settings.bootstrap_node
-        others = [name for name in everyone(self) if name != first]
-        return [[first], others] if first else [others]
+        bootstrap_node = self.node_settings.bootstrap_node
+        others = [name for name in all_node_ids(self) if name != bootstrap_node]
+        return [[bootstrap_node], others] if bootstrap_node else [others]
 
-    def urls(self, addresses: NodeAddresses) -> Mapping[str, str]:
+    def url_placeholders(self, addresses: NodeAddresses) -> Mapping[str, str]:
         """Return the placeholders by which commands can refer to nodes, with their values."""
         return {name: node_url(self, node) for name, node in addresses.items() if node.ports}
 
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """Create the state machine that passes operations to clients from `open_client`."""
-        return Caller(home, self)
+        return GatewayClient(home, self)
 
     @property
     def reports_state(self) -> bool:
@@ -578,7 +582,7 @@ class SupportsCustomOperations(Protocol):
 
 def node_url(system: ExternalSystem, node: NodeAddress) -> str:
     """Return a node's connection URL, or "address:port" if the adapter defines none."""
-    return system.url(node) if isinstance(system, SupportsUrl) else node.at("client")
+    return system.url(node) if isinstance(system, SupportsUrl) else node.endpoint("client")
 
 
 async def check_ready(system: ExternalSystem, node: NodeAddress) -> bool:
@@ -596,13 +600,13 @@ async def fetch_state(system: ExternalSystem, node: NodeAddress) -> Any:
     return await system.dump(node) if isinstance(system, SupportsStateDump) else None
 
 
-class _Open(Struct, frozen=True):
+class _PendingRequest(Struct, frozen=True):
     op: Op
     node: NodeId
-    until: Nanos
+    deadline: Nanos
 
 
-class Caller:
+class GatewayClient:
     """A ClientCore that hands operations to gateways. Several may be open at a time.
 
     An operation whose time is over ends as `timeout`: fail where it only reads, else info.
@@ -611,48 +615,65 @@ class Caller:
     def __init__(self, home: NodeId, system: ExternalSystem) -> None:
         self._home, self._settings = home, system.client_settings
         self._startup_timeout = round(system.node_settings.startup_timeout_s * SECOND)
-        self._open: dict[int, _Open] = {}  # by token
-        self._tokens = 0
+        self._pending: dict[int, _PendingRequest] = {}  # by token
+        self._last_request_id = 0
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """Ask the node that it names, or the client's own."""
-        self._tokens += 1
+        self._last_request_id += 1
         pinned = op.node is not UNSET
         node = op.node if isinstance(op.node, str) else self._home
-        limit = self._limit(op)
+        timeout = self._timeout_for(op)
         if self._settings.slow_start:  # until it has begun
-            limit += self._startup_timeout
-        self._open[self._tokens] = _Open(op, node, now + limit)
-        return (Send(node, Asked(self._tokens, op, pinned)), self._alarm(now))
+            timeout += self._startup_timeout
+        self._pending[self._last_request_id] = _PendingRequest(op, node, now + timeout)
+        return (
+            Send(node, GatewayRequest(self._last_request_id, op, pinned)),
+            self._reset_timer(now),
+        )
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
         """An answer, unless its time was over; or something else that the client has seen."""
-        if isinstance(message, Told):
-            return (Observe(message.op),)
-        if isinstance(message, Begun):
-            if open_ := self._open.get(message.token):
-                limit = self._limit(open_.op)
-                self._open[message.token] = _Open(open_.op, open_.node, now + limit)
-            return (self._alarm(now),)
-        if not isinstance(message, Answered) or self._open.pop(message.token, None) is None:
+        if isinstance(message, GatewayObservation):
+            return (RecordObservation(message.op),)
+        if isinstance(message, GatewayStarted):
+            if request := self._pending.get(message.request_id):
+                timeout = self._timeout_for(request.op)
+                self._pending[message.request_id] = _PendingRequest(
+                    request.op, request.node, now + timeout
+                )
+            return (self._reset_timer(now),)
+        if (
+            not isinstance(message, GatewayResponse)
+            or self._pending.pop(message.request_id, None) is None
+        ):
             return ()
-        return (self._alarm(now), Complete(message.op))
+        return (self._reset_timer(now), CompleteOp(message.op))
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Time out the operations whose time is over."""
-        late = {token: open_ for token, open_ in self._open.items() if open_.until <= now}
+        expired = {
+            request_id: request
+            for request_id, request in self._pending.items()
+            if request.deadline <= now
+        }
         effects: list[Effect] = []
-        for token, open_ in late.items():
-            del self._open[token]
-            ends = fail if open_.op.f in self._settings.read_operations else info
-            effects += [Send(open_.node, Dropped(token)), Complete(ends(open_.op, "timeout"))]
-        return [self._alarm(now), *effects]
+        for request_id, request in expired.items():
+            del self._pending[request_id]
+            complete = fail if request.op.f in self._settings.read_operations else info
+            effects += [
+                Send(request.node, GatewayCancel(request_id)),
+                CompleteOp(complete(request.op, "timeout")),
+            ]
+        return [self._reset_timer(now), *effects]
 
-    def _limit(self, op: Op) -> Nanos:
+    def _timeout_for(self, op: Op) -> Nanos:
         return self._settings.operation_timeouts.get(op.f, self._settings.timeout)
 
-    def _alarm(self, now: Nanos) -> Effect:
+    def _reset_timer(self, now: Nanos) -> Effect:
         """Wake up for the operation whose time is over first."""
-        if not self._open:
-            return CancelTimer(LIMIT)
-        return SetTimer(LIMIT, max(0, min(open_.until for open_ in self._open.values()) - now))
+        if not self._pending:
+            return CancelTimer(TIMEOUT_TIMER)
+        return SetTimer(
+            TIMEOUT_TIMER, max(0, min(request.deadline for request in self._pending.values()) - now)
+        )

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct
 
-Scalar = str | int | bool | None
+IdentityValue = str | int | bool | None
 
 
 class Finding(Struct, frozen=True, omit_defaults=True):
@@ -20,7 +20,7 @@ class Finding(Struct, frozen=True, omit_defaults=True):
     Two findings are the same failure if their `code` and `identity` are equal.
 
     Attributes:
-        code: A stable, kebab-case identifier. Weaklink's checkers use the members of `Code`.
+        code: A stable, kebab-case identifier. Weaklink's checkers use the members of `FindingCode`.
         message: A description for people. Its wording may change in any release.
         identity: The fields that distinguish different failures with the same code. They must not
             depend on the seed, so they exclude times, node names, keys and values.
@@ -29,19 +29,19 @@ class Finding(Struct, frozen=True, omit_defaults=True):
 
     code: str
     message: str
-    identity: dict[str, Scalar] = {}
+    identity: dict[str, IdentityValue] = {}
     details: dict[str, Any] = {}
 
     def __post_init__(self) -> None:
         for name, value in self.identity.items():
-            if not isinstance(value, Scalar):
+            if not isinstance(value, IdentityValue):
                 raise TypeError(f"identifying field {name!r} must be a str, int or bool: {value!r}")
 
     def __str__(self) -> str:
         return self.message
 
 
-class Code(StrEnum):
+class FindingCode(StrEnum):
     """The codes of the built-in checkers, each followed by the names of its identifying fields.
 
     docs/reference/codes.md describes each code.
@@ -49,7 +49,7 @@ class Code(StrEnum):
 
     identifying_fields: tuple[str, ...]
 
-    def __new__(cls, value: str, *identifying_fields: str) -> Code:
+    def __new__(cls, value: str, *identifying_fields: str) -> FindingCode:
         member = str.__new__(cls, value)
         member._value_ = value
         member.identifying_fields = identifying_fields
@@ -58,7 +58,7 @@ class Code(StrEnum):
     def finding(self, message: str, /, **fields: Any) -> Finding:
         """Create a finding with this code, omitting fields that are None.
 
-        >>> finding = Code.FAULT_NOT_APPLIED.finding("kill failed", fault="kill", requested=3)
+        >>> finding = FindingCode.FAULT_NOT_APPLIED.finding("kill failed", fault="kill", requested=3)
         >>> finding.code, finding.identity, finding.details
         ('fault-not-applied', {'fault': 'kill'}, {'requested': 3})
         """

@@ -19,106 +19,106 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
 CUT, DELAY, LOSS, DUPLICATE, REORDER = "cut", "delay", "loss", "duplicate", "reorder"
-DEEDS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # what can be done to a link
+LINK_EFFECTS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # what can be done to a link
 
 # Words for nodes that a fault aims at: by what they say they are, or by how many (nemesis.target).
-ROLES = ("leader", "head", "tail", "middle", "manager", "follower")
+ROLE_TARGETS = ("leader", "head", "tail", "middle", "manager", "follower")
 QUORUM_SAFE = "quorum-safe"
 TRIGGER_NODE = "trigger-node"  # the node at which a fault's trigger fired
-COUNTS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "primaries", "all")
+COUNT_TARGETS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "primaries", "all")
 
-REPLACE = "replace-node"  # of an administrator: exchange a member for a new one of its name
+REPLACE_NODE = "replace-node"  # of an administrator: exchange a member for a new one of its name
 
 CLIENTS = "clients"  # the name all clients share as one end of a link
 
-Link = tuple[NodeId, NodeId]  # directed: source, target; either may be CLIENTS
+DirectedLink = tuple[NodeId, NodeId]  # directed: source, target; either may be CLIENTS
 
 
-class Start(Struct, frozen=True, tag=True):
-    """Start a node that is not running, from what it had persisted. With `serves` it is also waited
+class StartNode(Struct, frozen=True, tag=True):
+    """Start a node that is not running, from what it had persisted. With `wait_until_ready` it is also waited
     for until it says that it serves, if nothing else is in its way, and for so long as the cluster
     had at the beginning."""
 
     node: NodeId
-    serves: bool = False
+    wait_until_ready: bool = False
 
 
-class Kill(Struct, frozen=True, tag=True):
+class KillNode(Struct, frozen=True, tag=True):
     """End a node at once (SIGKILL), losing what it had not persisted."""
 
     node: NodeId
 
 
-class Terminate(Struct, frozen=True, tag=True):
-    """Ask a node to end (SIGTERM), as operators do, and end it if it has not after `grace` ns. A
+class TerminateNode(Struct, frozen=True, tag=True):
+    """Ask a node to end (SIGTERM), as operators do, and end it if it has not after `grace_period` ns. A
     core has nothing to put in order: it ends at once."""
 
     node: NodeId
-    grace: Nanos = 10 * SECOND
+    grace_period: Nanos = 10 * SECOND
 
 
-class Change(Struct, frozen=True, tag=True):
+class Reconfigure(Struct, frozen=True, tag=True):
     """From its next start on, start a node as if the plan's `system` had these options, too: those
     of another version, or other settings. Without any it is started as the plan says."""
 
     node: NodeId
-    to: Mapping[str, Any] = {}
+    options: Mapping[str, Any] = {}
 
 
-class Save(Struct, frozen=True, tag=True):
+class Backup(Struct, frozen=True, tag=True):
     """Take a backup of what the system holds, at this node, by the system's own way."""
 
     node: NodeId
 
 
-class Load(Struct, frozen=True, tag=True):
+class RestoreBackup(Struct, frozen=True, tag=True):
     """Have a node begin anew from the last backup, instead of what it has persisted. Only of a node
     that is down."""
 
     node: NodeId
 
 
-class Run(Struct, frozen=True, tag=True):
+class StartCommand(Struct, frozen=True, tag=True):
     """Begin to run this command beside the clients, in which {n1} is where that node is, as a URL.
-    It may take `limit` ns. When it is over a node line of f "state" says `ended(tag)`."""
+    It may take `timeout` ns. When it is over a node line of f "state" says `ended(tag)`."""
 
     tag: str
     command: tuple[str, ...]
-    limit: Nanos
+    timeout: Nanos
 
 
-class Finish(Struct, frozen=True, tag=True):
+class AwaitCommand(Struct, frozen=True, tag=True):
     """Wait for the command of this tag. Done if it ended with 0."""
 
     tag: str
 
 
-class Pause(Struct, frozen=True, tag=True):
+class PauseNode(Struct, frozen=True, tag=True):
     """Stop a node's processor (SIGSTOP): it keeps its state and misses time."""
 
     node: NodeId
 
 
-class Resume(Struct, frozen=True, tag=True):
+class ResumeNode(Struct, frozen=True, tag=True):
     """Let a paused node go on (SIGCONT)."""
 
     node: NodeId
 
 
-class Cut(Struct, frozen=True, tag=True):
+class DropLinks(Struct, frozen=True, tag=True):
     """Drop every message on these directed links until Mend(tag)."""
 
     tag: str
-    links: tuple[Link, ...]
+    links: tuple[DirectedLink, ...]
 
 
-class Shape(Struct, frozen=True, tag=True):
+class ShapeLinks(Struct, frozen=True, tag=True):
     """Disturb these directed links until Mend(tag): delay each message by `delay` plus or minus
     up to `jitter` ns, and lose, double or reorder it with these probabilities. A double comes up to
     `late` ns after the message."""
 
     tag: str
-    links: tuple[Link, ...]
+    links: tuple[DirectedLink, ...]
     delay: Nanos = 0
     jitter: Nanos = 0
     loss: float = 0.0
@@ -127,19 +127,19 @@ class Shape(Struct, frozen=True, tag=True):
     late: Nanos = 0
 
 
-class Mend(Struct, frozen=True, tag=True):
+class HealLinks(Struct, frozen=True, tag=True):
     """Undo the Cut or Shape of this tag; others on the same links stay."""
 
     tag: str
 
 
-class Wipe(Struct, frozen=True, tag=True):
+class WipeNode(Struct, frozen=True, tag=True):
     """Take all that a node had persisted. Only of a node that is down."""
 
     node: NodeId
 
 
-class Administer(Struct, frozen=True, tag=True):
+class RunAdminOp(Struct, frozen=True, tag=True):
     """Let an administrator's client of the system do this operation (its `f` is one of
     System.supports, such as add-node and remove-node), and wait for it. The outcome's proof is
     {"type": "ok", "value": ...} of the completion, with its "error" if it has one; done is false
@@ -153,7 +153,7 @@ class BumpClock(Struct, frozen=True, tag=True):
     jumps. Its timers keep true time."""
 
     node: NodeId
-    by: Nanos
+    delta: Nanos
 
 
 class StrobeClock(Struct, frozen=True, tag=True):
@@ -170,7 +170,7 @@ class ResetClock(Struct, frozen=True, tag=True):
     node: NodeId
 
 
-class Crash(Struct, frozen=True, tag=True):
+class PowerFailure(Struct, frozen=True, tag=True):
     """End a node at once, and with it what it has written since its last sync: all of that is lost
     or, if `torn`, a part stays that ends within a record. A model of a power cut."""
 
@@ -192,41 +192,43 @@ class FillDisk(Struct, frozen=True, tag=True):
     node: NodeId
 
 
-class MendDisk(Struct, frozen=True, tag=True):
+class HealDisk(Struct, frozen=True, tag=True):
     """Undo a SlowDisk ("slow") or a FillDisk ("full"). It starts no node."""
 
     node: NodeId
-    what: str
+    fault: str
 
 
-class Corrupt(Struct, frozen=True, tag=True):
+class CorruptRecord(Struct, frozen=True, tag=True):
     """Change bytes of a record that a node has made durable: of the one at this place among all but
     the last, from 0 (the first) to below 1; or of the `last`. Only of a node that is down; it is
     mended by a Wipe."""
 
     node: NodeId
-    place: float = 0.0
+    position: float = 0.0
     last: bool = False
 
 
-ClockFault = BumpClock | StrobeClock | ResetClock
-DiskFault = SlowDisk | FillDisk | MendDisk | Corrupt  # of a disk alone; a Crash ends the node, too
-OfPrograms = Change | Save | Load | Run | Finish  # which nobody can do to our own systems
+ClockAction = BumpClock | StrobeClock | ResetClock
+# of a disk alone; a Crash ends the node, too
+DiskAction = SlowDisk | FillDisk | HealDisk | CorruptRecord
+# which nobody can do to our own systems
+ExternalSystemAction = Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand
 Action = (
-    Start | Kill | Terminate | Crash | Pause | Resume | Wipe | Cut | Shape | Mend | Administer
-    | ClockFault | DiskFault | OfPrograms
+    StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode | DropLinks | ShapeLinks | HealLinks | RunAdminOp
+    | ClockAction | DiskAction | ExternalSystemAction
 )  # fmt: skip
-ACTIONS: frozenset[type] = frozenset(get_args(Action))
-OF_PROGRAMS: frozenset[type] = frozenset(get_args(OfPrograms))
+ALL_ACTIONS: frozenset[type] = frozenset(get_args(Action))
+EXTERNAL_SYSTEM_ACTIONS: frozenset[type] = frozenset(get_args(ExternalSystemAction))
 
 # What may be wrong with a node itself, until it is undone (View.ills).
-CLOCK, SLOW, FULL, DAMAGED = "clock", "slow", "full", "damaged"
+CLOCK_SKEWED, DISK_SLOW, DISK_FULL, DISK_CORRUPTED = "clock", "slow", "full", "damaged"
 
 
-class Outcome(Struct, frozen=True):
-    """What became of one action. `done` is false where it was skipped, and `why` says why.
+class ActionResult(Struct, frozen=True):
+    """What became of one action. `applied` is false where it was skipped, and `reason` says why.
 
-    `proof` counts what the driver saw: for Kill {"signal": 9}, for Terminate how the node ended,
+    `evidence` counts what the driver saw: for Kill {"signal": 9}, for Terminate how the node ended,
     {"exit": 0} or {"signal": 15}, for Change {"was": "3.4.23"} where the node says its version, and
     for a Start after it {"is": "3.5.1"}, for Save {"bytes": n}, for Load {"restored": 1}, for a
     Finish {"exit": 0}, for Pause {"state": "stopped"}, for Wipe {"records": n} that were persisted,
@@ -241,9 +243,9 @@ class Outcome(Struct, frozen=True):
     Start that a damaged node refuses {"refused": 1}.
     """
 
-    done: bool
-    why: str = ""
-    proof: dict[str, Any] = {}
+    applied: bool
+    reason: str = ""
+    evidence: dict[str, Any] = {}
 
 
 class Role(Struct, frozen=True):
@@ -255,7 +257,7 @@ class Role(Struct, frozen=True):
     group: int = 0
 
 
-class View(Struct, frozen=True):
+class ClusterView(Struct, frozen=True):
     """The cluster as the driver sees it now."""
 
     nodes: tuple[NodeId, ...]
@@ -264,59 +266,60 @@ class View(Struct, frozen=True):
     paused: frozenset[NodeId]
     roles: Mapping[NodeId, Role]
     members: tuple[NodeId, ...] = ()  # who votes, as last said by a node; empty where none said
-    ills: frozenset[tuple[NodeId, str]] = frozenset()  # ("n1", "slow"): see CLOCK, SLOW, ...
-    cut_off: frozenset[NodeId] = frozenset()  # by the plan's faults: from a majority of the nodes
+    node_faults: frozenset[tuple[NodeId, str]] = frozenset()  # ("n1", "slow"): see CLOCK, SLOW, ...
+    isolated: frozenset[NodeId] = frozenset()  # by the plan's faults: from a majority of the nodes
     services: Mapping[str, tuple[NodeId, ...]] = {}  # the nodes of each, where there are several
 
-    def of(self, service: str) -> View:
+    def for_service(self, service: str) -> ClusterView:
         """The same cluster, as a fault sees it that aims at one of its services: the nodes are that
         service's, and all others are managers."""
         nodes = self.services[service]
         others = tuple(node for node in (*self.nodes, *self.managers) if node not in nodes)
         return replace(self, nodes=nodes, managers=others)
 
-    def runs(self, node: NodeId) -> bool:
+    def is_running(self, node: NodeId) -> bool:
         """Whether it is up, and not paused."""
         return node in self.up and node not in self.paused
 
-    def with_role(self, name: str) -> tuple[NodeId, ...]:
+    def nodes_with_role(self, name: str) -> tuple[NodeId, ...]:
         """Nodes and managers that claim this role at the highest epoch claimed by anyone up of
         their group, in name order; for "leader" or "head" that is one or none a group."""
         claims = {n: r for n, r in self.roles.items() if r.name == name and n in self.up}
-        newest: dict[int, int] = {}
+        latest_epochs: dict[int, int] = {}
         for role in claims.values():
-            newest[role.group] = max(role.epoch, newest.get(role.group, 0))
-        return tuple(sorted(n for n, r in claims.items() if r.epoch == newest[r.group]))
+            latest_epochs[role.group] = max(role.epoch, latest_epochs.get(role.group, 0))
+        return tuple(sorted(n for n, r in claims.items() if r.epoch == latest_epochs[r.group]))
 
 
-Actions = Sequence[Action] | Generator[Action, Outcome, None]
+ActionPlan = Sequence[Action] | Generator[Action, ActionResult, None]
 
 
 class Nemesis(Protocol):
     """One kind of fault, pure. One of links has `disturbs` too, which of DEEDS it does to them;
     what has none is taken to do them all."""
 
-    needs: frozenset[type]  # the Action types a driver must be able to do
-    asks: frozenset[str]  # the operations that the system must support, for Administer
+    required_actions: frozenset[type]  # the Action types a driver must be able to do
+    # the operations that the system must support, for Administer
+    required_operations: frozenset[str]
 
-    def plan(self, op: Op, view: View, rng: Random) -> Actions:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """The actions that carry out a nemesis op; empty when there is nothing to do. Where one
         depends on what became of another it is a generator, which is sent each one's outcome."""
         ...
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """The op's completion (type info), whose value is a FaultReport as a dict."""
         ...
 
 
-def ended(tag: str) -> str:
+def command_ended_state(tag: str) -> str:
     """What is said when the command of a Run is over."""
     return f"{tag} ended"
 
 
-def moves_clocks(nemesis: Nemesis) -> bool:
+def has_clock_faults(nemesis: Nemesis) -> bool:
     """Whether this may set a node's clock back: then it must not begin at zero."""
-    return not nemesis.needs.isdisjoint((BumpClock, StrobeClock))
+    return not nemesis.required_actions.isdisjoint((BumpClock, StrobeClock))
 
 
 class FaultReport(Struct, frozen=True, omit_defaults=True):
@@ -338,18 +341,18 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     blocked: dict[NodeId, tuple[NodeId, ...]] = {}
 
 
-OWN_FAULT = "fault"  # the kind of all that a plan's own code does
+CUSTOM_FAULT = "fault"  # the kind of all that a plan's own code does
 
 
 class FaultKind(Struct, frozen=True):
     """A kind of fault as histories know it: the ops that start it, and those that end it."""
 
     name: str
-    starts: tuple[str, ...]
-    ends: tuple[str, ...]
+    start_ops: tuple[str, ...]
+    end_ops: tuple[str, ...]
 
 
-KINDS: tuple[FaultKind, ...] = (
+FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("partition", ("start-partition",), ("stop-partition",)),
     FaultKind("packet", ("start-packet",), ("stop-packet",)),
     FaultKind("kill", ("kill",), ("start",)),
@@ -360,7 +363,7 @@ KINDS: tuple[FaultKind, ...] = (
     FaultKind("replace", ("replace",), ("replaced",)),
     FaultKind("run", ("run",), ("ran",)),
     FaultKind("member", ("shrink",), ("grow",)),
-    FaultKind(OWN_FAULT, ("start-fault",), ("stop-fault",)),
+    FaultKind(CUSTOM_FAULT, ("start-fault",), ("stop-fault",)),
     FaultKind("move", ("start-move",), ("stop-move",)),
     FaultKind("clock", ("bump-clock", "strobe-clock"), ("reset-clock",)),
     FaultKind(
@@ -372,7 +375,7 @@ KINDS: tuple[FaultKind, ...] = (
 _HISTORY_NAMES = {"exec": "run", "membership": "member", "move-shards": "move"}
 
 
-def history_name(fault: str) -> str:
+def fault_history_name(fault: str) -> str:
     """Return the name under which histories record the fault that a plan calls `fault`.
 
     The history format is independent of plan keys, so that saved runs stay readable.
@@ -380,6 +383,6 @@ def history_name(fault: str) -> str:
     return _HISTORY_NAMES.get(fault, fault)
 
 
-def kind_of(f: str) -> FaultKind | None:
+def find_fault_kind(f: str) -> FaultKind | None:
     """The kind of fault that a nemesis op starts or ends."""
-    return next((k for k in KINDS if f in k.starts or f in k.ends), None)
+    return next((kind for kind in FAULT_KINDS if f in kind.start_ops or f in kind.end_ops), None)

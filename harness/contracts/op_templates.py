@@ -17,7 +17,7 @@ from typing import Annotated, Any
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import (
     KeyOrder,
     OptionCode,
@@ -29,11 +29,11 @@ from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.contracts.workload import WorkloadOptions
 
 UNIQUE = "unique"
-DRAWN = re.compile(
+GENERATED_PLACEHOLDER = re.compile(
     r"\{(?:([a-z_]\w*)=)?(unique|-?\d+\.\.-?\d+|[\w-]+(?:\|[\w-]+)+|[a-z][\w-]*\.\w+)\}"
 )
-REMEMBERED = 1_000  # operations of a kind that later ones may take a value of
-COUNT = "count"  # {order.count}: how many there were
+MAX_REMEMBERED_OPS = 1_000  # operations of a kind that later ones may take a value of
+COUNT_FIELD = "count"  # {order.count}: how many there were
 
 OperationName = Annotated[str, Meta(pattern=r"^[a-z][\w-]*$", title="a name such as order")]
 
@@ -65,34 +65,38 @@ class OperationTemplate(Struct, frozen=True):
     Attributes:
         name: The name of the operation, which is the `f` of its invocations.
         request: The request, in which each generated value is a plain `{name}` placeholder.
-        draws: The expression that generates each value, by name.
+        expressions: The expression that generates each value, by name.
     """
 
     name: str
     request: OperationOptions
-    draws: Mapping[str, str]
+    expressions: Mapping[str, str]
 
     @property
-    def sources(self) -> frozenset[str]:
+    def dependencies(self) -> frozenset[str]:
         """The operations that must have succeeded before this one can be invoked."""
-        return frozenset(word.partition(".")[0] for word in self.draws.values() if is_earlier(word))
+        return frozenset(
+            expression.partition(".")[0]
+            for expression in self.expressions.values()
+            if is_field_reference(expression)
+        )
 
     @property
     def fields(self) -> frozenset[str]:
         """The names of the generated and the captured values."""
-        return frozenset((*self.draws, *self.request.capture))
+        return frozenset((*self.expressions, *self.request.capture))
 
 
-def is_earlier(word: str) -> bool:
+def is_field_reference(expression: str) -> bool:
     """Whether a word stands for something of an earlier operation.
 
-    >>> is_earlier("order.id"), is_earlier("1..5"), is_earlier("a|b")
+    >>> is_field_reference("order.id"), is_field_reference("1..5"), is_field_reference("a|b")
     (True, False, False)
     """
-    return "." in word and ".." not in word
+    return "." in expression and ".." not in expression
 
 
-def custom_operations(workload_options: Mapping[str, Any]) -> dict[str, OperationTemplate]:
+def parse_custom_operations(workload_options: Mapping[str, Any]) -> dict[str, OperationTemplate]:
     """Return the `operations` in the options of any workload. Raises OptionErrors."""
     if "operations" not in workload_options:
         return {}
@@ -107,14 +111,16 @@ def parse_operations(options: OperationsOptions) -> dict[str, OperationTemplate]
         OptionErrors: If an operation refers to an unknown operation or field, if a range is
             reversed, or if every operation depends on another one.
     """
-    templates = {name: _parse_operation(name, it) for name, it in options.operations.items()}
+    templates = {
+        name: _parse_operation(name, operation) for name, operation in options.operations.items()
+    }
     raise_errors(
         error
         for name, template in templates.items()
-        for expression in template.draws.values()
+        for expression in template.expressions.values()
         for error in _check_expression(("operations", name), expression, templates)
     )
-    if all(template.sources for template in templates.values()):
+    if all(template.dependencies for template in templates.values()):
         message = "every operation uses a value of another one, so none can run first"
         raise OptionError(("operations",), message, OptionCode.CONFLICT)
     return templates
@@ -127,7 +133,7 @@ def _check_expression(
     if is_range and int(first) > int(last):
         message = f"the range {{{expression}}} is empty; write {{{last}..{first}}}"
         yield OptionError(path, message, OptionCode.OUT_OF_RANGE)
-    elif is_earlier(expression):
+    elif is_field_reference(expression):
         yield from check_reference(path, expression, templates)
 
 
@@ -137,81 +143,100 @@ def check_reference(
     """Yield an error if `reference`, such as "order.id", names an unknown operation or field."""
     name, _, field = reference.partition(".")
     if name not in templates:
-        message = f"there is no operation {name!r}: {nearest(name, set(templates))}"
+        message = f"there is no operation {name!r}: {suggest_spelling(name, set(templates))}"
         yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
     elif field not in templates[name].fields:
-        known = ", ".join(sorted(templates[name].fields)) or "none"
-        message = f"{name} has no field {field!r}: it has {known}; use `capture` to add one"
+        known_fields = ", ".join(sorted(templates[name].fields)) or "none"
+        message = f"{name} has no field {field!r}: it has {known_fields}; use `capture` to add one"
         yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
 
 def _parse_operation(name: str, options: OperationOptions) -> OperationTemplate:
-    draws: dict[str, str] = {}
+    expressions: dict[str, str] = {}
     keys = options.key_order or options.__struct_fields__
-    named = {key: _named(getattr(options, key), draws, key) for key in keys}
-    return OperationTemplate(name, replace(options, **named), draws)
+    named = {key: _name_placeholders(getattr(options, key), expressions, key) for key in keys}
+    return OperationTemplate(name, replace(options, **named), expressions)
 
 
-def _named(template: Any, draws: dict[str, str], field: str) -> Any:
-    """The template with a name for each word that is drawn, which `draws` then has."""
+def _name_placeholders(template: Any, expressions: dict[str, str], field: str) -> Any:
+    """The template with a name for each word that is drawn, which `expressions` then has."""
     if isinstance(template, Mapping):
         return {
-            _named(key, draws, ""): _named(part, draws, str(key)) for key, part in template.items()
+            _name_placeholders(key, expressions, ""): _name_placeholders(
+                part, expressions, str(key)
+            )
+            for key, part in template.items()
         }
     if isinstance(template, list):
-        return [_named(part, draws, "") for part in template]
+        return [_name_placeholders(part, expressions, "") for part in template]
     if not isinstance(template, str):
         return template
-    alone = DRAWN.fullmatch(template)
+    is_whole_value = GENERATED_PLACEHOLDER.fullmatch(template)
 
     def name(match: re.Match[str]) -> str:
-        own, word = match.groups()
-        known = next((name for name, drawn in draws.items() if drawn == word), None)
-        if own is None and known is not None:
-            return f"{{{known}}}"
-        of_field = field if alone and re.fullmatch(r"[^\W\d]\w*", field) else ""
-        called = own or of_field or re.sub(r"\W+", "_", word).strip("_")
-        called = f"_{called}" if called[0].isdigit() else called
-        while draws.get(called, word) != word:
-            called += "_"
-        draws[called] = word
-        return f"{{{called}}}"
+        explicit_name, expression = match.groups()
+        existing_name = next(
+            (name for name, other in expressions.items() if other == expression), None
+        )
+        if explicit_name is None and existing_name is not None:
+            return f"{{{existing_name}}}"
+        field_name = field if is_whole_value and re.fullmatch(r"[^\W\d]\w*", field) else ""
+        chosen = explicit_name or field_name or re.sub(r"\W+", "_", expression).strip("_")
+        chosen = f"_{chosen}" if chosen[0].isdigit() else chosen
+        while expressions.get(chosen, expression) != expression:
+            chosen += "_"
+        expressions[chosen] = expression
+        return f"{{{chosen}}}"
 
-    return DRAWN.sub(name, template)
+    return GENERATED_PLACEHOLDER.sub(name, template)
 
 
-class Drawer:
+class OperationSampler:
     """Draws operations of these kinds, by their weights, and remembers what came of them."""
 
-    def __init__(self, kinds: Mapping[str, OperationTemplate], rng: Random) -> None:
-        self._kinds, self._rng = kinds, rng
-        needed = frozenset().union(*(kind.sources for kind in kinds.values()))
-        self._known: dict[str, deque[Mapping[str, Any]]] = {
-            name: deque(maxlen=REMEMBERED) for name in needed
+    def __init__(self, templates: Mapping[str, OperationTemplate], rng: Random) -> None:
+        self._templates, self._rng = templates, rng
+        dependencies = frozenset().union(
+            *(template.dependencies for template in templates.values())
+        )
+        self._acknowledged: dict[str, deque[Mapping[str, Any]]] = {
+            name: deque(maxlen=MAX_REMEMBERED_OPS) for name in dependencies
         }
-        self._unique = 0
+        self._unique_counter = 0
 
-    def draw(self) -> tuple[str, dict[str, Any]]:
+    def sample(self) -> tuple[str, dict[str, Any]]:
         """A kind of which all that it needs is there, and its values by name."""
-        able = [k for k in self._kinds.values() if all(self._known[s] for s in k.sources)]
-        kind = self._rng.choices(able, [one.request.weight for one in able])[0]
-        earlier = {source: self._rng.choice(self._known[source]) for source in sorted(kind.sources)}
-        self._unique += 1
-        values = {name: self._value(word, earlier) for name, word in kind.draws.items()}
-        return kind.name, values
+        eligible = [
+            t
+            for t in self._templates.values()
+            if all(self._acknowledged[name] for name in t.dependencies)
+        ]
+        template = self._rng.choices(
+            eligible, [candidate.request.weight for candidate in eligible]
+        )[0]
+        referenced = {
+            source: self._rng.choice(self._acknowledged[source])
+            for source in sorted(template.dependencies)
+        }
+        self._unique_counter += 1
+        values = {
+            name: self._evaluate(expression, referenced)
+            for name, expression in template.expressions.items()
+        }
+        return template.name, values
 
-    def _value(self, word: str, earlier: Mapping[str, Mapping[str, Any]]) -> Any:
-        if word == UNIQUE:
-            return self._unique
-        if is_earlier(word):
-            source, _, name = word.partition(".")
-            return earlier[source].get(name)
-        if "|" in word:
-            return self._rng.choice(word.split("|"))
-        first, last = map(int, word.split(".."))
+    def _evaluate(self, expression: str, referenced: Mapping[str, Mapping[str, Any]]) -> Any:
+        if expression == UNIQUE:
+            return self._unique_counter
+        if is_field_reference(expression):
+            source, _, name = expression.partition(".")
+            return referenced[source].get(name)
+        if "|" in expression:
+            return self._rng.choice(expression.split("|"))
+        first, last = map(int, expression.split(".."))
         return self._rng.randint(min(first, last), max(first, last))
 
-    def remember(self, name: str, values: Any) -> None:
+    def record_ok(self, name: str, values: Any) -> None:
         """An operation was answered ok, with these values."""
-        if name in self._known and isinstance(values, Mapping):
-            self._known[name].append(values)
+        if name in self._acknowledged and isinstance(values, Mapping):
+            self._acknowledged[name].append(values)

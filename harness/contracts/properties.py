@@ -35,14 +35,14 @@ from weaklink.harness.base.options import (
     convert_options,
     raise_errors,
 )
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.contracts.op_templates import COUNT, OperationTemplate, check_reference
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.op_templates import COUNT_FIELD, OperationTemplate, check_reference
 from weaklink.harness.contracts.requests import EXIT_STATUS, ServiceRequest, check_one_of
-from weaklink.harness.contracts.system import is_own
-from weaklink.harness.history.formatting import few
+from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.history.formatting import join_truncated
 
 FIELD_REFERENCE = re.compile(r"\{([a-z][\w-]*)\.(\w+)\}")  # {order.id}
-LISTED = 5
+MAX_LISTED_VALUES = 5
 
 
 class PropertyKind(StrEnum):
@@ -60,11 +60,11 @@ class Emptiness(StrEnum):
     NOT_EMPTY = "not_empty"
 
 
-def similar_keyword(expect: object) -> str | None:
+def find_similar_keyword(expect: object) -> str | None:
     """Return the `Emptiness` keyword that a string equals or closely resembles, if any."""
     if not isinstance(expect, str):
         return None
-    keywords = [it.value for it in Emptiness]
+    keywords = [member.value for member in Emptiness]
     return next(iter(get_close_matches(expect.lower(), keywords, n=1, cutoff=0.8)), None)
 
 
@@ -105,7 +105,7 @@ class ExpectRange(Options):
     def describe(self) -> str:
         """Describe the range for a message."""
         bounds = (("at least", self.min), ("at most", self.max))
-        return " and ".join(f"{word} {it}" for word, it in bounds if it is not UNSET)
+        return " and ".join(f"{label} {bound}" for label, bound in bounds if bound is not UNSET)
 
 
 class ExpectEach(Options):
@@ -158,7 +158,9 @@ class PropertyQuery(ServiceRequest):
         if self.expect is UNSET and not self.run:
             message = "required, but missing; for example, `expect: empty` or `expect: 0`"
             yield OptionError(("expect",), message, OptionCode.MISSING_KEY)
-        if not isinstance(self.expect, Emptiness) and (keyword := similar_keyword(self.expect)):
+        if not isinstance(self.expect, Emptiness) and (
+            keyword := find_similar_keyword(self.expect)
+        ):
             literal = f"{{equals: {self.expect!r}}}"
             message = f"did you mean {keyword!r}? To expect this exact text, write {literal}"
             yield OptionError(("expect",), message)
@@ -186,7 +188,7 @@ class PropertyOptions(Options):
 
     def find_errors(self) -> Iterator[OptionError]:
         yield from check_one_of(self)
-        if self.python and not is_own(self.python):
+        if self.python and not is_import_path(self.python):
             yield OptionError(("python",), f"expected module:function, got {self.python!r}")
 
 
@@ -220,154 +222,179 @@ class QueryProperty(Struct, frozen=True):
     every: Nanos = SECOND
     for_each: str = ""
 
-    def broken(self, answer: Any, told: Told) -> Broken | None:
+    def find_violation(
+        self, result: Any, acknowledged: AcknowledgedOps
+    ) -> PropertyViolation | None:
         """Return how a result violates the property, or None if the property holds."""
         if self.for_each:
-            return self._of_each(answer, told)
+            return self._check_each_operation(result, acknowledged)
         if isinstance(self.expect, ExpectEach):
             name, _, field = self.expect.contains_each[1:-1].partition(".")
-            return self._listed(answer, name, told.values(name, field))
+            return self._check_contains_each(result, name, acknowledged.field_values(name, field))
         if isinstance(self.expect, str) and (reference := FIELD_REFERENCE.fullmatch(self.expect)):
-            return _counted(answer, told, reference[1])
-        return _compared(answer, self.expect)
+            return _check_count(result, acknowledged, reference[1])
+        return _compare_result(result, self.expect)
 
-    def _of_each(self, answers: Any, told: Told) -> Broken | None:
+    def _check_each_operation(
+        self, results: Any, acknowledged: AcknowledgedOps
+    ) -> PropertyViolation | None:
         """Whether each operation's own question was answered as it should be."""
-        wrong = []
-        for words, answer in answers:
-            expect = _with(self.expect, self.for_each, words)
-            if one := _compared(answer, expect):
-                wrong.append((words, one))
-        if not wrong:
+        violations = []
+        for fields, result in results:
+            expect = _bind_expectation(self.expect, self.for_each, fields)
+            if violation := _compare_result(result, expect):
+                violations.append((fields, violation))
+        if not violations:
             return None
-        words, first = wrong[0]
-        who = f"{self.for_each} {in_words(words)}"
-        more = f" ({len(wrong):,} of {len(answers):,} in all)" if len(wrong) > 1 else ""
-        touched = [value for words, _ in wrong for value in words.values()]
-        counted = (
-            f"{len(wrong):,} of {len(answers):,} acknowledged {_plural(self.for_each)} went wrong"
+        fields, first = violations[0]
+        operation = f"{self.for_each} {format_query_value(fields)}"
+        total_suffix = (
+            f" ({len(violations):,} of {len(results):,} in all)" if len(violations) > 1 else ""
         )
+        related_values = [value for fields, _ in violations for value in fields.values()]
+        summary = f"{len(violations):,} of {len(results):,} acknowledged {_pluralize_name(self.for_each)} went wrong"
         return replace(
             first,
-            words=f"{who}: {first.words}{more}",
-            touched=touched,
-            name="not as promised",
-            counted=counted,
+            message=f"{operation}: {first.message}{total_suffix}",
+            related_values=related_values,
+            label="not as promised",
+            summary=summary,
         )
 
-    def _listed(self, answer: Any, name: str, values: Mapping[str, bool]) -> Broken | None:
+    def _check_contains_each(
+        self, result: Any, name: str, values: Mapping[str, bool]
+    ) -> PropertyViolation | None:
         """Whether a list has what clients were told that it has; `values` are those of operations,
         and whether each was answered ok."""
-        found = Counter(map(in_words, _items(answer)))
-        missing = [value for value, is_sure in values.items() if is_sure and not found[value]]
-        doubled = [value for value in values if found[value] > 1]
+        occurrences = Counter(map(format_query_value, _iter_items(result)))
+        missing = [
+            value
+            for value, is_acknowledged in values.items()
+            if is_acknowledged and not occurrences[value]
+        ]
+        duplicated = [value for value in values if occurrences[value] > 1]
         if missing and self.occurs is not Occurrence.AT_MOST_ONCE:
-            of = sum(values.values())
-            words = f"{len(missing):,} of {of:,} missing: {_few(missing)}"
-            fate = "lost" if self.kind is PropertyKind.EVENTUALLY else "missing"
-            counted = f"{len(missing):,} of {of:,} acknowledged {_plural(name)} {fate}"
-            return Broken(
-                Code.PROPERTY_ITEMS_MISSING, words, missing, "missing", len(missing), counted
+            total = sum(values.values())
+            message = f"{len(missing):,} of {total:,} missing: {_format_sample(missing)}"
+            status = "lost" if self.kind is PropertyKind.EVENTUALLY else "missing"
+            summary = f"{len(missing):,} of {total:,} acknowledged {_pluralize_name(name)} {status}"
+            return PropertyViolation(
+                FindingCode.PROPERTY_ITEMS_MISSING,
+                message,
+                missing,
+                "missing",
+                len(missing),
+                summary,
             )
-        if doubled and self.occurs is not Occurrence.AT_LEAST_ONCE:
-            words = f"{len(doubled):,} found more than once: {_few(doubled)}"
-            counted = f"{len(doubled):,} of {len(values):,} {_plural(name)} duplicated"
-            return Broken(
-                Code.PROPERTY_ITEMS_DUPLICATED,
-                words,
-                doubled,
+        if duplicated and self.occurs is not Occurrence.AT_LEAST_ONCE:
+            message = f"{len(duplicated):,} found more than once: {_format_sample(duplicated)}"
+            summary = f"{len(duplicated):,} of {len(values):,} {_pluralize_name(name)} duplicated"
+            return PropertyViolation(
+                FindingCode.PROPERTY_ITEMS_DUPLICATED,
+                message,
+                duplicated,
                 "found more than once",
-                counted=counted,
+                summary=summary,
             )
         return None
 
 
-class Broken(Struct, frozen=True):
+class PropertyViolation(Struct, frozen=True):
     """Why an answer breaks a promise, in words; the values that tell which operations have to do
     with it, what is wrong with these in a word or two, and how many are still to come.
-    `counted` says it in the user's own nouns: "19 of 336 acknowledged jobs lost"."""
+    `summary` says it in the user's own nouns: "19 of 336 acknowledged jobs lost"."""
 
-    code: Code
-    words: str
-    touched: Sequence[Any] = ()
-    name: str = "found"
-    missing: int = 0
-    counted: str = ""
+    code: FindingCode
+    message: str
+    related_values: Sequence[Any] = ()
+    label: str = "found"
+    missing_count: int = 0
+    summary: str = ""
     found: str | None = None  # The query result, if it is a single wrong value.
 
 
-class Told:
+class AcknowledgedOps:
     """What clients had been told at some moment: of each kind of operation the values of those that
-    were answered ok (`sure`), and of those of which nobody knows."""
+    were answered ok (`acknowledged_values`), and of those of which nobody knows."""
 
     def __init__(self) -> None:
-        self._all: dict[str, dict[int, tuple[Mapping[str, Any], bool]]] = {}
+        self._ops: dict[str, dict[int, tuple[Mapping[str, Any], bool]]] = {}
 
-    def note(self, name: str, number: int, values: Any, *, sure: bool) -> None:
-        """An operation with these values may have been done, or (`sure`) was."""
+    def record(self, name: str, op_index: int, values: Any, *, is_acknowledged: bool) -> None:
+        """An operation with these values may have been done, or (`is_acknowledged`) was."""
         if isinstance(values, Mapping):
-            self._all.setdefault(name, {})[number] = values, sure
+            self._ops.setdefault(name, {})[op_index] = values, is_acknowledged
 
-    def forget(self, name: str, number: int) -> None:
+    def discard(self, name: str, op_index: int) -> None:
         """It was refused."""
-        self._all.get(name, {}).pop(number, None)
+        self._ops.get(name, {}).pop(op_index, None)
 
-    def values(self, name: str, field: str) -> dict[str, bool]:
+    def field_values(self, name: str, field: str) -> dict[str, bool]:
         """The values of a field as texts, and whether each is certainly there."""
-        found: dict[str, bool] = {}
-        for values, sure in self._all.get(name, {}).values():
+        acknowledged_by_value: dict[str, bool] = {}
+        for values, is_acknowledged in self._ops.get(name, {}).values():
             if field in values:
-                text = in_words(values[field])
-                found[text] = sure or found.get(text, False)
-        return found
+                text = format_query_value(values[field])
+                acknowledged_by_value[text] = is_acknowledged or acknowledged_by_value.get(
+                    text, False
+                )
+        return acknowledged_by_value
 
-    def count(self, name: str) -> tuple[int, int]:
+    def count_bounds(self, name: str) -> tuple[int, int]:
         """How many were certainly done, and how many may have been."""
-        known = self._all.get(name, {}).values()
-        return sum(sure for _, sure in known), len(known)
+        ops = self._ops.get(name, {}).values()
+        return sum(is_acknowledged for _, is_acknowledged in ops), len(ops)
 
-    def sure(self, name: str) -> list[Mapping[str, Any]]:
+    def acknowledged_values(self, name: str) -> list[Mapping[str, Any]]:
         """The values of those that were answered ok."""
-        return [values for values, sure in self._all.get(name, {}).values() if sure]
+        return [
+            values
+            for values, is_acknowledged in self._ops.get(name, {}).values()
+            if is_acknowledged
+        ]
 
 
-def _compared(answer: Any, expect: Expectation) -> Broken | None:
+def _compare_result(result: Any, expect: Expectation) -> PropertyViolation | None:
     """Compare a result with an expectation. A row or a list with one value counts as that value."""
     if isinstance(expect, Emptiness):
-        is_empty = answer in (None, "", False, 0) or answer == [] or answer == {}
+        is_empty = result in (None, "", False, 0) or result == [] or result == {}
         if is_empty == (expect is Emptiness.EMPTY):
             return None
-        cells = [cell for row in _rows(answer) for cell in row]
+        cells = [cell for row in _to_rows(result) for cell in row]
         if is_empty:
-            return Broken(Code.PROPERTY_EMPTY, "nothing was found", cells)
-        return Broken(Code.PROPERTY_NOT_EMPTY, f"found {_few(_rows(answer))}", cells)
-    value = _single(answer)
+            return PropertyViolation(FindingCode.PROPERTY_EMPTY, "nothing was found", cells)
+        return PropertyViolation(
+            FindingCode.PROPERTY_NOT_EMPTY, f"found {_format_sample(_to_rows(result))}", cells
+        )
+    value = _unwrap_single(result)
     if isinstance(expect, ExpectRange):
-        wanted = expect.describe()
-        holds = (number := _number(value)) is not None and expect.contains(number)
+        expected = expect.describe()
+        holds = (number := _to_number(value)) is not None and expect.contains(number)
     else:
-        wanted = in_words(expect.equals if isinstance(expect, ExpectEqual) else expect)
-        holds = in_words(value) == wanted
+        expected = format_query_value(expect.equals if isinstance(expect, ExpectEqual) else expect)
+        holds = format_query_value(value) == expected
     if holds:
         return None
-    words = f"found {in_words(value)}, not {wanted}"
-    return Broken(Code.PROPERTY_WRONG_VALUE, words, [value], found=in_words(value))
+    message = f"found {format_query_value(value)}, not {expected}"
+    return PropertyViolation(
+        FindingCode.PROPERTY_WRONG_VALUE, message, [value], found=format_query_value(value)
+    )
 
 
-def _counted(answer: Any, told: Told, name: str) -> Broken | None:
-    value = _single(answer)
-    number, (least, most) = _number(value), told.count(name)
-    if number is not None and least <= number <= most:
+def _check_count(result: Any, acknowledged: AcknowledgedOps, name: str) -> PropertyViolation | None:
+    value = _unwrap_single(result)
+    number, (min_count, max_count) = _to_number(value), acknowledged.count_bounds(name)
+    if number is not None and min_count <= number <= max_count:
         return None
-    bounds = f"{least:,}" if least == most else f"{least:,} to {most:,}"
-    words = f"found {in_words(value)}, though {bounds} {name} operations were done"
-    return Broken(Code.PROPERTY_WRONG_COUNT, words)
+    bounds = f"{min_count:,}" if min_count == max_count else f"{min_count:,} to {max_count:,}"
+    message = f"found {format_query_value(value)}, though {bounds} {name} operations were done"
+    return PropertyViolation(FindingCode.PROPERTY_WRONG_COUNT, message)
 
 
-def _plural(name: str) -> str:
+def _pluralize_name(name: str) -> str:
     """Several operations of a name.
 
-    >>> [_plural(name) for name in ("job", "batch", "entry", "pay", "orders")]
+    >>> [_pluralize_name(name) for name in ("job", "batch", "entry", "pay", "orders")]
     ['jobs', 'batches', 'entries', 'pays', 'orders']
     """
     if re.search(r"(ss|x|z|ch|sh)$", name):
@@ -375,21 +402,21 @@ def _plural(name: str) -> str:
     return re.sub(r"(?<![aeiou])y$", "ie", name).removesuffix("s") + "s"
 
 
-def _with(expect: Expectation, name: str, words: Mapping[str, Any]) -> Expectation:
+def _bind_expectation(expect: Expectation, name: str, fields: Mapping[str, Any]) -> Expectation:
     """Replace a reference to a field of the operation `name` with one invocation's value."""
     reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
     if reference and reference[1] == name:
-        return ExpectEqual(equals=words.get(reference[2]))
+        return ExpectEqual(equals=fields.get(reference[2]))
     return expect
 
 
-def _single(answer: Any) -> Any:
-    while isinstance(answer, (list, tuple)) and len(answer) == 1:
-        answer = answer[0]
-    return answer
+def _unwrap_single(result: Any) -> Any:
+    while isinstance(result, (list, tuple)) and len(result) == 1:
+        result = result[0]
+    return result
 
 
-def _number(value: Any) -> float | None:
+def _to_number(value: Any) -> float | None:
     """A number, also where a store keeps it as a text; None for anything else."""
     try:
         return None if isinstance(value, bool) else float(value)
@@ -397,21 +424,21 @@ def _number(value: Any) -> float | None:
         return None
 
 
-def _items(answer: Any) -> Iterator[Any]:
+def _iter_items(result: Any) -> Iterator[Any]:
     """The elements of a list, or the names in a mapping; of rows what stands first."""
-    for one in answer if isinstance(answer, (list, tuple, Mapping)) else ():
-        yield one[0] if isinstance(one, (list, tuple)) and one else one
+    for item in result if isinstance(result, (list, tuple, Mapping)) else ():
+        yield item[0] if isinstance(item, (list, tuple)) and item else item
 
 
-def _rows(answer: Any) -> list[Any]:
-    rows = answer if isinstance(answer, (list, tuple)) else [answer]
+def _to_rows(result: Any) -> list[Any]:
+    rows = result if isinstance(result, (list, tuple)) else [result]
     return [row if isinstance(row, (list, tuple)) else [row] for row in rows]
 
 
-def in_words(value: Any) -> str:
+def format_query_value(value: Any) -> str:
     """A value as people write it; the same for all that a store may give back of it: 5 and "5".
 
-    >>> in_words(5) == in_words("5"), in_words(None), in_words({"a": 1})
+    >>> format_query_value(5) == format_query_value("5"), format_query_value(None), format_query_value({"a": 1})
     (True, 'nothing', '{"a": 1}')
     """
     if value is None:
@@ -419,17 +446,19 @@ def in_words(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=str)
 
 
-def _few(values: Sequence[Any]) -> str:
+def _format_sample(values: Sequence[Any]) -> str:
     """Some of them in words.
 
-    >>> _few([[5, 2], [6, 2]]), _few([7])
+    >>> _format_sample([[5, 2], [6, 2]]), _format_sample([7])
     ('(5, 2), (6, 2)', '7')
     """
-    shown = [
-        f"({', '.join(map(in_words, one))})" if isinstance(one, (list, tuple)) else in_words(one)
-        for one in map(_single, values)
+    formatted = [
+        f"({', '.join(map(format_query_value, value))})"
+        if isinstance(value, (list, tuple))
+        else format_query_value(value)
+        for value in map(_unwrap_single, values)
     ]
-    return few(shown, LISTED)
+    return join_truncated(formatted, MAX_LISTED_VALUES)
 
 
 Property = QueryProperty | PythonProperty
@@ -505,14 +534,14 @@ def _check_references(
         message = f"the query is sent for each {parsed.for_each}, so it must expect a single value"
         yield OptionError(path, message, OptionCode.CONFLICT)
     reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
-    if reference and reference[2] != COUNT and not parsed.for_each:
+    if reference and reference[2] != COUNT_FIELD and not parsed.for_each:
         yield OptionError(path, f'expected {{contains_each: "{expect}"}}')
     if operations is None:
         return
     expected = expect.contains_each if isinstance(expect, ExpectEach) else expect
-    for at, name, field in (*in_request, *_find_references(expected, path)):
-        if field != COUNT or name not in operations or isinstance(expect, ExpectEach):
-            yield from check_reference(at, f"{name}.{field}", operations)
+    for reference_path, name, field in (*in_request, *_find_references(expected, path)):
+        if field != COUNT_FIELD or name not in operations or isinstance(expect, ExpectEach):
+            yield from check_reference(reference_path, f"{name}.{field}", operations)
 
 
 def _find_references(data: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str, str]]:

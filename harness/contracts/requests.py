@@ -11,7 +11,7 @@ from msgspec import UNSET, Meta, UnsetType, field
 from weaklink.harness.base.options import OneOrMany, OptionCode, OptionError, Options, OsString
 
 # Floats are not allowed, because YAML would turn the argument 1.10 into 1.1.
-Command = list[OsString | int]
+CommandArgv = list[OsString | int]
 StatusCode = Annotated[int, Meta(ge=100, le=999)]
 UrlPath = Annotated[str, Meta(pattern=".", title="a path such as /")]
 _NOT_EMPTY = Meta(min_length=1)
@@ -78,7 +78,7 @@ class HttpRequest(Options):
         """The HTTP method, in lower case."""
         return next(name for name in HTTP_METHODS if getattr(self, name))
 
-    def handles(self, status: int) -> bool:
+    def handles_status(self, status: int) -> bool:
         """Return whether the plan gives this status code a meaning."""
         return status in self.not_found_on or status in self.fail_on
 
@@ -99,7 +99,7 @@ class ServiceRequest(HttpRequest):
     service: str = ""
     sql: Annotated[str | list[str], _NOT_EMPTY] = ""
     redis: Annotated[list[Any], _NOT_EMPTY] = field(default_factory=list)
-    run: Annotated[Command, _NOT_EMPTY] = field(default_factory=list)
+    run: Annotated[CommandArgv, _NOT_EMPTY] = field(default_factory=list)
 
     @property
     def kind(self) -> RequestKind:

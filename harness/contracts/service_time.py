@@ -13,19 +13,19 @@ from weaklink.harness.base.durations import Nanos, serialize_duration
 from weaklink.harness.base.options import (
     DURATION_PATTERN,
     Duration,
-    Marker,
     OptionCode,
     OptionError,
+    OptionMarker,
     Options,
-    Scalar,
+    ScalarType,
     convert_value,
 )
 from weaklink.harness.contracts.state_machine import Message
-from weaklink.harness.contracts.system import System, check_node, everyone, types_in
-from weaklink.harness.history.formatting import few
+from weaklink.harness.contracts.system import System, all_node_ids, check_node, union_members
+from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
 
-SAID = 12  # kinds that are named where one was not known
+MAX_SUGGESTED_KINDS = 12  # kinds that are named where one was not known
 
 
 def _parse_service_time(value: str | float) -> Nanos:
@@ -47,7 +47,7 @@ def _parse_factor(value: str | float) -> float:
 _FACTOR_PATTERN = r"\d+(\.\d+)?x"
 _ServiceTime = Annotated[
     int,
-    Scalar(
+    ScalarType(
         "a duration such as 20ms",
         {
             "type": ["string", "number"],
@@ -61,7 +61,7 @@ _ServiceTime = Annotated[
 ]
 _Factor = Annotated[
     float,
-    Scalar(
+    ScalarType(
         "a factor such as 10x",
         {"type": ["string", "number"], "pattern": f"^{_FACTOR_PATTERN}$", "minimum": 0},
         _parse_factor,
@@ -69,7 +69,7 @@ _Factor = Annotated[
 ]
 
 
-class Costs(Options, kw_only=False):
+class ServiceTimes(Options, kw_only=False):
     """How long a simulated node is busy with each kind of message.
 
     A kind is a message's tag in lowercase, or `tag/operation` if one type of message carries
@@ -82,7 +82,7 @@ class Costs(Options, kw_only=False):
         nodes: A factor for all service times, by node.
     """
 
-    receive: Annotated[Mapping[str, _ServiceTime], Marker.EXTRA_KEYS] = {}
+    receive: Annotated[Mapping[str, _ServiceTime], OptionMarker.EXTRA_KEYS] = {}
     send: Mapping[str, _ServiceTime] = {}
     nodes: Mapping[NodeId, _Factor] = {}
 
@@ -90,10 +90,10 @@ class Costs(Options, kw_only=False):
         return any(self.receive.values()) or any(self.send.values())
 
 
-NO_COSTS = Costs()
+NO_SERVICE_TIMES = ServiceTimes()
 
 
-class Kind(Struct, frozen=True):
+class MessageKind(Struct, frozen=True):
     """The messages of one type, or only those whose `field` carries this operation."""
 
     type: type
@@ -101,115 +101,124 @@ class Kind(Struct, frozen=True):
     operation: str = ""
 
 
-class Price(Struct):
-    """The cost of a message of one type: `flat`, or `by` the operation in its `field`."""
+class MessageCost(Struct):
+    """The cost of a message of one type: `default`, or `by_operation` the operation in its `field`."""
 
-    flat: Nanos = 0
+    default: Nanos = 0
     field: str = ""
-    by: dict[str, Nanos] = {}
+    by_operation: dict[str, Nanos] = {}
     has_entries: bool = False
 
-    def of(self, message: Message) -> Nanos:
+    def time_for(self, message: Message) -> Nanos:
         """The time that this message costs."""
-        cost = self.flat
-        if self.by:
-            cost = self.by.get(_operation(getattr(message, self.field)), cost)
+        cost = self.default
+        if self.by_operation:
+            cost = self.by_operation.get(_operation_name(getattr(message, self.field)), cost)
         return cost * max(1, len(message.entries)) if self.has_entries else cost
 
 
-class Service:
+class NodeServiceTimes:
     """The time that messages cost at one node."""
 
     __slots__ = ("_receive", "_send")
 
-    def __init__(self, costs: Costs, kinds: Mapping[str, Kind], times: float) -> None:
-        self._receive = _prices(costs.receive, kinds, times)
-        self._send = _prices(costs.send, kinds, times)
+    def __init__(
+        self, service_times: ServiceTimes, kinds: Mapping[str, MessageKind], factor: float
+    ) -> None:
+        self._receive = _build_message_costs(service_times.receive, kinds, factor)
+        self._send = _build_message_costs(service_times.send, kinds, factor)
 
-    def handling(self, message: Message) -> Nanos:
+    def receive_time(self, message: Message) -> Nanos:
         """The time it takes to handle this message; 0 where its kind has no cost."""
-        price = self._receive.get(type(message))
-        return 0 if price is None else price.of(message)
+        cost = self._receive.get(type(message))
+        return 0 if cost is None else cost.time_for(message)
 
-    def sending(self, messages: Iterable[Message]) -> Nanos:
+    def send_time(self, messages: Iterable[Message]) -> Nanos:
         """The time it takes to send these messages."""
-        priced = ((self._send.get(type(message)), message) for message in messages)
-        return sum(price.of(message) for price, message in priced if price is not None)
+        with_costs = ((self._send.get(type(message)), message) for message in messages)
+        return sum(cost.time_for(message) for cost, message in with_costs if cost is not None)
 
 
-def services(costs: Costs, system: System) -> dict[NodeId, Service]:
+def build_node_service_times(
+    service_times: ServiceTimes, system: System
+) -> dict[NodeId, NodeServiceTimes]:
     """A Service for each node and manager; none where no message has a cost. Every kind must be
     known."""
-    if not costs:
+    if not service_times:
         return {}
-    kinds = kinds_of(system)
-    return {node: Service(costs, kinds, costs.nodes.get(node, 1.0)) for node in everyone(system)}
+    kinds = list_message_kinds(system)
+    return {
+        node: NodeServiceTimes(service_times, kinds, service_times.nodes.get(node, 1.0))
+        for node in all_node_ids(system)
+    }
 
 
-def check_service_times(costs: Costs, system: System) -> Iterator[OptionError]:
+def check_service_times(service_times: ServiceTimes, system: System) -> Iterator[OptionError]:
     """Yield an error for each message kind or node in `service_times` that the system lacks."""
-    known, nodes, root = kinds_of(system), everyone(system), "service_times"
-    for times, path in ((costs.receive, (root,)), (costs.send, (root, "send"))):
+    known_kinds, nodes, root = list_message_kinds(system), all_node_ids(system), "service_times"
+    for times, path in ((service_times.receive, (root,)), (service_times.send, (root, "send"))):
         for kind in times:
-            if kind not in known:
-                message = f"{system.name!r} has no such message: {_hint(kind, known)}"
+            if kind not in known_kinds:
+                message = (
+                    f"{system.name!r} has no such message: {_suggest_kinds(kind, known_kinds)}"
+                )
                 yield OptionError((*path, kind), message, OptionCode.UNKNOWN_NAME)
-    for node in costs.nodes:
+    for node in service_times.nodes:
         yield from check_node((root, "nodes", node), node, nodes)
-    if costs.nodes and not costs:
+    if service_times.nodes and not service_times:
         message = "no message has a service time that could be multiplied"
         yield OptionError((root, "nodes"), message, OptionCode.CONFLICT)
 
 
-def _hint(word: str, known: Mapping[str, Kind]) -> str:
+def _suggest_kinds(unknown: str, kinds: Mapping[str, MessageKind]) -> str:
     """The kind that may have been meant, and some of the known kinds: those with similar names,
     then the system's own, then those of the systems inside it."""
-    like = get_close_matches(word, sorted(known), n=SAID)
-    room = next(iter(known.values())).type.__module__  # a system's own messages come first
-    rest = sorted(known, key=lambda name: (known[name].type.__module__ != room, name))
-    meant = f"did you mean {like[0]!r}? " if like else ""
-    return f"{meant}Known: {few(dict.fromkeys([*like, *rest]), SAID)}"
+    similar = get_close_matches(unknown, sorted(kinds), n=MAX_SUGGESTED_KINDS)
+    system_module = next(iter(kinds.values())).type.__module__  # a system's own messages come first
+    rest = sorted(kinds, key=lambda name: (kinds[name].type.__module__ != system_module, name))
+    suggestion = f"did you mean {similar[0]!r}? " if similar else ""
+    return f"{suggestion}Known: {join_truncated(dict.fromkeys([*similar, *rest]), MAX_SUGGESTED_KINDS)}"
 
 
-def kinds_of(system: System) -> dict[str, Kind]:
+def list_message_kinds(system: System) -> dict[str, MessageKind]:
     """The kinds of a system's messages by name. Where two tags differ in capitals only, the one in
     small letters has the small name, and the other its own."""
-    carries = system.capabilities.carried_operations
-    types = {_tag(type_): type_ for type_ in types_in(system.message)}
-    kinds: dict[str, Kind] = {}
+    carried = system.capabilities.carried_operations
+    types = {_message_tag(type_): type_ for type_ in union_members(system.message)}
+    kinds: dict[str, MessageKind] = {}
     for tag, type_ in types.items():
         name = tag if tag.lower() in types else tag.lower()
-        kinds[name] = Kind(type_)
-        if type_ in carries:
-            field = carries[type_].field
-            for operation in sorted(carries[type_].operations):
-                kinds[f"{name}/{operation.lower()}"] = Kind(type_, field, operation.lower())
+        kinds[name] = MessageKind(type_)
+        if type_ in carried:
+            field = carried[type_].field
+            for operation in sorted(carried[type_].operations):
+                kinds[f"{name}/{operation.lower()}"] = MessageKind(type_, field, operation.lower())
     return kinds
 
 
-def _prices(
-    costs: Mapping[str, Nanos], kinds: Mapping[str, Kind], times: float
-) -> dict[type, Price]:
-    prices: dict[type, Price] = {}
-    for name, cost in costs.items():
+def _build_message_costs(
+    service_times: Mapping[str, Nanos], kinds: Mapping[str, MessageKind], factor: float
+) -> dict[type, MessageCost]:
+    costs: dict[type, MessageCost] = {}
+    for name, nanos in service_times.items():
         kind = kinds[name]
-        price = prices.get(kind.type)
-        if price is None:
+        cost = costs.get(kind.type)
+        if cost is None:
             has_entries = "entries" in kind.type.__struct_fields__  # type: ignore[attr-defined]
-            price = prices[kind.type] = Price(has_entries=has_entries)
+            cost = costs[kind.type] = MessageCost(has_entries=has_entries)
         if kind.operation:
-            price.field = kind.field
-            price.by[kind.operation] = round(cost * times)
+            cost.field = kind.field
+            cost.by_operation[kind.operation] = round(nanos * factor)
         else:
-            price.flat = round(cost * times)
-    return prices
+            cost.default = round(nanos * factor)
+    return costs
 
 
-def _operation(carried: Any) -> str:
+def _operation_name(carried: Any) -> str:
     """The name of what a message carries: of an operation (text), or a command (a Struct)."""
     return (carried if isinstance(carried, str) else type(carried).__name__).lower()
 
 
-def _tag(type_: Any) -> str:
+def _message_tag(type_: Any) -> str:
     tag = type_.__struct_config__.tag
     return str(tag) if tag is not None else str(type_.__name__)

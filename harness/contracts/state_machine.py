@@ -13,11 +13,11 @@ from typing import Any, Protocol
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 
 Message = Any  # a msgspec Struct of the system's tagged union `System.message`; never mutated
-Record = Any  # a msgspec Struct of the union `StateMachineSystem.record`; never mutated
+WalRecord = Any  # a msgspec Struct of the union `StateMachineSystem.record`; never mutated
 
 
 class Send(Struct, frozen=True, gc=False):
@@ -31,20 +31,20 @@ class Persist(Struct, frozen=True, gc=False):
     """Append a record to the write-ahead file. A barrier: no later effect happens before it is
     durable."""
 
-    record: Record
+    record: WalRecord
 
 
-class Snapshot(Struct, frozen=True, gc=False):
+class PersistSnapshot(Struct, frozen=True, gc=False):
     """Replace everything persisted so far by one record. A barrier, like Persist."""
 
-    record: Record
+    record: WalRecord
 
 
-class Compact(Struct, frozen=True, gc=False):
+class CompactWal(Struct, frozen=True, gc=False):
     """Replace everything persisted so far by one record with equal meaning. No barrier: a node that
     stops before the record is durable finds the old records, and those after."""
 
-    record: Record
+    record: WalRecord
 
 
 class SetTimer(Struct, frozen=True, gc=False):
@@ -60,20 +60,20 @@ class CancelTimer(Struct, frozen=True, gc=False):
     name: str
 
 
-class Complete(Struct, frozen=True, gc=False):
+class CompleteOp(Struct, frozen=True, gc=False):
     """Clients only: the operation is over. Make `op` with harness.history.op's ok, fail or info."""
 
     op: Op
 
 
-class Observe(Struct, frozen=True, gc=False):
+class RecordObservation(Struct, frozen=True, gc=False):
     """Clients only: record this line, which completes nothing and retires nothing: a watch event or
     what became of a session. Make `op` with harness.history.op's `seen`."""
 
     op: Op
 
 
-class Note(Struct, frozen=True, gc=False):
+class ReportState(Struct, frozen=True, gc=False):
     """Tell the harness something; nothing reaches back into a core.
 
     `what="role"` feeds View.roles: data is {"role": "leader", "epoch": term}, and where there are
@@ -83,18 +83,28 @@ class Note(Struct, frozen=True, gc=False):
     Anything else only goes to the trace and the node's log.
     """
 
-    what: str
+    kind: str
     data: dict[str, Any]
 
 
-Effect = Send | Persist | Snapshot | Compact | SetTimer | CancelTimer | Complete | Observe | Note
+Effect = (
+    Send
+    | Persist
+    | PersistSnapshot
+    | CompactWal
+    | SetTimer
+    | CancelTimer
+    | CompleteOp
+    | RecordObservation
+    | ReportState
+)
 
 
-class Core(Protocol):
+class NodeStateMachine(Protocol):
     """A node. One instance is one incarnation: after a kill a new one is started from what was
     stored."""
 
-    def start(self, stored: Sequence[Record], now: Nanos) -> Iterable[Effect]:
+    def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
         """Begin, with the records persisted by earlier incarnations, oldest first."""
         return ()
 
@@ -102,16 +112,16 @@ class Core(Protocol):
         """Handle a message from a node or client."""
         ...
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Handle a timer of this incarnation that has fired."""
         return ()
 
-    def dump(self) -> Dump | None:
+    def dump(self) -> NodeState | None:
         """What this node holds, for the end of a run; None for a node that holds no replica."""
         return None
 
 
-class ClientCore(Protocol):
+class ClientStateMachine(Protocol):
     """A client. Every `invoke` ends in exactly one Complete, within the client's own time limit.
 
     One operation at a time, and after an info it is never used again; but where the run says so
@@ -127,31 +137,38 @@ class ClientCore(Protocol):
         """Handle a message from a node."""
         ...
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Handle a timer that has fired."""
         ...
 
 
-def unlike(dumps: Mapping[NodeId, Dump]) -> list[NodeId]:
+def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]:
     """The nodes that should hold equal state and do not, in groups by the letters of their names
     and their group."""
-    kinds = alike(dumps)
-    return [name for kind in kinds if len({d.digest for d in kind.values()}) > 1 for name in kind]
+    groups = group_replicas(node_states)
+    return [
+        name
+        for group in groups
+        if len({state.digest for state in group.values()}) > 1
+        for name in group
+    ]
 
 
-def alike(dumps: Mapping[NodeId, Dump]) -> list[dict[NodeId, Dump]]:
+def group_replicas(node_states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, NodeState]]:
     """Dumps by the letters that their nodes' names begin with, and by their groups."""
-    groups: dict[tuple[str, str], dict[NodeId, Dump]] = {}
-    for name, dump in sorted(dumps.items()):
-        groups.setdefault((name.rstrip("0123456789"), dump.group), {})[name] = dump
+    groups: dict[tuple[str, str], dict[NodeId, NodeState]] = {}
+    for name, state in sorted(node_states.items()):
+        groups.setdefault((name.rstrip("0123456789"), state.group), {})[name] = state
     return list(groups.values())
 
 
-def dump_of(log: list[Any], state: Any) -> Dump:
+def make_node_state(log: list[Any], state: Any) -> NodeState:
     """A Dump whose digest is a SHA-256 over the state's canonical JSON."""
     from hashlib import sha256
 
     from msgspec import json, to_builtins
 
-    plain = to_builtins(state, str_keys=True, order="deterministic")  # sets are lists then
-    return Dump(log, state, sha256(json.encode(plain, order="deterministic")).hexdigest()[:16])
+    builtins = to_builtins(state, str_keys=True, order="deterministic")  # sets are lists then
+    return NodeState(
+        log, state, sha256(json.encode(builtins, order="deterministic")).hexdigest()[:16]
+    )

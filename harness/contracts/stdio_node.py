@@ -22,21 +22,21 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId
 
 Topology = Literal["grid", "line", "total", "tree", "tree2", "tree3", "tree4"]
-Body = dict[str, Any]
+MessageBody = dict[str, Any]
 
 
-class Envelope(Struct, frozen=True):
+class StdioMessage(Struct, frozen=True):
     """A message. A program may write more fields; whoever it is for sees them, too."""
 
     src: NodeId
     dest: NodeId
-    body: Body
+    body: MessageBody
 
 
-class Service(Protocol):
+class BuiltinService(Protocol):
     """Somebody whom programs may ask, and whom no fault reaches."""
 
-    def answer(self, source: NodeId, body: Body) -> Body:
+    def handle_request(self, source: NodeId, body: MessageBody) -> MessageBody:
         """The answer to a request, without `in_reply_to`."""
         ...
 
@@ -51,20 +51,20 @@ class StdioSystem(System):
     """
 
     program: tuple[str, ...]
-    message: Any = Envelope
+    message: Any = StdioMessage
     drivers = MappingProxyType({DriverMode.LIVE: DriverKind.LIVE})
 
     @abstractmethod
-    def greetings(self, me: NodeId) -> Sequence[Body]:
+    def init_messages(self, node_id: NodeId) -> Sequence[MessageBody]:
         """Return the initialization messages of a node, which it receives before any others.
 
         Every node must reply to the first message before any node receives the second.
         """
 
     @abstractmethod
-    def latency(self, rng: Random) -> Nanos:
+    def sample_latency(self, rng: Random) -> Nanos:
         """Sample the latency of the next message between two nodes."""
 
     @abstractmethod
-    def new_services(self, rng: Random) -> Mapping[NodeId, Service]:
+    def create_services(self, rng: Random) -> Mapping[NodeId, BuiltinService]:
         """Create the built-in services for one run, by name."""

@@ -12,43 +12,43 @@ from typing import Any, ClassVar, Protocol, TypeVar, Union, get_args, get_origin
 
 from msgspec import Struct
 
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
-from weaklink.harness.contracts.state_machine import ClientCore, Core
+from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.history.node_state import NodeId
 
-Factory = TypeVar("Factory", bound=Callable[..., Any])
-MOST = 1_000  # nodes, or managers, of a cluster
-_MARK = object()  # nothing else can be this, whatever attributes it says it has
+FactoryT = TypeVar("FactoryT", bound=Callable[..., Any])
+MAX_NODES = 1_000  # nodes, or managers, of a cluster
+_PLUGIN_MARKER = object()  # nothing else can be this, whatever attributes it says it has
 
 
-def for_plans(factory: Factory) -> Factory:
+def plugin(factory: FactoryT) -> FactoryT:
     """Marks a class or function that plans may name: a system, workload, fault or checker of one's
     own. A plan may be a stranger's: of what it names, only what is marked is ever called.
     Subclasses are marked, too."""
-    factory.__weaklink__ = _MARK  # type: ignore[attr-defined]
+    factory.__weaklink__ = _PLUGIN_MARKER  # type: ignore[attr-defined]
     return factory
 
 
-def name_of(factory: Callable[..., Any]) -> str:
+def plugin_import_path(factory: Callable[..., Any]) -> str:
     """What a plan calls this class or function, which its own program gives to it, and so marks.
     Raises ValueError where no module has it under its name, so that nobody else could find it.
 
-    >>> name_of(for_plans)
-    'weaklink.harness.contracts.system:for_plans'
+    >>> plugin_import_path(plugin)
+    'weaklink.harness.contracts.system:plugin'
     """
     module, name = getattr(factory, "__module__", ""), getattr(factory, "__qualname__", "")
     if getattr(sys.modules.get(module), name, None) is not factory:
-        what = "has to be a class or function at the top of a module"
-        raise ValueError(f"{name or repr(factory)} {what}")
-    return f"{for_plans(factory).__module__}:{name}"
+        problem = "has to be a class or function at the top of a module"
+        raise ValueError(f"{name or repr(factory)} {problem}")
+    return f"{plugin(factory).__module__}:{name}"
 
 
-def is_own(name: str) -> bool:
+def is_import_path(name: str) -> bool:
     """Whether a name in a plan is that of a part of the user's own, "module:factory".
 
-    >>> is_own("my-db.main:make"), is_own("raft"), is_own("../x:y"), is_own("jepsen:counter")
+    >>> is_import_path("my-db.main:make"), is_import_path("raft"), is_import_path("../x:y"), is_import_path("jepsen:counter")
     (True, False, False, False)
     """
     return re.fullmatch(r"(?!jepsen:)[\w-]+(\.[\w-]+)*:\w+", name) is not None
@@ -59,27 +59,27 @@ def short_name(name: str) -> str:
     return name.rpartition(":")[2]
 
 
-def is_marked(factory: Any) -> bool:
+def is_plugin(factory: Any) -> bool:
     """Whether plans may name this class or function."""
-    return getattr(factory, "__weaklink__", None) is _MARK
+    return getattr(factory, "__weaklink__", None) is _PLUGIN_MARKER
 
 
-class Invariants(Protocol):
+class InvariantChecker(Protocol):
     """Promises of the protocol, checked inside the simulator; may remember what it has seen."""
 
-    def check(self, cores: Mapping[NodeId, Core]) -> None:
+    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """Look at the cores of all nodes that are up; raises InvariantViolated."""
         ...
 
 
-class NoInvariants(Invariants):
+class NullInvariantChecker(InvariantChecker):
     """Those of a system that promises nothing, or that nobody can look into."""
 
-    def check(self, cores: Mapping[NodeId, Core]) -> None:
+    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """Check nothing."""
 
 
-class Carries(Struct, frozen=True):
+class CarriedOperations(Struct, frozen=True):
     """Where a type of message carries one of several operations: in which field, and which there
     are (texts, or the names of the Structs that are commands)."""
 
@@ -87,9 +87,11 @@ class Carries(Struct, frozen=True):
     operations: frozenset[str]
 
     @staticmethod
-    def of(field: str, commands: Any) -> Carries:
+    def from_union(field: str, commands: Any) -> CarriedOperations:
         """Where the field holds one of a union of Structs."""
-        return Carries(field, frozenset(command.__name__ for command in get_args(commands)))
+        return CarriedOperations(
+            field, frozenset(command.__name__ for command in get_args(commands))
+        )
 
 
 class SystemCapabilities(Struct, frozen=True, kw_only=True):
@@ -111,13 +113,13 @@ class SystemCapabilities(Struct, frozen=True, kw_only=True):
     states: frozenset[str] = frozenset()
     shards: int | None = None
     enabling_options: Mapping[str, str] = {}
-    carried_operations: Mapping[type, Carries] = {}
+    carried_operations: Mapping[type, CarriedOperations] = {}
     reads_anywhere: bool = True
     supports_relays: bool = True
     excluded_faults: Mapping[str, str] = {}
 
 
-@for_plans
+@plugin
 class System(ABC):
     """The members that all systems under test have in common.
 
@@ -149,13 +151,13 @@ class System(ABC):
         self.nodes = node_names(nodes) if isinstance(nodes, int) else tuple(nodes)
 
     @abstractmethod
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """Create a client.
 
         The client must time out its own operations; drivers impose no limit.
 
         Args:
-            me: The client's name.
+            client_id: The client's name.
             home: The node to send requests to, unless an operation sets `op.node`.
             rng: The client's only source of randomness.
         """
@@ -177,17 +179,17 @@ class StateMachineSystem(System):
     drivers = MappingProxyType({DriverMode.SIM: DriverKind.SIM, DriverMode.LIVE: DriverKind.LIVE})
 
     @abstractmethod
-    def node(self, me: NodeId, rng: Random) -> Core:
+    def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
         """Create the state machine for one incarnation of a node or manager.
 
         Args:
-            me: The node's name.
+            node_id: The node's name.
             rng: The node's only source of randomness.
         """
 
-    def invariants(self) -> Invariants:
+    def invariants(self) -> InvariantChecker:
         """Create the invariant checker for one simulated run."""
-        return NoInvariants()
+        return NullInvariantChecker()
 
     @property
     def reports_state(self) -> bool:
@@ -210,15 +212,15 @@ class DelegatingSystem(StateMachineSystem):
         self.message, self.record = inner.message, inner.record
         self.capabilities = inner.capabilities
 
-    def node(self, me: NodeId, rng: Random) -> Core:
+    def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
         """Create a node of the inner system."""
-        return self.inner.node(me, rng)
+        return self.inner.node(node_id, rng)
 
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """Create a client of the inner system."""
-        return self.inner.client(me, home, rng)
+        return self.inner.client(client_id, home, rng)
 
-    def invariants(self) -> Invariants:
+    def invariants(self) -> InvariantChecker:
         """Create the invariant checker of the inner system."""
         return self.inner.invariants()
 
@@ -228,7 +230,7 @@ class DelegatingSystem(StateMachineSystem):
         return self.inner.is_bundled
 
 
-def types_in(union: Any) -> list[type]:
+def union_members(union: Any) -> list[type]:
     """The types in a union of messages or records, or the one type where there is no union."""
     parts = get_args(union) if get_origin(union) in (Union, UnionType) else (union,)
     return [get_origin(part) or part for part in parts]
@@ -236,22 +238,22 @@ def types_in(union: Any) -> list[type]:
 
 def node_names(count: int, prefix: str = "n", first: int = 1) -> tuple[NodeId, ...]:
     """Names of nodes: n1, n2, ... Raises ValueError for more than any machine could run."""
-    if count > MOST:
-        raise ValueError(f"{count} are too many: a cluster has {MOST} of a kind at most")
+    if count > MAX_NODES:
+        raise ValueError(f"{count} are too many: a cluster has {MAX_NODES} of a kind at most")
     return tuple(f"{prefix}{i}" for i in range(first, first + count))
 
 
-def managers_beside(nodes: Sequence[NodeId], count: int) -> tuple[NodeId, ...]:
+def manager_names(nodes: Sequence[NodeId], count: int) -> tuple[NodeId, ...]:
     """Names of so many managers of these nodes: m1, m2, ..., with the name of their service.
 
-    >>> managers_beside(["n1", "n2"], 2), managers_beside(["queue1"], 1)
+    >>> manager_names(["n1", "n2"], 2), manager_names(["queue1"], 1)
     (('m1', 'm2'), ('queue-m1',))
     """
     service = nodes[0].rstrip("0123456789")
     return node_names(count, "m" if service == "n" else f"{service}-m")
 
 
-def everyone(system: System) -> Sequence[NodeId]:
+def all_node_ids(system: System) -> Sequence[NodeId]:
     """All names that run as a process of their own: nodes, then managers."""
     return (*system.nodes, *system.managers)
 
@@ -259,5 +261,5 @@ def everyone(system: System) -> Sequence[NodeId]:
 def check_node(path: OptionPath, name: str, nodes: Collection[NodeId]) -> Iterator[OptionError]:
     """Yield an error if the option at `path` names a node that is not one of `nodes`."""
     if name not in nodes:
-        message = f"there is no node {name!r}: {nearest(name, nodes)}"
+        message = f"there is no node {name!r}: {suggest_spelling(name, nodes)}"
         yield OptionError(path, message, OptionCode.UNKNOWN_NAME)

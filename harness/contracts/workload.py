@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.options import Options
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 
@@ -38,46 +38,46 @@ class WorkloadOptions(Options):
 class Workload(Struct, frozen=True):
     """Built by `workloads.REGISTRY[name](options, nodes=..., rng=...)`.
 
-    `needs` are the operations (f) a system must support. `generator` is what clients do until time
-    is up, `final` what they do after recovery (the final reads). `checkers` judge the history.
+    `required_operations` are the operations (f) a system must support. `generator` is what clients do until time
+    is up, `final_generator` what they do after recovery (the final reads). `checkers` judge the history.
     `system_options` are passed to the system's factory (for example {"read_mode": "sync"}).
     `pipeline` processes share one client and so one session, and have operations open at the same
     time. `wrap(core, me, rng)` puts a client of the workload's own around the system's: a recipe,
     which makes several of the system's operations of one of its own (see
-    harness.client.composite_ops); `needs` then names the system's operations, not the workload's,
-    and `asks` the workload's own, of which a plan's `thresholds` wants to see some (empty: all of
-    `needs`). A system that supports all of `own` does them itself, without `wrap`. `roles` are
+    harness.client.composite_ops); `required_operations` then names the system's operations, not the workload's,
+    and `workload_operations` the workload's own, of which a plan's `thresholds` wants to see some (empty: all of
+    `required_operations`). A system that supports all of `native_operations` does them itself, without `wrap_client`. `roles` are
     those of nodes that its clients turn to; `keys` is how many it uses, `rate` how many operations
-    a second there are where a plan does not say. It is `listable` if its checkers are right about
+    a second there are where a plan does not say. It is `supports_op_list` if its checkers are right about
     any list of its operations, in any order and without the final reads: then a plan's `ops` may
-    spell them out. It is `movable` if any client may be handed any operation that it makes, at any
+    spell them out. It is `supports_pinned_clients` if any client may be handed any operation that it makes, at any
     node: then a plan may have witnesses.
     `exports` write the history in other formats, each to the path of its name in the run directory.
     """
 
     name: str
-    needs: frozenset[str]
+    required_operations: frozenset[str]
     generator: Any  # harness.generator.Generator
-    final: Any  # harness.generator.Generator or None
+    final_generator: Any  # harness.generator.Generator or None
     checkers: Mapping[str, Checker]
     system_options: Mapping[str, Any] = {}
     pipeline: int = 1
-    wrap: Callable[[ClientCore, NodeId, Random], ClientCore] | None = None
-    asks: frozenset[str] = frozenset()
-    own: frozenset[str] = frozenset()
+    wrap_client: Callable[[ClientStateMachine, NodeId, Random], ClientStateMachine] | None = None
+    workload_operations: frozenset[str] = frozenset()
+    native_operations: frozenset[str] = frozenset()
     roles: frozenset[str] = frozenset()
     keys: int = 1
     rate: float = 0.0
-    listable: bool = False
-    movable: bool = False
-    fewest_clients: int = 1
+    supports_op_list: bool = False
+    supports_pinned_clients: bool = False
+    min_clients: int = 1
     exports: Mapping[str, Callable[[History, Path], None]] = {}
 
     def for_system(self, supports: frozenset[str]) -> Workload:
         """The workload as a system that supports these operations is to do it."""
-        if not self.own or not self.own <= supports:
+        if not self.native_operations or not self.native_operations <= supports:
             return self
-        return replace(self, needs=self.own, wrap=None)
+        return replace(self, required_operations=self.native_operations, wrap_client=None)
 
 
 def numbered_keys(count: int) -> list[int]:
@@ -85,39 +85,39 @@ def numbered_keys(count: int) -> list[int]:
     return list(range(1, count + 1))
 
 
-def reads_of_every_key(keys: Sequence[Any], nodes: Sequence[NodeId]) -> list[tuple[Any, NodeId]]:
+def key_node_pairs(keys: Sequence[Any], nodes: Sequence[NodeId]) -> list[tuple[Any, NodeId]]:
     """Final reads: every key through every node, key by key."""
     return [(key, node) for key in keys for node in nodes]
 
 
-def changed(built: Any, **parts: Any) -> Any:
+def copy_with(component: Any, **attributes: Any) -> Any:
     """A copy of what was built, with these attributes replaced."""
-    clone = copy(built)
-    for name, part in parts.items():
-        setattr(clone, name, part)
+    clone = copy(component)
+    for name, value in attributes.items():
+        setattr(clone, name, value)
     return clone
 
 
-class Variant(Struct, frozen=True):
+class SeededVariant(Struct, frozen=True):
     """A system or workload with one thing changed, be it a bug or a harmless difference.
 
     The variants are in bench/bugs/; only runner/seeded_bugs.py and `weaklink bugs` look there.
     Nothing that judges may know that a variant runs.
 
-    `breaks` says in one line what is wrong (or other), `kind` is safety, liveness or correct.
+    `description` says in one line what is wrong (or other), `kind` is safety, liveness or correct.
 
     `make(built)` is given the plain system (or workload) that the options make, and returns the one
     with the change. `plans` are names of plans (files of plans/ without .yaml, such as
     "zookeeper-sync-reads" or "recipes/lock") under which a campaign looks for it, `options` what it
-    adds to their system's options; `caught_by` the checker (or "invariants") that is expected to
+    adds to their system's options; `detected_by` the checker (or "invariants") that is expected to
     see it.
     """
 
-    breaks: str
+    description: str
     kind: str
-    make: Callable[[Any], Any]
+    apply: Callable[[Any], Any]
     plans: tuple[str, ...]
-    caught_by: str = ""
+    detected_by: str = ""
     options: dict[str, Any] = {}
 
 
@@ -132,4 +132,4 @@ class SystemInfo(Struct, frozen=True):
 
     name: str
     driver: DriverKind
-    seeded_bugs: Mapping[str, Variant] = {}
+    seeded_bugs: Mapping[str, SeededVariant] = {}

@@ -7,96 +7,99 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.nemesis import Cut, Link, Shape
+from weaklink.harness.contracts.nemesis import DirectedLink, DropLinks, ShapeLinks
 from weaklink.harness.history.node_state import NodeId
 
-HELD_BACK = 2 * MS  # a reordered message comes up to this much later, over and above its delay
+# a reordered message comes up to this much later, over and above its delay
+MAX_REORDER_DELAY = 2 * MS
 
 
-class Disturbance:
+class LinkFault:
     """A Cut or Shape in force, and what it has done so far."""
 
     __slots__ = ("action", "delayed", "dropped", "duplicated", "lost", "reordered")
 
-    def __init__(self, action: Cut | Shape) -> None:
+    def __init__(self, action: DropLinks | ShapeLinks) -> None:
         self.action = action
         self.dropped = self.delayed = self.lost = self.duplicated = self.reordered = 0
 
-    def proof(self) -> dict[str, int]:
+    def evidence(self) -> dict[str, int]:
         """The counts that are not zero."""
         names = ("dropped", "delayed", "lost", "duplicated", "reordered")
         return {name: getattr(self, name) for name in names if getattr(self, name)}
 
 
-class Rules:
-    """What is in force on a directed link; `plain` while nothing is."""
+class LinkRules:
+    """What is in force on a directed link; `is_healthy` while nothing is."""
 
-    __slots__ = ("cuts", "plain", "shapes")
+    __slots__ = ("drop_faults", "is_healthy", "shaping_faults")
 
     def __init__(self) -> None:
-        self.plain = True
-        self.cuts: list[Disturbance] = []
-        self.shapes: list[Disturbance] = []
+        self.is_healthy = True
+        self.drop_faults: list[LinkFault] = []
+        self.shaping_faults: list[LinkFault] = []
 
-    def drop(self, count: int = 1) -> None:
+    def count_dropped(self, count: int = 1) -> None:
         """Count messages that a cut swallowed, on every cut in force."""
-        for cut in self.cuts:
-            cut.dropped += count
+        for fault in self.drop_faults:
+            fault.dropped += count
 
 
-class Disturbances:
+class LinkFaults:
     """All Cuts and Shapes in force, by tag, and the rules that they make for each link."""
 
     def __init__(self) -> None:
-        self.in_force: dict[str, Disturbance] = {}
-        self._rules: dict[Link, Rules] = {}
+        self.active: dict[str, LinkFault] = {}
+        self._rules: dict[DirectedLink, LinkRules] = {}
 
-    def rules(self, source: NodeId, target: NodeId) -> Rules:
+    def rules_for(self, source: NodeId, target: NodeId) -> LinkRules:
         """The rules between two ends; CLIENTS for any client."""
-        return self._rules.setdefault((source, target), Rules())
+        return self._rules.setdefault((source, target), LinkRules())
 
-    def disturb(self, action: Cut | Shape) -> None:
+    def add(self, action: DropLinks | ShapeLinks) -> None:
         """Put a Cut or Shape in force."""
-        disturbance = self.in_force[action.tag] = Disturbance(action)
+        fault = self.active[action.tag] = LinkFault(action)
         for link in dict.fromkeys(action.links):
-            rules = self.rules(*link)
-            (rules.cuts if isinstance(action, Cut) else rules.shapes).append(disturbance)
-            rules.plain = False
+            rules = self.rules_for(*link)
+            (rules.drop_faults if isinstance(action, DropLinks) else rules.shaping_faults).append(
+                fault
+            )
+            rules.is_healthy = False
 
-    def mend(self, tag: str) -> dict[str, int]:
+    def heal(self, tag: str) -> dict[str, int]:
         """End what is in force under this tag; others stay, and what is late arrives when it was
         to. Returns the proof."""
-        disturbance = self.in_force.pop(tag)
-        for link in dict.fromkeys(disturbance.action.links):
-            rules = self.rules(*link)
-            rules.cuts = [d for d in rules.cuts if d is not disturbance]
-            rules.shapes = [d for d in rules.shapes if d is not disturbance]
-            rules.plain = not rules.cuts and not rules.shapes
-        return disturbance.proof()
+        fault = self.active.pop(tag)
+        for link in dict.fromkeys(fault.action.links):
+            rules = self.rules_for(*link)
+            rules.drop_faults = [f for f in rules.drop_faults if f is not fault]
+            rules.shaping_faults = [f for f in rules.shaping_faults if f is not fault]
+            rules.is_healthy = not rules.drop_faults and not rules.shaping_faults
+        return fault.evidence()
 
 
-def bent(
-    shapes: Sequence[Disturbance], at: Nanos, random: Callable[[], float]
+def apply_link_faults(
+    faults: Sequence[LinkFault], arrival: Nanos, random: Callable[[], float]
 ) -> tuple[Nanos, Sequence[Nanos], bool]:
-    """What these Shapes make of a message that would arrive at `at`: when it arrives, how much
+    """What these Shapes make of a message that would arrive at `arrival`: when it arrives, how much
     later each of its copies does (the first is the message itself; none: it is lost), and whether
     it may be overtaken. They count what they do."""
-    copies, overtaken = [0], False
-    for disturbance in shapes:
-        shape = disturbance.action
-        assert isinstance(shape, Shape)
+    copy_delays, may_reorder = [0], False
+    for fault in faults:
+        shape = fault.action
+        assert isinstance(shape, ShapeLinks)
         if shape.loss and random() < shape.loss:
-            disturbance.lost += 1
-            return at, [], False
+            fault.lost += 1
+            return arrival, [], False
         if shape.delay or shape.jitter:
-            swing = (2 * random() - 1) * shape.jitter
-            at += max(0, shape.delay + int(swing))
-            disturbance.delayed += 1
+            jitter = (2 * random() - 1) * shape.jitter
+            arrival += max(0, shape.delay + int(jitter))
+            fault.delayed += 1
         if shape.duplicate and random() < shape.duplicate:
-            disturbance.duplicated += 1
-            copies.append(int(random() * shape.late) if shape.late else 0)
+            fault.duplicated += 1
+            copy_delays.append(int(random() * shape.late) if shape.late else 0)
         if shape.reorder and random() < shape.reorder:
-            disturbance.reordered += 1
-            at += int(random() * HELD_BACK) + 1
-            overtaken = True
-    return at, copies, overtaken
+            fault.reordered += 1
+            arrival += int(random() * MAX_REORDER_DELAY) + 1
+            may_reorder = True
+    return arrival, copy_delays, may_reorder

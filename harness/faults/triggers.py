@@ -15,7 +15,7 @@ from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, UnsetType
 
-from weaklink.harness.base.errors import nearest, shortened
+from weaklink.harness.base.errors import suggest_spelling, truncate_middle
 from weaklink.harness.base.log_patterns import LogPattern
 from weaklink.harness.base.options import (
     Duration,
@@ -27,26 +27,33 @@ from weaklink.harness.base.options import (
     convert_options,
 )
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.state_machine import Compact, Effect, Persist, Send, Snapshot
+from weaklink.harness.contracts.state_machine import (
+    CompactWal,
+    Effect,
+    Persist,
+    PersistSnapshot,
+    Send,
+)
 from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import StateMachineSystem, System, types_in
+from weaklink.harness.contracts.system import StateMachineSystem, System, union_members
 from weaklink.harness.history.node_state import NodeId
 
 SENDS, RECEIVES, PERSISTS = "sends", "receives", "persists"  # a type of message or record
 LOGS, CREATES, WRITES = "logs", "creates", "writes"  # a regular expression, or a glob of files
-OF_CORES, OF_PROGRAMS = (SENDS, RECEIVES, PERSISTS), (LOGS, CREATES, WRITES)
-ADDED, REMOVED = "member-added", "member-removed"
+STATE_MACHINE_VERBS, PROGRAM_VERBS = (SENDS, RECEIVES, PERSISTS), (LOGS, CREATES, WRITES)
+MEMBER_ADDED, MEMBER_REMOVED = "member-added", "member-removed"
 SNAPSHOT = "Snapshot"  # is persisted by any Snapshot or Compact, whatever its record
-RARE, SELDOM = "rare", (1, 2, 4, 8, 16)  # any type, when it comes for the 1st, 2nd, ... time
+# any type, when it comes for the 1st, 2nd, ... time
+RARE, RARE_OCCURRENCES = ("rare", (1, 2, 4, 8, 16))
 
 # What programs usually log at such moments.
-LOGGED = (
+COMMON_LOG_PATTERNS = (
     r"(?i)snapshot|compact|checkpoint|rewrit|\bsaving\b",
     r"(?i)\belect|leader|primary|master|promot|failover",
     r"(?i)\bjoin|member|\b(re)?sync|catch.?up|recover",
 )
-LONGEST = 80  # characters that are kept of a file's name, or of what a pattern matched
-LINE = 1 << 16  # bytes that are kept of a line that does not end, such as a progress bar
+MAX_EXCERPT_LENGTH = 80  # characters that are kept of a file's name, or of what a pattern matched
+MAX_LINE_BYTES = 1 << 16  # bytes that are kept of a line that does not end, such as a progress bar
 
 
 EventPattern = Annotated[str, Meta(min_length=1)]
@@ -72,15 +79,17 @@ class TriggerEvent(Options):
     writes: EventPattern | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
-        if len(given := self.given()) != 1:
+        if len(events := self.specified_events()) != 1:
             message = "expected exactly one event, such as {sends: Install}; use a list for several"
             yield OptionError((), message)
-        for verb, pattern in given:
+        for verb, pattern in events:
             yield from _check_pattern(verb, pattern, (verb,))
 
-    def given(self) -> list[tuple[str, str]]:
+    def specified_events(self) -> list[tuple[str, str]]:
         """Return the keys that are set, with their values."""
-        return [(verb, it) for verb in self.__struct_fields__ if (it := getattr(self, verb))]
+        return [
+            (verb, pattern) for verb in self.__struct_fields__ if (pattern := getattr(self, verb))
+        ]
 
 
 def _check_pattern(verb: str, pattern: str, path: OptionPath) -> Iterator[OptionError]:
@@ -124,23 +133,25 @@ class ScheduleOptions(Options):
     def find_errors(self) -> Iterator[OptionError]:
         given = {key for key in SCHEDULE_KEYS if getattr(self, key) is not UNSET}
         conflicting = set()
-        for key, other in _EXCLUSIVE:
+        for key, other in _EXCLUSIVE_KEYS:
             if {key, other} <= given:
                 conflicting.add(key)
                 message = f"cannot be combined with `{other}`"
                 yield OptionError((key,), message, OptionCode.CONFLICT)
-        for key, alternatives in _REQUIRES.items():
+        for key, alternatives in _REQUIRED_KEYS.items():
             if key in given - conflicting and given.isdisjoint(alternatives):
                 message = "requires " + " or ".join(f"`{other}`" for other in alternatives)
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
         for path, name in self.written_triggers():
-            verb = verb_of(name)  # An event may also be written as text: "logs elected".
+            verb = trigger_verb(name)  # An event may also be written as text: "logs elected".
             yield from _check_pattern(verb, name.removeprefix(f"{verb} "), path)
 
     def trigger_names(self) -> list[str]:
         """Return the triggers in the form in which drivers report them."""
         names = [name for _, name in self.written_triggers()]
-        return [name.lower() if verb_of(name) in OF_CORES else name for name in names]
+        return [
+            name.lower() if trigger_verb(name) in STATE_MACHINE_VERBS else name for name in names
+        ]
 
     def written_triggers(self) -> Iterator[tuple[OptionPath, str]]:
         """Yield the path of each trigger, and its text as the user spelled it."""
@@ -150,17 +161,17 @@ class ScheduleOptions(Options):
             if isinstance(one, str):
                 yield path, one
             elif one:
-                yield from (((*path, verb), f"{verb} {it}") for verb, it in one.given())
+                yield from (((*path, verb), f"{verb} {it}") for verb, it in one.specified_events())
 
 
 SCHEDULE_KEYS = frozenset(ScheduleOptions.__struct_fields__)
-_EXCLUSIVE = (
+_EXCLUSIVE_KEYS = (
     ("at", "trigger"),
     ("every", "trigger"),
     ("interval", "at"),
     ("interval", "not_before"),
 )
-_REQUIRES = {
+_REQUIRED_KEYS = {
     "trigger_delay": ("trigger",),
     "not_before": ("trigger",),
     "duration": ("at", "trigger"),
@@ -168,10 +179,10 @@ _REQUIRES = {
 }
 
 
-def moments(options: Mapping[str, Any]) -> list[str]:
+def parse_triggers(options: Mapping[str, Any]) -> list[str]:
     """Return the trigger names of a fault whose options are valid.
 
-    >>> moments({"trigger": ["leader", {"sends": "Install"}, {"creates": "*.snap"}]})
+    >>> parse_triggers({"trigger": ["leader", {"sends": "Install"}, {"creates": "*.snap"}]})
     ['leader', 'sends install', 'creates *.snap']
     """
     if "trigger" not in options:
@@ -179,10 +190,10 @@ def moments(options: Mapping[str, Any]) -> list[str]:
     return convert_options(ScheduleOptions, {"trigger": options["trigger"]}).trigger_names()
 
 
-def verb_of(moment: str) -> str:
+def trigger_verb(trigger: str) -> str:
     """The verb that a moment begins with; "" for a role, a state or a change of members."""
-    verb, _, what = moment.partition(" ")
-    return verb if what and verb in (*OF_CORES, *OF_PROGRAMS) else ""
+    verb, _, subject = trigger.partition(" ")
+    return verb if subject and verb in (*STATE_MACHINE_VERBS, *PROGRAM_VERBS) else ""
 
 
 def check_triggers(options: Mapping[str, Any], system: System) -> Iterator[OptionError]:
@@ -190,140 +201,164 @@ def check_triggers(options: Mapping[str, Any], system: System) -> Iterator[Optio
     if "trigger" in options:
         schedule = convert_options(ScheduleOptions, {"trigger": options["trigger"]})
         for path, name in schedule.written_triggers():
-            if why := why_never(name, system):
+            if why := impossible_trigger_reason(name, system):
                 yield OptionError(path, why, OptionCode.UNSUPPORTED)
 
 
-def why_never(moment: str, system: System) -> str:
+def impossible_trigger_reason(trigger: str, system: System) -> str:
     """Why this moment cannot come in this system; "" where it can."""
-    verb, names = verb_of(moment), _names(system)
+    verb, names = trigger_verb(trigger), _type_names_by_verb(system)
     if not verb:
-        words = {*system.roles, *system.capabilities.states, *((ADDED, REMOVED) if names else ())}
-        if moment in words:
+        reportable = {
+            *system.roles,
+            *system.capabilities.states,
+            *((MEMBER_ADDED, MEMBER_REMOVED) if names else ()),
+        }
+        if trigger in reportable:
             return ""
-        hint = nearest(moment, words) if words else "try {logs: PATTERN} or {creates: FILE}"
-        for verb, known in names.items():
-            if moment.lower() in map(str.lower, known):
-                hint = f"did you mean {{{verb}: {moment}}}?"
+        hint = (
+            suggest_spelling(trigger, reportable)
+            if reportable
+            else "try {logs: PATTERN} or {creates: FILE}"
+        )
+        for verb, type_names in names.items():
+            if trigger.lower() in map(str.lower, type_names):
+                hint = f"did you mean {{{verb}: {trigger}}}?"
                 break
-        return f"no node of {system.name!r} ever says {moment!r}: {hint}"
-    able = (
-        (SENDS, RECEIVES, *OF_PROGRAMS)
+        return f"no node of {system.name!r} ever says {trigger!r}: {hint}"
+    supported_verbs = (
+        (SENDS, RECEIVES, *PROGRAM_VERBS)
         if isinstance(system, StdioSystem)
-        else (*names,) or OF_PROGRAMS
+        else (*names,) or PROGRAM_VERBS
     )
-    if verb not in able:
-        return f"`{verb}` cannot be seen in {system.name!r}: use {nearest('', able)}"
-    what = moment.removeprefix(f"{verb} ")
-    if names and what.lower() not in (RARE, *map(str.lower, names[verb])):
-        return f"no node of {system.name!r} ever {moment}: {nearest(what.title(), names[verb])}"
+    if verb not in supported_verbs:
+        return f"`{verb}` cannot be seen in {system.name!r}: use {suggest_spelling('', supported_verbs)}"
+    subject = trigger.removeprefix(f"{verb} ")
+    if names and subject.lower() not in (RARE, *map(str.lower, names[verb])):
+        return f"no node of {system.name!r} ever {trigger}: {suggest_spelling(subject.title(), names[verb])}"
     return ""
 
 
-def moments_of(built: System) -> list[Any]:
+def candidate_triggers(system: System) -> list[Any]:
     """The values for `trigger` that are worth drawing for this system. Some come several times, so
     that a few roles are drawn as often as many types of messages."""
-    kinds: list[Sequence[Any]] = [sorted(_changing(built)), sorted(built.capabilities.states)]
-    if names := _names(built):
-        if "add-node" in built.supports:
-            kinds[0] = [*kinds[0], ADDED, REMOVED]
-        kinds.append([{verb: name} for verb in (SENDS, RECEIVES) for name in names[verb]])
-        kinds.append([{PERSISTS: name} for name in names[PERSISTS]])
-        kinds += [rare_moments(built), [{RECEIVES: RARE}]]
+    groups: list[Sequence[Any]] = [
+        sorted(_changeable_roles(system)),
+        sorted(system.capabilities.states),
+    ]
+    if names := _type_names_by_verb(system):
+        if "add-node" in system.supports:
+            groups[0] = [*groups[0], MEMBER_ADDED, MEMBER_REMOVED]
+        groups.append([{verb: name} for verb in (SENDS, RECEIVES) for name in names[verb]])
+        groups.append([{PERSISTS: name} for name in names[PERSISTS]])
+        groups += [rare_triggers(system), [{RECEIVES: RARE}]]
     else:
-        kinds += [[{CREATES: "*"}, {WRITES: "*"}], [{LOGS: pattern} for pattern in LOGGED]]
-    most = max(map(len, kinds))
-    return [one for kind in kinds if kind for one in [*kind] * round(most / len(kind))]
+        groups += [
+            [{CREATES: "*"}, {WRITES: "*"}],
+            [{LOGS: pattern} for pattern in COMMON_LOG_PATTERNS],
+        ]
+    max_size = max(map(len, groups))
+    return [item for group in groups if group for item in [*group] * round(max_size / len(group))]
 
 
-def rare_moments(built: System) -> list[Any]:
+def rare_triggers(system: System) -> list[Any]:
     """The values for `trigger` that stand for whatever the nodes of this system seldom do."""
-    names = _names(built)
+    names = _type_names_by_verb(system)
     return [{verb: RARE} for verb, types in names.items() if types]
 
 
-def _names(system: System) -> dict[str, list[str]]:
+def _type_names_by_verb(system: System) -> dict[str, list[str]]:
     """Return the message and record types that each verb accepts; empty for programs."""
     if not isinstance(system, StateMachineSystem):
         return {}
     messages, records = (
-        sorted({one.__name__ for one in types_in(union) if hasattr(one, "__name__")})
+        sorted({cls.__name__ for cls in union_members(union) if hasattr(cls, "__name__")})
         for union in (system.message, system.record)
     )
     return {SENDS: messages, RECEIVES: messages, PERSISTS: records and [*records, SNAPSHOT]}
 
 
-def _changing(built: System) -> set[str]:
+def _changeable_roles(system: System) -> set[str]:
     """The roles that nodes may come to have. The only node of a service always has the same."""
-    if not (isinstance(built, ExternalSystem) and built.services):
-        return {*built.roles}
-    several = [nodes[0] for nodes in built.services.values() if len(nodes) > 1]
-    return {role for node in several for role in built.service_of(node).roles}
+    if not (isinstance(system, ExternalSystem) and system.services):
+        return {*system.roles}
+    replicated = [nodes[0] for nodes in system.services.values() if len(nodes) > 1]
+    return {role for node in replicated for role in system.service_of(node).roles}
 
 
-class Awaited:
+class TriggerSet:
     """The moments that a run's faults wait for, for whoever watches nodes. Each one that comes goes
     to `tell`: the node, the moment, and what happened in words ("creates 7.snap")."""
 
-    def __init__(self, awaited: Iterable[str], tell: Callable[[NodeId, str, str], object]) -> None:
-        self._moments, self._tell = dict.fromkeys(awaited), tell
-        self._times = Counter[tuple[str, str]]()  # of each type, where a fault waits for rare ones
-        self._heard: dict[NodeId, str] = {}  # the type of the last message that each node received
-        self._unfinished: dict[NodeId, bytes] = {}  # the last line of each log
+    def __init__(
+        self, triggers: Iterable[str], on_trigger: Callable[[NodeId, str, str], object]
+    ) -> None:
+        self._triggers, self._on_trigger = dict.fromkeys(triggers), on_trigger
+        # of each type, where a fault waits for rare ones
+        self._occurrences = Counter[tuple[str, str]]()
+        # the type of the last message that each node received
+        self._last_received: dict[NodeId, str] = {}
+        self._partial_lines: dict[NodeId, bytes] = {}  # the last line of each log
         self._patterns: dict[str, LogPattern] = {}
 
-    def has(self, *verbs: str) -> bool:
+    def has_verb(self, *verbs: str) -> bool:
         """Whether a fault waits for a moment with one of these verbs."""
-        return any(verb_of(moment) in verbs for moment in self._moments)
+        return any(trigger_verb(trigger) in verbs for trigger in self._triggers)
 
-    def member(self, node: NodeId, change: str) -> None:
+    def on_membership_change(self, node: NodeId, change: str) -> None:
         """A node was ADDED to the members, or REMOVED."""
-        if change in self._moments:
-            self._tell(node, change, f"is {change.removeprefix('member-')} as a member")
+        if change in self._triggers:
+            self._on_trigger(node, change, f"is {change.removeprefix('member-')} as a member")
 
-    def named(self, node: NodeId, verb: str, name: str) -> None:
+    def on_typed_event(self, node: NodeId, verb: str, type_name: str) -> None:
         """A node SENDS, RECEIVES or PERSISTS something of the type with this name. A record is
         rare also where it seldom follows the last message: a snapshot from another node, say."""
         if verb == RECEIVES:
-            self._heard[node] = name
-        if (moment := f"{verb} {name.lower()}") in self._moments:
-            self._tell(node, moment, f"{verb} {name}")
-        if (rare := f"{verb} {RARE}") in self._moments:
-            kind = moment, self._heard.get(node, "") if verb == PERSISTS else ""
-            self._times[kind] += 1
-            if self._times[kind] in SELDOM:
-                self._tell(node, rare, f"{verb} {name}")
+            self._last_received[node] = type_name
+        if (trigger := f"{verb} {type_name.lower()}") in self._triggers:
+            self._on_trigger(node, trigger, f"{verb} {type_name}")
+        if (rare := f"{verb} {RARE}") in self._triggers:
+            key = trigger, self._last_received.get(node, "") if verb == PERSISTS else ""
+            self._occurrences[key] += 1
+            if self._occurrences[key] in RARE_OCCURRENCES:
+                self._on_trigger(node, rare, f"{verb} {type_name}")
 
-    def effect(self, node: NodeId, effect: Effect) -> None:
+    def on_effect(self, node: NodeId, effect: Effect) -> None:
         """A node carries out an effect."""
         if isinstance(effect, Send):
-            self.named(node, SENDS, type(effect.message).__name__)
-        elif isinstance(effect, Persist | Snapshot | Compact):
-            self.named(node, PERSISTS, type(effect.record).__name__)
+            self.on_typed_event(node, SENDS, type(effect.message).__name__)
+        elif isinstance(effect, Persist | PersistSnapshot | CompactWal):
+            self.on_typed_event(node, PERSISTS, type(effect.record).__name__)
             if not isinstance(effect, Persist):
-                self.named(node, PERSISTS, SNAPSHOT)
+                self.on_typed_event(node, PERSISTS, SNAPSHOT)
 
-    def file(self, node: NodeId, path: str, *, is_new: bool) -> None:
+    def on_file_change(self, node: NodeId, path: str, *, is_new: bool) -> None:
         """A file has changed, at this path from the node's data folder. One that `is_new` was
         created or renamed into place. A glob fits the whole path, or the file's name."""
-        for moment, verb, glob in self._with((CREATES, WRITES) if is_new else (WRITES,)):
+        for trigger, verb, glob in self._triggers_with_verbs(
+            (CREATES, WRITES) if is_new else (WRITES,)
+        ):
             if fnmatchcase(path, glob) or fnmatchcase(path.rpartition("/")[2], glob):
-                self._tell(node, moment, f"{verb} {shortened(path, LONGEST)}")
+                self._on_trigger(
+                    node, trigger, f"{verb} {truncate_middle(path, MAX_EXCERPT_LENGTH)}"
+                )
 
-    def log(self, node: NodeId, more: bytes) -> None:
+    def on_log_output(self, node: NodeId, data: bytes) -> None:
         """A node's log has grown by these bytes. Only whole lines count. Raises PatternTimeout."""
-        *lines, rest = (self._unfinished.get(node, b"") + more).split(b"\n")
-        self._unfinished[node] = rest[:LINE]
-        for moment, _, pattern in self._with((LOGS,)):
+        *lines, partial = (self._partial_lines.get(node, b"") + data).split(b"\n")
+        self._partial_lines[node] = partial[:MAX_LINE_BYTES]
+        for trigger, _, pattern in self._triggers_with_verbs((LOGS,)):
             if pattern not in self._patterns:
                 self._patterns[pattern] = LogPattern(pattern)
             search = self._patterns[pattern].search
-            found = (search(line.decode(errors="replace")) for line in lines)
-            if (match := next((text for text in found if text is not None), None)) is not None:
-                self._tell(node, moment, f"logs {shortened(match, LONGEST)!r}")
+            matches = (search(line.decode(errors="replace")) for line in lines)
+            if (match := next((text for text in matches if text is not None), None)) is not None:
+                self._on_trigger(
+                    node, trigger, f"logs {truncate_middle(match, MAX_EXCERPT_LENGTH)!r}"
+                )
 
-    def _with(self, verbs: Sequence[str]) -> Iterator[tuple[str, str, str]]:
-        for moment in self._moments:
-            verb, _, what = moment.partition(" ")
-            if verb in verbs and what:
-                yield moment, verb, what
+    def _triggers_with_verbs(self, verbs: Sequence[str]) -> Iterator[tuple[str, str, str]]:
+        for trigger in self._triggers:
+            verb, _, subject = trigger.partition(" ")
+            if verb in verbs and subject:
+                yield trigger, verb, subject

@@ -17,163 +17,201 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.system import is_own
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import (
-    SCRIPTS,
-    Value,
+    SCRIPT_SUFFIXES,
+    SettingValue,
+    find_source_durations,
+    infer_duration,
     is_in_ms,
     is_threshold,
-    own_name,
-    time_of,
-    times_in,
+    strip_service_prefix,
 )
-from weaklink.harness.store.run_directory import contents
+from weaklink.harness.store.run_directory import safe_read_bytes
 
-Settings = Mapping[str, Value]
+SettingValues = Mapping[str, SettingValue]
 
-SMALLEST = 2  # nodes that still have something to agree on
-FEW = (1, 2, 3, 5, 8, 13, 30)  # entries between two snapshots, and the like
-SELDOM = 10  # a threshold below this is reached anyway, or is no threshold
-NUDGE = 0.03  # the most by which a time of others' systems grows
-OURS = frozenset({"timeout", "startup_timeout"})  # Time limits of the harness, not of the system.
+MIN_CLUSTER_SIZE = 2  # nodes that still have something to agree on
+LOW_THRESHOLDS = (1, 2, 3, 5, 8, 13, 30)  # entries between two snapshots, and the like
+MIN_FUZZED_THRESHOLD = 10  # a threshold below this is reached anyway, or is no threshold
+MAX_DURATION_GROWTH = 0.03  # the most by which a time of others' systems grows
+# Time limits of the harness, not of the system.
+HARNESS_TIMEOUTS = frozenset({"timeout", "startup_timeout"})
 
 
-def drawable(settings: Settings) -> list[str]:
+def list_fuzzable(settings: SettingValues) -> list[str]:
     """The settings that are thresholds, or times of the system itself."""
-    return [*thresholds(settings, Random(0)), *_times(settings)]
+    return [*sample_low_thresholds(settings, Random(0)), *_select_durations(settings)]
 
 
-def thresholds(settings: Settings, rng: Random) -> dict[str, Value]:
+def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
     """Values with which housekeeping is done all the time. Two that were equal stay equal, and
     the smaller of two does not become the larger.
 
-    >>> thresholds({"snapshot_every": 10_000, "quorum": 2, "compact": 1}, Random(1))
+    >>> sample_low_thresholds({"snapshot_every": 10_000, "quorum": 2, "compact": 1}, Random(1))
     {'snapshot_every': 2}
     """
-    drawn: dict[str, Value] = {}
+    lowered_durations: dict[str, SettingValue] = {}
     counts: dict[str, int] = {}
-    for name, value in ((name, it) for name, it in settings.items() if is_threshold(name)):
-        time = time_of(name, value)
+    for name, value in ((name, value) for name, value in settings.items() if is_threshold(name)):
+        time = infer_duration(name, value)
         if isinstance(value, str) or is_in_ms(name) or time == value:  # surely a time
             if time > 2 * SECOND:
-                drawn[name] = "1s" if isinstance(value, str) else 1000 if time > value else SECOND
-        elif isinstance(value, int) and value >= SELDOM:
+                lowered_durations[name] = (
+                    "1s" if isinstance(value, str) else 1000 if time > value else SECOND
+                )
+        elif isinstance(value, int) and value >= MIN_FUZZED_THRESHOLD:
             counts[name] = value
-    usual = sorted({*counts.values()})
-    lower = sorted(rng.choice([few for few in FEW if few < value]) for value in usual)
-    return drawn | {name: lower[usual.index(value)] for name, value in counts.items()}
+    originals = sorted({*counts.values()})
+    lowered = sorted(
+        rng.choice([low for low in LOW_THRESHOLDS if low < value]) for value in originals
+    )
+    return lowered_durations | {
+        name: lowered[originals.index(value)] for name, value in counts.items()
+    }
 
 
-def times(settings: Settings, rng: Random) -> dict[str, Value]:
+def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
     """Times that are no multiples of one another. Each grows a little, and a longer one by a larger
     share, so no margin between two of them gets smaller. One that is close below a time that cannot
     grow stays as it is.
 
-    >>> times({"ping": "100ms", "--lease-ms": 600, "--port": 7000}, Random(0))
+    >>> perturb_durations({"ping": "100ms", "--lease-ms": 600, "--port": 7000}, Random(0))
     {'--lease-ms': 616}
     """
-    own = _times(settings)
-    order, most = sorted({*own.values()}), NUDGE * rng.uniform(0.3, 1)
-    shares = {name: most * order.index(time) / max(1, len(order) - 1) for name, time in own.items()}
-    drawn = {name: _scaled(settings[name], 1 + share) for name, share in shares.items()}
-    grown: dict[str, Value] = {}
-    stuck = inf  # the shortest time so far that cannot be written a little longer, such as "2s"
-    for name in sorted(own, key=lambda name: (-own[name], drawn[name] != settings[name])):
-        if drawn[name] == settings[name] or own[name] * (1 + 5 * NUDGE) > stuck:
-            stuck = own[name]
+    durations = _select_durations(settings)
+    order, max_growth = sorted({*durations.values()}), MAX_DURATION_GROWTH * rng.uniform(0.3, 1)
+    growth = {
+        name: max_growth * order.index(time) / max(1, len(order) - 1)
+        for name, time in durations.items()
+    }
+    scaled = {name: _scale_value(settings[name], 1 + fraction) for name, fraction in growth.items()}
+    grown: dict[str, SettingValue] = {}
+    # the shortest time so far that cannot be written a little longer, such as "2s"
+    shortest_fixed = inf
+    for name in sorted(
+        durations, key=lambda name: (-durations[name], scaled[name] != settings[name])
+    ):
+        if (
+            scaled[name] == settings[name]
+            or durations[name] * (1 + 5 * MAX_DURATION_GROWTH) > shortest_fixed
+        ):
+            shortest_fixed = durations[name]
         else:
-            grown[name] = drawn[name]
-    return {name: grown[name] for name in own if name in grown}
+            grown[name] = scaled[name]
+    return {name: grown[name] for name in durations if name in grown}
 
 
-def other_times(settings: Settings, rng: Random) -> dict[str, Value]:
+def resample_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
     """Times in quite other ratios, for a system that refuses those with which it is not safe.
 
     Either some get shorter, or most move close to one of them, so that margins are as small as the
     system allows. None grows beyond a second, so the system recovers in time, and one that was far
     below another stays below it. Clients may wait much longer, to get the answers after a fault.
     """
-    own = _times(settings)
-    short = [time for time in own.values() if time <= SECOND]
-    middle, pull = rng.choice(short) if short and rng.random() < 0.5 else 0, rng.uniform(0.5, 1)
-    new: dict[str, float] = {**own}
-    for name in (name for name in own if rng.random() < 0.65):
-        by = (
-            (middle / own[name]) ** pull * rng.uniform(0.9, 1.1) if middle else between(rng, 0.2, 1)
+    durations = _select_durations(settings)
+    short = [time for time in durations.values() if time <= SECOND]
+    anchor, attraction = (
+        rng.choice(short) if short and rng.random() < 0.5 else 0,
+        rng.uniform(0.5, 1),
+    )
+    new: dict[str, float] = {**durations}
+    for name in (name for name in durations if rng.random() < 0.65):
+        factor = (
+            (anchor / durations[name]) ** attraction * rng.uniform(0.9, 1.1)
+            if anchor
+            else log_uniform(rng, 0.2, 1)
         )
-        new[name] *= max(0.2, by)
-    for name in sorted(own, key=own.__getitem__, reverse=True):
+        new[name] *= max(0.2, factor)
+    for name in sorted(durations, key=durations.__getitem__, reverse=True):
         new[name] = min(
-            [new[name], *(0.7 * new[long] for long in own if own[long] >= 4 * own[name])]
+            [
+                new[name],
+                *(
+                    0.7 * new[longer]
+                    for longer in durations
+                    if durations[longer] >= 4 * durations[name]
+                ),
+            ]
         )
     if "timeout" in settings and rng.random() < 0.6:
-        new["timeout"] = time_of("timeout", settings["timeout"]) * between(rng, 0.3, 8)
-    return {name: f"{max(1, round(it / MS))}ms" for name, it in new.items() if it != own.get(name)}
+        new["timeout"] = infer_duration("timeout", settings["timeout"]) * log_uniform(rng, 0.3, 8)
+    return {
+        name: f"{max(1, round(time / MS))}ms"
+        for name, time in new.items()
+        if time != durations.get(name)
+    }
 
 
-def _times(settings: Settings) -> dict[str, Nanos]:
+def _select_durations(settings: SettingValues) -> dict[str, Nanos]:
     """The settings that are times of the system itself."""
     return {
         name: time
         for name, value in settings.items()
-        if (time := time_of(name, value))
-        if not is_threshold(name) and own_name(name) not in OURS
+        if (time := infer_duration(name, value))
+        if not is_threshold(name) and strip_service_prefix(name) not in HARNESS_TIMEOUTS
     }
 
 
-def _scaled(value: Value, by: float) -> Value:
+def _scale_value(value: SettingValue, factor: float) -> SettingValue:
     """Written as it was, since a program may read nothing else."""
     if isinstance(value, str):
-        return f"{round(float(value[:-2]) * by)}ms" if re.fullmatch(r"\d+ms", value) else value
-    return round(value * by) if isinstance(value, int) else max(value, round(value * by, 4))
+        return f"{round(float(value[:-2]) * factor)}ms" if re.fullmatch(r"\d+ms", value) else value
+    return round(value * factor) if isinstance(value, int) else max(value, round(value * factor, 4))
 
 
-def count_nodes(settings: Settings, nodes: Value) -> bool:
+def may_have_node_count(settings: SettingValues, nodes: SettingValue) -> bool:
     """Whether a setting may be a number of nodes, such as a quorum: it is small, and nothing else.
 
-    >>> count_nodes({"--faults": 1}, 3), count_nodes({"--tick": 1, "--port": 80}, 3)
+    >>> may_have_node_count({"--faults": 1}, 3), may_have_node_count({"--tick": 1, "--port": 80}, 3)
     (True, False)
     """
     return any(
-        isinstance(value, int) and 1 <= value <= int(nodes) and not time_of(name, value)
+        isinstance(value, int) and 1 <= value <= int(nodes) and not infer_duration(name, value)
         for name, value in settings.items()
     )
 
 
-def own_times(plan: Plan, settings: Settings) -> list[Nanos]:
+def find_system_durations(plan: Plan, settings: SettingValues) -> list[Nanos]:
     """The times that a system goes by: its settings, and the constants in the user's own source."""
-    found = {time_of(name, value) for name, value in settings.items()}
-    found |= {time for source in _sources(plan) for time in times_in(source)}
-    return sorted(found - {0})
+    durations = {infer_duration(name, value) for name, value in settings.items()}
+    durations |= {
+        time for source in _read_user_sources(plan) for time in find_source_durations(source)
+    }
+    return sorted(durations - {0})
 
 
-def _sources(plan: Plan) -> Iterator[str]:
+def _read_user_sources(plan: Plan) -> Iterator[str]:
     """The module of a system of the user's own, and the scripts of programs."""
     options: Mapping[str, Any] = plan.system.options
     paths: list[Any] = []
-    if is_own(plan.system.name):
+    if is_import_path(plan.system.name):
         paths = [getattr(sys.modules.get(plan.system.name.partition(":")[0]), "__file__", "")]
-    for part in () if paths else (options, *options.get("services", {}).values()):
-        if isinstance(part, Mapping):
-            paths += part.get("command", ())
-            files = part.get("files") or {}
-            yield from (text for name, text in files.items() if PurePath(name).suffix in SCRIPTS)
-    for path in (Path(str(word)) for word in paths):
+    for program in () if paths else (options, *options.get("services", {}).values()):
+        if isinstance(program, Mapping):
+            paths += program.get("command", ())
+            files = program.get("files") or {}
+            yield from (
+                text for name, text in files.items() if PurePath(name).suffix in SCRIPT_SUFFIXES
+            )
+    for path in (Path(str(arg)) for arg in paths):
         with suppress(OSError, ValueError, UserError):
-            if path.suffix in SCRIPTS - {".jar"}:
-                yield contents(path).decode()
+            if path.suffix in SCRIPT_SUFFIXES - {".jar"}:
+                yield safe_read_bytes(path).decode()
 
 
-def span(times: Sequence[float], low: float, high: float, rng: Random) -> float:
-    """A length from `low` to about `high`. Half of them are next to one of these `times`: just
+def sample_near_boundary(
+    boundaries: Sequence[float], low: float, high: float, rng: Random
+) -> float:
+    """A length from `low` to about `high`. Half of them are next to one of these `boundaries`: just
     under it, just over it, or over twice as long, since a timeout is often drawn up to that."""
-    near = [time for time in times if low <= 0.9 * time and time <= high]
+    near = [time for time in boundaries if low <= 0.9 * time and time <= high]
     if not near or rng.random() < 0.5:
-        return between(rng, low, high)
+        return log_uniform(rng, low, high)
     return rng.choice(near) * rng.uniform(*rng.choice(((0.9, 1), (1, 1.2), (1.2, 2), (2, 2.4))))
 
 
-def between(rng: Random, low: float, high: float) -> float:
+def log_uniform(rng: Random, low: float, high: float) -> float:
     """Any order of magnitude as often as another."""
     return exp(rng.uniform(log(low), log(high)))

@@ -18,16 +18,16 @@ from weaklink.harness.generator.base import (
     PENDING,
     Context,
     Generator,
+    GeneratorLike,
+    GeneratorStep,
+    LazyList,
     Pending,
-    Source,
-    Step,
-    Stream,
-    fill,
-    lift,
+    fill_in_op,
     sequence,
+    to_generator,
 )
-from weaklink.harness.generator.pinned_clients import witnessed
-from weaklink.harness.generator.recovery import until_served
+from weaklink.harness.generator.pinned_clients import with_pinned_clients
+from weaklink.harness.generator.recovery import until_recovered
 from weaklink.harness.generator.threads import (
     any_of as any,
     clients,
@@ -73,17 +73,17 @@ from weaklink.harness.generator.transforms import (
 )
 
 
-def concat(*sources: Source) -> Generator:
+def concat(*sources: GeneratorLike) -> Generator:
     """Each source after the one before has no more ops (which may still be open)."""
     return sequence(sources)
 
 
-def phases(*sources: Source) -> Generator:
+def phases(*sources: GeneratorLike) -> Generator:
     """Each source after all ops of the one before have completed."""
     return sequence([synchronize(source) for source in sources])
 
 
-def then(first: Source, second: Source) -> Generator:
+def then(first: GeneratorLike, second: GeneratorLike) -> Generator:
     """`first`, and after all its ops have completed `second`."""
     return sequence([first, synchronize(second)])
 
@@ -94,10 +94,10 @@ __all__ = [
     "PENDING",
     "Context",
     "Generator",
+    "GeneratorLike",
+    "GeneratorStep",
+    "LazyList",
     "Pending",
-    "Source",
-    "Step",
-    "Stream",
     "any",
     "at_times",
     "bursts",
@@ -111,10 +111,9 @@ __all__ = [
     "each_process",
     "each_thread",
     "f_map",
-    "fill",
+    "fill_in_op",
     "filter",
     "flip_flop",
-    "lift",
     "limit",
     "log",
     "map",
@@ -136,11 +135,12 @@ __all__ = [
     "then",
     "time_limit",
     "timetable",
+    "to_generator",
     "trace",
     "until",
     "until_ok",
-    "until_served",
+    "until_recovered",
     "validate",
     "when",
-    "witnessed",
+    "with_pinned_clients",
 ]

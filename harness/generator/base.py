@@ -9,16 +9,16 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, Process
+from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, ProcessId
 
 FOREVER: Nanos = 1 << 62  # pending until something happens, not until a time
 LOG = "log"  # the type of a line for the run's log, which is no operation
 
-GOLDEN = 0x9E3779B1  # 2**32 over the golden ratio: its multiples spread evenly
+GOLDEN_RATIO_HASH = 0x9E3779B1  # 2**32 over the golden ratio: its multiples spread evenly
 
 
 class Context(Struct, frozen=True, gc=False):
-    """What a generator sees: the time, who is free, the index of the next line, and as `turn` how
+    """What a generator sees: the time, who is free, the index of the next line, and as `client_op_count` how
     many operations clients have begun.
 
     Threads are bits, so that restricting a context is one `&`: bit 0 is the nemesis, bit t + 1 is
@@ -28,21 +28,21 @@ class Context(Struct, frozen=True, gc=False):
     time: Nanos
     free: int
     all: int
-    processes: tuple[Process, ...]
+    processes: tuple[ProcessId, ...]
     index: int = 0
-    turn: int = 0
+    client_op_count: int = 0
 
-    def spread(self, n: int) -> int:
+    def pick_index(self, n: int) -> int:
         """A number from 0 to n - 1, each equally often as the history grows; one context always
         gives one number."""
-        return ((self.index * GOLDEN & 0xFFFFFFFF) * n) >> 32
+        return ((self.index * GOLDEN_RATIO_HASH & 0xFFFFFFFF) * n) >> 32
 
-    def only(self, mask: int) -> Context:
+    def restrict(self, mask: int) -> Context:
         """This context restricted to the threads of `mask`."""
         free, all_ = self.free & mask, self.all & mask
-        return Context(self.time, free, all_, self.processes, self.index, self.turn)
+        return Context(self.time, free, all_, self.processes, self.index, self.client_op_count)
 
-    def bit(self, process: Process) -> int:
+    def thread_bit(self, process: ProcessId) -> int:
         """The place of the thread that runs (or ran) this process: 0 for the nemesis."""
         if isinstance(process, str):
             return 0
@@ -52,11 +52,11 @@ class Context(Struct, frozen=True, gc=False):
 class Pending(Struct, frozen=True, gc=False):
     """Nothing now: ask again at `at`, or sooner if something happens.
 
-    `sure`: whatever happens that changes no generator, nothing comes before `at`.
+    `is_firm`: whatever happens that changes no generator, nothing comes before `at`.
     """
 
     at: Nanos = FOREVER
-    sure: bool = False
+    is_firm: bool = False
 
 
 PENDING = Pending()
@@ -70,11 +70,11 @@ class Generator(Protocol):
     """
 
     @property
-    def hears(self) -> bool:
+    def wants_events(self) -> bool:
         """Whether `update` can change it now; where not, nobody calls that."""
         ...
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         """The next op, or Pending, with the generator that goes on from there; None at the end."""
         ...
 
@@ -83,11 +83,12 @@ class Generator(Protocol):
         ...
 
 
-Step = tuple[Op | Pending, Generator] | None
-Source = Any  # a Generator, an Op, a function of the context, an iterable of sources, or None
+GeneratorStep = tuple[Op | Pending, Generator] | None
+# a Generator, an Op, a function of the context, an iterable of sources, or None
+GeneratorLike = Any
 
 
-def lift(source: Source) -> Generator:
+def to_generator(source: GeneratorLike) -> Generator:
     """What counts as a generator, as one.
 
     An Op is emitted once. A function is called with the context for each op until it returns None;
@@ -98,17 +99,17 @@ def lift(source: Source) -> Generator:
     if source is None:
         return NOTHING
     if isinstance(source, Op):
-        return Once(source)
+        return SingleOpGenerator(source)
     if hasattr(source, "op") and hasattr(source, "update"):
         return cast(Generator, source)
     if callable(source):
-        return Call(source)
+        return FunctionGenerator(source)
     if isinstance(source, Iterable) and not isinstance(source, (str, bytes, dict)):
         return sequence(source)
     raise TypeError(f"not a generator: {source!r}")
 
 
-class Stream:
+class LazyList:
     """A linked list of what an iterator gives, each item taken from it once: positions in it are
     immutable, so a generator can hold one and be asked twice."""
 
@@ -117,10 +118,10 @@ class Stream:
     def __init__(self, item: Any, source: Iterator[Any]) -> None:
         self.item = item
         self._source: Iterator[Any] | None = source
-        self._next: Stream | None = None
+        self._next: LazyList | None = None
 
     @classmethod
-    def of(cls, items: Iterable[Any]) -> Stream | None:
+    def from_iterable(cls, items: Iterable[Any]) -> LazyList | None:
         """The first position, or None if there is no item."""
         source = iter(items)
         for item in source:
@@ -128,17 +129,17 @@ class Stream:
         return None
 
     @property
-    def next(self) -> Stream | None:
+    def next(self) -> LazyList | None:
         """The position after this one, or None at the end."""
         if self._source is not None:
             for item in self._source:
-                self._next = Stream(item, self._source)
+                self._next = LazyList(item, self._source)
                 break
             self._source = None
         return self._next
 
 
-def fill(op: Op, ctx: Context) -> Op | None:
+def fill_in_op(op: Op, ctx: Context) -> Op | None:
     """The op as invoked now by a free process (its own, if it names one); None if none is free."""
     free = ctx.free
     if not free:
@@ -146,14 +147,14 @@ def fill(op: Op, ctx: Context) -> Op | None:
     process = op.process
     if process == -1:
         width = len(ctx.processes)
-        start = ctx.spread(width)
+        start = ctx.pick_index(width)
         later = free >> start
         bit = (
             start + (later & -later).bit_length() - 1 if later else (free & -free).bit_length() - 1
         )
         process = ctx.processes[bit]
     else:
-        bit = ctx.bit(process)
+        bit = ctx.thread_bit(process)
         if not free >> bit & 1 or ctx.processes[bit] != process:
             return None
     kind = INVOKE if bit else INFO  # the nemesis's ops are info both times
@@ -174,131 +175,131 @@ def fill(op: Op, ctx: Context) -> Op | None:
     )
 
 
-class Deaf(Struct, frozen=True):
+class IgnoresEvents(Struct, frozen=True):
     """A generator that no event changes."""
 
-    hears = False
+    wants_events = False
 
     def update(self, ctx: Context, event: Op) -> Generator:
         return cast(Generator, self)
 
 
-class Around(Struct, frozen=True):
+class WrapperGenerator(Struct, frozen=True):
     """A generator around another, which is all that events change."""
 
     inner: Generator
 
     @property
-    def hears(self) -> bool:
-        return self.inner.hears
+    def wants_events(self) -> bool:
+        return self.inner.wants_events
 
     def update(self, ctx: Context, event: Op) -> Generator:
         inner = self.inner.update(ctx, event)
         return cast(Generator, self if inner is self.inner else replace(self, inner=inner))
 
 
-class Among(Struct, frozen=True):
+class CompositeGenerator(Struct, frozen=True):
     """A generator that chooses among several, which are all that events change."""
 
     inner: tuple[Generator, ...]
 
     @property
-    def hears(self) -> bool:
+    def wants_events(self) -> bool:
         for g in self.inner:  # asked for every event, and `any` takes longer
-            if g.hears:
+            if g.wants_events:
                 return True
         return False
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        inner = tuple(g.update(ctx, event) if g.hears else g for g in self.inner)
+        inner = tuple(g.update(ctx, event) if g.wants_events else g for g in self.inner)
         return cast(Generator, replace(self, inner=inner))
 
 
-class Nothing(Deaf, frozen=True):
+class EmptyGenerator(IgnoresEvents, frozen=True):
     """The generator that has no ops."""
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         return None
 
 
-NOTHING = Nothing()
+NOTHING = EmptyGenerator()
 
 
-class Once(Deaf, frozen=True):
+class SingleOpGenerator(IgnoresEvents, frozen=True):
     """One op, not before the time it names (if it names one)."""
 
     invocation: Op
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         if self.invocation.time > ctx.time:
             return Pending(self.invocation.time, True), self
-        filled = fill(self.invocation, ctx)
+        filled = fill_in_op(self.invocation, ctx)
         return (PENDING, self) if filled is None else (filled, NOTHING)
 
 
-class Call(Deaf, frozen=True):
+class FunctionGenerator(IgnoresEvents, frozen=True):
     """A function of the context, called for each op until it returns None."""
 
-    function: Callable[[Context], Source]
+    function: Callable[[Context], GeneratorLike]
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         if not ctx.free:
             return PENDING, self  # a function may draw at random: do not waste what it makes
         result = self.function(ctx)
         if result is None:
             return None
         if type(result) is Op and result.time <= ctx.time:
-            filled = fill(result, ctx)
+            filled = fill_in_op(result, ctx)
             if filled is not None:
                 return filled, self
-        return Sequence(lift(result), Stream(self, iter(()))).op(ctx)
+        return SequenceGenerator(to_generator(result), LazyList(self, iter(()))).op(ctx)
 
 
-class Sequence(Struct, frozen=True):
+class SequenceGenerator(Struct, frozen=True):
     """Emits the ops of one generator after another."""
 
-    now: Generator
-    rest: Stream | None  # of sources
+    current: Generator
+    rest: LazyList | None  # of sources
 
     @property
-    def hears(self) -> bool:
-        return self.now.hears
+    def wants_events(self) -> bool:
+        return self.current.wants_events
 
-    def op(self, ctx: Context) -> Step:
-        now, rest = self.now, self.rest
-        while (step := now.op(ctx)) is None:
+    def op(self, ctx: Context) -> GeneratorStep:
+        current, rest = self.current, self.rest
+        while (step := current.op(ctx)) is None:
             if rest is None:
                 return None
-            now, rest = lift(rest.item), rest.next
-        what, then = step
+            current, rest = to_generator(rest.item), rest.next
+        result, next_gen = step
         if rest is None:
-            return what, then
-        if then is self.now and rest is self.rest:
-            return what, self
-        return what, Sequence(then, rest)
+            return result, next_gen
+        if next_gen is self.current and rest is self.rest:
+            return result, self
+        return result, SequenceGenerator(next_gen, rest)
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        now = self.now.update(ctx, event)
-        return self if now is self.now else Sequence(now, self.rest)
+        current = self.current.update(ctx, event)
+        return self if current is self.current else SequenceGenerator(current, self.rest)
 
 
-def sequence(sources: Iterable[Source]) -> Generator:
+def sequence(sources: Iterable[GeneratorLike]) -> Generator:
     """Each source in turn, the next when one is exhausted."""
-    first = Stream.of(sources)
-    return NOTHING if first is None else Sequence(lift(first.item), first.next)
+    first = LazyList.from_iterable(sources)
+    return NOTHING if first is None else SequenceGenerator(to_generator(first.item), first.next)
 
 
-def bits_of(mask: int) -> list[int]:
+def bit_indices(mask: int) -> list[int]:
     """The places of the bits that are set, lowest first."""
-    places = []
+    indices = []
     while mask:
-        low = mask & -mask
-        places.append(low.bit_length() - 1)
-        mask ^= low
-    return places
+        lowest_bit = mask & -mask
+        indices.append(lowest_bit.bit_length() - 1)
+        mask ^= lowest_bit
+    return indices
 
 
-def mask_of(threads: Iterable[int | str]) -> int:
+def thread_mask(threads: Iterable[int | str]) -> int:
     """The bits of threads by name."""
     mask = 0
     for thread in threads:

@@ -5,21 +5,27 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import Command, Inject, Invoke, Stop, Wake
+from weaklink.harness.contracts.driver import (
+    DriverCommand,
+    InjectCommand,
+    InvokeCommand,
+    StopCommand,
+    WakeCommand,
+)
 from weaklink.harness.generator.base import (
     FOREVER,
     LOG,
     NOTHING,
     Context,
     Generator,
+    GeneratorLike,
     Pending,
-    Source,
-    lift,
+    to_generator,
 )
-from weaklink.harness.history.op import FAIL, INFO, NEMESIS, NODE_LINES, OK, Op, Process
+from weaklink.harness.history.op import FAIL, INFO, NEMESIS, NODE_REPORT_FS, OK, Op, ProcessId
 
-_CLIENT_ENDS = (OK, FAIL, INFO)
-_NEMESIS_ENDS = (INFO,)
+_CLIENT_COMPLETION_TYPES = (OK, FAIL, INFO)
+_NEMESIS_COMPLETION_TYPES = (INFO,)
 
 
 class Interpreter:
@@ -32,76 +38,78 @@ class Interpreter:
 
     def __init__(
         self,
-        generator: Source,
+        generator: GeneratorLike,
         concurrency: int,
         record: Callable[[Op], object],
         *,
-        tell: Callable[[str], object] | None = None,
+        log: Callable[[str], object] | None = None,
     ) -> None:
         assert concurrency > 0
-        self._generator: Generator = lift(generator)
+        self._generator: Generator = to_generator(generator)
         self._record = record
-        self._tell = tell or (lambda message: None)
+        self._log = log or (lambda message: None)
         self._concurrency = concurrency
-        self._processes: tuple[Process, ...] = (NEMESIS, *range(concurrency))
+        self._processes: tuple[ProcessId, ...] = (NEMESIS, *range(concurrency))
         self._all = self._free = (1 << (concurrency + 1)) - 1
-        self._open: list[Op | None] = [None] * (concurrency + 1)
-        self._index = self._turn = 0
+        self._pending_ops: list[Op | None] = [None] * (concurrency + 1)
+        self._index = self._client_op_count = 0
         self._now = 0
-        self._armed = FOREVER
-        self._sure = self._is_begun = False
+        self._wake_at = FOREVER
+        self._is_wait_firm = self._started = False
 
-    def start(self, now: Nanos) -> Sequence[Command]:
+    def start(self, now: Nanos) -> Sequence[DriverCommand]:
         """The first commands, once the cluster is ready."""
-        self._is_begun = True
-        return self._next(now)
+        self._started = True
+        return self._next_commands(now)
 
-    def woken(self, now: Nanos) -> Sequence[Command]:
+    def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
         """Ask the generator again, since the time of the last Wake has come."""
-        self._armed = FOREVER
-        return self._next(now)
+        self._wake_at = FOREVER
+        return self._next_commands(now)
 
-    def completed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Take the completion of an operation of a client or the nemesis."""
         now = self._now = max(now, self._now)
         process = op.process
         bit = 0 if isinstance(process, str) else process % self._concurrency + 1
-        self._check(op, bit)
-        event = _stamped(op, self._index, now)
+        self._validate_completion(op, bit)
+        event = _with_index_and_time(op, self._index, now)
         self._index += 1
         self._record(event)
-        self._open[bit] = None
+        self._pending_ops[bit] = None
         self._free |= 1 << bit
         if bit and op.type == INFO:
-            self._retire(bit)
-        was = self._generator
-        if was.hears:
-            self._generator = was.update(self._context(now), event)
-        if self._sure and self._generator is was:
+            self._retire_process(bit)
+        previous = self._generator
+        if previous.wants_events:
+            self._generator = previous.update(self._context(now), event)
+        if self._is_wait_firm and self._generator is previous:
             return ()  # the generator has said that it waits for a time, whatever happens
-        return self._next(now)
+        return self._next_commands(now)
 
-    def observed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """Take a line that completes nothing. The generator hears what nodes say of themselves, and
         may have waited for it; what they begin (f "state") is only heard."""
         now = self._now = max(now, self._now)
-        event = _stamped(op, self._index, now)
+        event = _with_index_and_time(op, self._index, now)
         if op.f != "state":
             self._record(event)
             self._index += 1
-        was = self._generator
-        if op.f not in NODE_LINES or not was.hears:
+        previous = self._generator
+        if op.f not in NODE_REPORT_FS or not previous.wants_events:
             return ()
-        self._generator = was.update(self._context(now), event)
-        return self._next(now) if self._is_begun and self._generator is not was else ()
+        self._generator = previous.update(self._context(now), event)
+        return self._next_commands(now) if self._started and self._generator is not previous else ()
 
-    def _check(self, op: Op, bit: int) -> None:
-        opened = self._open[bit]
-        assert opened is not None and opened.process == op.process, f"no open op of {op}"
-        assert opened.f == op.f and opened.key == op.key, f"{op} completes {opened}"
-        assert op.type in (_CLIENT_ENDS if bit else _NEMESIS_ENDS), f"{op} is no completion"
+    def _validate_completion(self, op: Op, bit: int) -> None:
+        invocation = self._pending_ops[bit]
+        assert invocation is not None and invocation.process == op.process, f"no open op of {op}"
+        assert invocation.f == op.f and invocation.key == op.key, f"{op} completes {invocation}"
+        assert op.type in (_CLIENT_COMPLETION_TYPES if bit else _NEMESIS_COMPLETION_TYPES), (
+            f"{op} is no completion"
+        )
 
-    def _retire(self, bit: int) -> None:
+    def _retire_process(self, bit: int) -> None:
         """Give a thread a new process, since nobody knows the outcome of the old one's op."""
         processes = list(self._processes)
         old = processes[bit]
@@ -110,56 +118,58 @@ class Interpreter:
         self._processes = tuple(processes)
 
     def _context(self, now: Nanos) -> Context:
-        return Context(now, self._free, self._all, self._processes, self._index, self._turn)
+        return Context(
+            now, self._free, self._all, self._processes, self._index, self._client_op_count
+        )
 
-    def _next(self, now: Nanos) -> Sequence[Command]:
+    def _next_commands(self, now: Nanos) -> Sequence[DriverCommand]:
         """The commands for all ops that can begin now, and for when to ask again."""
         now = self._now = max(now, self._now)
-        commands: list[Command] = []
-        self._sure = False
+        commands: list[DriverCommand] = []
+        self._is_wait_firm = False
         while self._free:
             step = self._generator.op(self._context(now))
             if step is None:
-                self._generator, self._sure = NOTHING, False
+                self._generator, self._is_wait_firm = NOTHING, False
                 if self._free == self._all:
-                    commands.append(Stop())
+                    commands.append(StopCommand())
                 break
-            what, self._generator = step
-            if type(what) is Pending:
-                self._sure = what.sure
-                self._wait(what.at, commands)
+            result, self._generator = step
+            if type(result) is Pending:
+                self._is_wait_firm = result.is_firm
+                self._schedule_wake(result.at, commands)
                 break
-            self._begin(what, now, commands)  # type: ignore[arg-type]
+            self._invoke(result, now, commands)  # type: ignore[arg-type]
         return commands
 
-    def _wait(self, at: Nanos, commands: list[Command]) -> None:
-        if at != self._armed and at < FOREVER:
-            self._armed = at
-            commands.append(Wake(at))
+    def _schedule_wake(self, at: Nanos, commands: list[DriverCommand]) -> None:
+        if at != self._wake_at and at < FOREVER:
+            self._wake_at = at
+            commands.append(WakeCommand(at))
         assert at < FOREVER or commands or self._free != self._all, (
             f"nothing is open, and the generator waits for ever: {self._generator}"
         )
 
-    def _begin(self, op: Op, now: Nanos, commands: list[Command]) -> None:
+    def _invoke(self, op: Op, now: Nanos, commands: list[DriverCommand]) -> None:
         if op.type == LOG:
-            self._tell(str(op.value))
+            self._log(str(op.value))
             return
         if op.index != self._index or op.time != now:
-            op = _stamped(op, self._index, now)
+            op = _with_index_and_time(op, self._index, now)
         process = op.process
         bit = 0 if isinstance(process, str) else process % self._concurrency + 1
         assert self._free >> bit & 1 and self._processes[bit] == process, f"{op}: not free"
         self._index += 1
         self._record(op)
-        self._open[bit] = op
+        self._pending_ops[bit] = op
         self._free &= ~(1 << bit)
-        self._turn += bit > 0
-        commands.append(Invoke(bit - 1, op) if bit else Inject(op))
-        if self._generator.hears:
+        self._client_op_count += bit > 0
+        commands.append(InvokeCommand(bit - 1, op) if bit else InjectCommand(op))
+        if self._generator.wants_events:
             self._generator = self._generator.update(self._context(now), op)
 
 
-def _stamped(op: Op, index: int, time: Nanos) -> Op:
+def _with_index_and_time(op: Op, index: int, time: Nanos) -> Op:
     """The op as a line of the history, with this index and time."""
     return Op(
         index,

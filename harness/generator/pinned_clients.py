@@ -16,85 +16,89 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.generator.base import (
     Context,
     Generator,
+    GeneratorLike,
+    GeneratorStep,
     Pending,
-    Source,
-    Step,
-    bits_of,
-    lift,
-    mask_of,
+    bit_indices,
+    thread_mask,
+    to_generator,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op
 
 # If no write is answered, the last writer begins after about this time, however many there are.
 # Each waits longer than the one before it, so some are left when other nodes have taken over.
-USED_UP = 2 * SECOND
+WRITER_RAMP_TIME = 2 * SECOND
 
 
-class Witnessed(Struct, frozen=True):
-    """Hands some of the clients' ops to the threads in the masks `readers` and `writers`. `hit` are
-    the nodes of the faults in force, by package; witnesses are `at` these, or at the last ones."""
+class PinnedClientsGenerator(Struct, frozen=True):
+    """Hands some of the clients' ops to the threads in the masks `readers` and `writers`. `targets_by_fault` are
+    the nodes of the faults in force, by package; witnesses are `pinned_nodes` these, or at the last ones."""
 
     inner: Generator
     readers: int
     writers: int
     nodes: Sequence[NodeId]
     is_read: Callable[[Op], bool]
-    hit: Mapping[str, tuple[NodeId, ...]] = {}
-    at: tuple[NodeId, ...] = ()
-    wrote: Nanos = 0  # when the last writer began
+    targets_by_fault: Mapping[str, tuple[NodeId, ...]] = {}
+    pinned_nodes: tuple[NodeId, ...] = ()
+    last_write_at: Nanos = 0  # when the last writer began
 
-    hears = True
+    wants_events = True
 
-    def op(self, ctx: Context) -> Step:
-        witnesses = self.readers | self.writers
-        waiting, writers = (self.writers & ~ctx.free).bit_count(), self.writers.bit_count()
-        due = self.wrote + (waiting and 2 * USED_UP * waiting // writers**2)
-        resting = witnesses if not self.at else self.writers if ctx.time < due else 0
-        ctx = replace(ctx, free=ctx.free & ~resting) if resting else ctx
+    def op(self, ctx: Context) -> GeneratorStep:
+        pinned = self.readers | self.writers
+        busy, writers = (self.writers & ~ctx.free).bit_count(), self.writers.bit_count()
+        due = self.last_write_at + (busy and 2 * WRITER_RAMP_TIME * busy // writers**2)
+        held = pinned if not self.pinned_nodes else self.writers if ctx.time < due else 0
+        ctx = replace(ctx, free=ctx.free & ~held) if held else ctx
         step = self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        then = self if inner is self.inner else replace(self, inner=inner)
-        if isinstance(what, Pending):
-            return Pending(min(what.at, due)) if ctx.time < due else what, then
-        if what.type != INVOKE:
-            return what, then
-        bit = ctx.bit(what.process)
-        if not witnesses >> bit & 1:
-            return what, then
-        fit = self.readers if self.is_read(what) else self.writers
-        if not fit >> bit & 1:
-            free = bits_of(ctx.free & fit or ctx.free & ~witnesses & ~1)
+        result, inner = step
+        next_gen = self if inner is self.inner else replace(self, inner=inner)
+        if isinstance(result, Pending):
+            return Pending(min(result.at, due)) if ctx.time < due else result, next_gen
+        if result.type != INVOKE:
+            return result, next_gen
+        bit = ctx.thread_bit(result.process)
+        if not pinned >> bit & 1:
+            return result, next_gen
+        eligible = self.readers if self.is_read(result) else self.writers
+        if not eligible >> bit & 1:
+            free = bit_indices(ctx.free & eligible or ctx.free & ~pinned & ~1)
             if not free:  # nobody can do it, and nothing waits for it
-                return Pending(ctx.time + MS), then
-            bit = free[ctx.spread(len(free))]
+                return Pending(ctx.time + MS), next_gen
+            bit = free[ctx.pick_index(len(free))]
         if self.writers >> bit & 1:
-            then = replace(then, wrote=ctx.time)
-        is_free_to_go = fit >> bit & 1 and what.node is UNSET
-        node = self.at[bit % len(self.at)] if is_free_to_go else what.node
-        return replace(what, process=ctx.processes[bit], node=node), then
+            next_gen = replace(next_gen, last_write_at=ctx.time)
+        should_pin = eligible >> bit & 1 and result.node is UNSET
+        node = self.pinned_nodes[bit % len(self.pinned_nodes)] if should_pin else result.node
+        return replace(result, process=ctx.processes[bit], node=node), next_gen
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        inner = self.inner.update(ctx, event) if self.inner.hears else self.inner
-        then = self if inner is self.inner else replace(self, inner=inner)
+        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
+        next_gen = self if inner is self.inner else replace(self, inner=inner)
         report = event.value
         if event.process != NEMESIS or not isinstance(report, dict):
-            return then
+            return next_gen
         if report.get("state") not in ("installed", "healed"):  # a smaller plan has no skipped ones
-            return then
+            return next_gen
         package = str(report.get("package") or report.get("fault"))
-        hit = {name: nodes for name, nodes in self.hit.items() if name != package}
+        targets = {name: nodes for name, nodes in self.targets_by_fault.items() if name != package}
         if report["state"] == "installed":
-            hit[package] = tuple(n for n in self.nodes if n in report.get("targets", ()))
-        some = [nodes for nodes in hit.values() if 0 < len(nodes) < len(self.nodes)]
-        at = tuple(dict.fromkeys(node for nodes in some for node in nodes))
-        return replace(then, hit=hit, at=at or self.at or tuple(self.nodes))
+            targets[package] = tuple(n for n in self.nodes if n in report.get("targets", ()))
+        partial = [nodes for nodes in targets.values() if 0 < len(nodes) < len(self.nodes)]
+        pinned = tuple(dict.fromkeys(node for nodes in partial for node in nodes))
+        return replace(
+            next_gen,
+            targets_by_fault=targets,
+            pinned_nodes=pinned or self.pinned_nodes or tuple(self.nodes),
+        )
 
 
-def witnessed(
-    source: Source,
+def with_pinned_clients(
+    source: GeneratorLike,
     readers: range,
     writers: range,
     nodes: Sequence[NodeId],
@@ -104,4 +108,6 @@ def witnessed(
     `writers` rest until the first fault. From then on they ask those of the `nodes` that a fault
     has hit, and stay there until another one is hit. A fault that hits all nodes, or none of them,
     moves nobody. Any client must be able to do any op, and ops may be left out."""
-    return Witnessed(lift(source), mask_of(readers), mask_of(writers), nodes, is_read)
+    return PinnedClientsGenerator(
+        to_generator(source), thread_mask(readers), thread_mask(writers), nodes, is_read
+    )

@@ -13,27 +13,27 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.generator.base import (
     FOREVER,
-    GOLDEN,
+    GOLDEN_RATIO_HASH,
     NOTHING,
     PENDING,
-    Among,
+    CompositeGenerator,
     Context,
     Generator,
+    GeneratorLike,
+    GeneratorStep,
+    LazyList,
     Pending,
-    Source,
-    Step,
-    Stream,
-    bits_of,
-    lift,
-    mask_of,
+    bit_indices,
     sequence,
+    thread_mask,
+    to_generator,
 )
 from weaklink.harness.generator.transforms import map_ops
 from weaklink.harness.history.op import WATCH, Op
 
-_ENDED: tuple[Op | Pending, Generator] = (PENDING, NOTHING)
-_NEMESIS = 1
-_CLIENTS = ~1
+_EXHAUSTED_STEP: tuple[Op | Pending, Generator] = (PENDING, NOTHING)
+_NEMESIS_MASK = 1
+_CLIENTS_MASK = ~1
 
 
 class OnThreads(Struct, frozen=True):
@@ -44,180 +44,180 @@ class OnThreads(Struct, frozen=True):
     inner: Generator
 
     @property
-    def hears(self) -> bool:
-        return self.inner.hears
+    def wants_events(self) -> bool:
+        return self.inner.wants_events
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         mask = self.mask
         free = ctx.free & mask
         if not free:
             return (PENDING, self) if ctx.all & mask else None  # nobody will ever be free
-        turn = ctx.turn
-        index = ctx.index if mask & 1 else turn
-        step = self.inner.op(Context(ctx.time, free, ctx.all & mask, ctx.processes, index, turn))
+        count = ctx.client_op_count
+        index = ctx.index if mask & 1 else count
+        step = self.inner.op(Context(ctx.time, free, ctx.all & mask, ctx.processes, index, count))
         if step is None:
             return None
-        what, then = step
-        return what, (self if then is self.inner else OnThreads(mask, then))
+        result, next_gen = step
+        return result, (self if next_gen is self.inner else OnThreads(mask, next_gen))
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        if event.process != WATCH and not self.mask >> ctx.bit(event.process) & 1:
+        if event.process != WATCH and not self.mask >> ctx.thread_bit(event.process) & 1:
             return self
-        inner = self.inner.update(ctx.only(self.mask), event)
+        inner = self.inner.update(ctx.restrict(self.mask), event)
         return self if inner is self.inner else OnThreads(self.mask, inner)
 
 
-def on_threads(threads: Iterable[int | str], source: Source) -> Generator:
+def on_threads(threads: Iterable[int | str], source: GeneratorLike) -> Generator:
     """Ops of `source` on these threads only (numbers from 0, or "nemesis")."""
-    return OnThreads(mask_of(threads), lift(source))
+    return OnThreads(thread_mask(threads), to_generator(source))
 
 
-def clients(source: Source) -> Generator:
+def clients(source: GeneratorLike) -> Generator:
     """Ops of `source` on the clients' threads."""
-    return OnThreads(_CLIENTS, lift(source))
+    return OnThreads(_CLIENTS_MASK, to_generator(source))
 
 
-def nemesis(source: Source) -> Generator:
+def nemesis(source: GeneratorLike) -> Generator:
     """Ops of `source` on the nemesis's thread."""
-    return OnThreads(_NEMESIS, lift(source))
+    return OnThreads(_NEMESIS_MASK, to_generator(source))
 
 
-class AnyOf(Among, frozen=True):
+class AnyGenerator(CompositeGenerator, frozen=True):
     """Whichever of several generators has an op now. One that was sure to have none before some
     time is not asked until then."""
 
-    quiet: tuple[Nanos, ...] = ()  # those times
+    idle_until: tuple[Nanos, ...] = ()  # those times
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         inner = self.inner
         n = len(inner)
-        quiet = was = self.quiet or (0,) * n
+        idle = old_idle = self.idle_until or (0,) * n
         # As ctx.spread(n): nobody is always asked first, so nobody starves.
-        place = ((ctx.index * GOLDEN & 0xFFFFFFFF) * n) >> 32
-        at, sure = FOREVER, True
+        pos = ((ctx.index * GOLDEN_RATIO_HASH & 0xFFFFFFFF) * n) >> 32
+        wake_at, is_firm = FOREVER, True
         for _ in range(n):
-            if quiet[place] > ctx.time:
-                at = min(at, quiet[place])
-                place = place + 1 if place + 1 < n else 0
+            if idle[pos] > ctx.time:
+                wake_at = min(wake_at, idle[pos])
+                pos = pos + 1 if pos + 1 < n else 0
                 continue
-            now = inner[place]
-            step = now.op(ctx)
-            what, then = step if step is not None else _ENDED
-            if then is not now:
-                inner = (*inner[:place], then, *inner[place + 1 :])
-            if type(what) is Op:
-                return what, AnyOf(inner, quiet)
+            gen = inner[pos]
+            step = gen.op(ctx)
+            result, next_gen = step if step is not None else _EXHAUSTED_STEP
+            if next_gen is not gen:
+                inner = (*inner[:pos], next_gen, *inner[pos + 1 :])
+            if type(result) is Op:
+                return result, AnyGenerator(inner, idle)
             if step is not None:
-                at = min(at, what.at)  # type: ignore[union-attr]
-                sure = sure and what.sure  # type: ignore[union-attr]
-                if what.sure:  # type: ignore[union-attr]
-                    quiet = (*quiet[:place], what.at, *quiet[place + 1 :])  # type: ignore[union-attr]
-            place = place + 1 if place + 1 < n else 0
+                wake_at = min(wake_at, result.at)  # type: ignore[union-attr]
+                is_firm = is_firm and result.is_firm  # type: ignore[union-attr]
+                if result.is_firm:  # type: ignore[union-attr]
+                    idle = (*idle[:pos], result.at, *idle[pos + 1 :])  # type: ignore[union-attr]
+            pos = pos + 1 if pos + 1 < n else 0
         if NOTHING in inner:
-            left = [i for i, g in enumerate(inner) if g is not NOTHING]
-            inner = tuple(inner[i] for i in left)
-            quiet = tuple(quiet[i] for i in left)
+            active = [i for i, g in enumerate(inner) if g is not NOTHING]
+            inner = tuple(inner[i] for i in active)
+            idle = tuple(idle[i] for i in active)
         if not inner:
             return None
-        is_same = inner is self.inner and quiet is was
-        return Pending(at, sure), (self if is_same else AnyOf(inner, quiet))
+        is_unchanged = inner is self.inner and idle is old_idle
+        return Pending(wake_at, is_firm), (self if is_unchanged else AnyGenerator(inner, idle))
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        inner, quiet = self.inner, self.quiet
+        inner, idle = self.inner, self.idle_until
         for i, g in enumerate(self.inner):
-            if g.hears and (changed := g.update(ctx, event)) is not g:
+            if g.wants_events and (changed := g.update(ctx, event)) is not g:
                 inner = (*inner[:i], changed, *inner[i + 1 :])
-                if quiet:
-                    quiet = (*quiet[:i], 0, *quiet[i + 1 :])
-        return self if inner is self.inner else AnyOf(inner, quiet)
+                if idle:
+                    idle = (*idle[:i], 0, *idle[i + 1 :])
+        return self if inner is self.inner else AnyGenerator(inner, idle)
 
 
-def any_of(*sources: Source) -> Generator:
+def any_of(*sources: GeneratorLike) -> Generator:
     """Ops of whichever source has one first; where several have one, each gets its share."""
-    return AnyOf(tuple(lift(s) for s in sources))
+    return AnyGenerator(tuple(to_generator(s) for s in sources))
 
 
-class Each(Struct, frozen=True):
+class EachThread(Struct, frozen=True):
     """A copy of a generator for every thread, or for every process."""
 
-    fresh: Generator
+    template: Generator
     by_process: bool
     copies: Mapping[Any, Generator | None] = {}  # None: exhausted
 
     @property
-    def hears(self) -> bool:
-        return self.fresh.hears or any(g.hears for g in self.copies.values() if g)
+    def wants_events(self) -> bool:
+        return self.template.wants_events or any(g.wants_events for g in self.copies.values() if g)
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         copies = dict(self.copies)
-        at = PENDING.at
-        for bit in _rotated(bits_of(ctx.free), ctx):
-            name = self._name(bit, ctx)
-            copy = copies.get(name, self.fresh)
-            step = copy.op(ctx.only(1 << bit)) if copy else None
-            copies[name] = step[1] if step else None
+        wake_at = PENDING.at
+        for bit in _rotate(bit_indices(ctx.free), ctx):
+            key = self._copy_key(bit, ctx)
+            copy = copies.get(key, self.template)
+            step = copy.op(ctx.restrict(1 << bit)) if copy else None
+            copies[key] = step[1] if step else None
             if step is None:
                 continue
-            what = step[0]
-            if type(what) is Op:
-                return what, Each(self.fresh, self.by_process, copies)
-            at = min(at, what.at)
-        names = [self._name(bit, ctx) for bit in bits_of(ctx.all)]
-        if all(name in copies and copies[name] is None for name in names):
+            result = step[0]
+            if type(result) is Op:
+                return result, EachThread(self.template, self.by_process, copies)
+            wake_at = min(wake_at, result.at)
+        keys = [self._copy_key(bit, ctx) for bit in bit_indices(ctx.all)]
+        if all(key in copies and copies[key] is None for key in keys):
             return None
-        return Pending(at), Each(self.fresh, self.by_process, copies)
+        return Pending(wake_at), EachThread(self.template, self.by_process, copies)
 
-    def _name(self, bit: int, ctx: Context) -> Any:
+    def _copy_key(self, bit: int, ctx: Context) -> Any:
         return ctx.processes[bit] if self.by_process else bit
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        bit = ctx.bit(event.process)
-        name = event.process if self.by_process else bit
-        copy = self.copies.get(name, self.fresh)
+        bit = ctx.thread_bit(event.process)
+        key = event.process if self.by_process else bit
+        copy = self.copies.get(key, self.template)
         if copy is None:
             return self
-        changed = {**self.copies, name: copy.update(ctx.only(1 << bit), event)}
-        return Each(self.fresh, self.by_process, changed)
+        changed = {**self.copies, key: copy.update(ctx.restrict(1 << bit), event)}
+        return EachThread(self.template, self.by_process, changed)
 
 
-def _rotated(bits: list[int], ctx: Context) -> list[int]:
+def _rotate(bits: list[int], ctx: Context) -> list[int]:
     if not bits:
         return bits
-    start = ctx.spread(len(bits))
+    start = ctx.pick_index(len(bits))
     return bits[start:] + bits[:start]
 
 
-def each_thread(source: Source) -> Generator:
+def each_thread(source: GeneratorLike) -> Generator:
     """Every thread runs its own copy of `source`; ends when all have."""
-    return Each(lift(source), False)
+    return EachThread(to_generator(source), False)
 
 
-def each_process(source: Source) -> Generator:
+def each_process(source: GeneratorLike) -> Generator:
     """Every process runs its own copy of `source`, and so does the new process after an unknown
     outcome; ends when the copies of all present processes have."""
-    return Each(lift(source), True)
+    return EachThread(to_generator(source), True)
 
 
-def reserve(*parts: int | Source) -> Generator:
+def reserve(*args: int | GeneratorLike) -> Generator:
     """`reserve(5, writes, 10, cas, reads)`: the first 5 client threads do writes, the next 10 cas,
     all others reads."""
-    *pairs, rest = parts
+    *pairs, rest = args
     assert len(pairs) % 2 == 0, "reserve takes pairs of a number and a source, then a source"
     reserved, first = [], 0
     for count, source in zip(pairs[::2], pairs[1::2], strict=True):
         reserved.append(on_threads(range(first, first + count), source))
         first += count
-    others = OnThreads(~mask_of(range(first)), lift(rest))
-    return AnyOf((*reserved, others))
+    others = OnThreads(~thread_mask(range(first)), to_generator(rest))
+    return AnyGenerator((*reserved, others))
 
 
-class Mix(Among, frozen=True):
+class MixGenerator(CompositeGenerator, frozen=True):
     """One of several generators drawn for each op."""
 
     weights: tuple[float, ...]  # cumulative, up to 1
-    draws: Stream
+    draws: LazyList
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         inner, weights, draws = self.inner, self.weights, self.draws
         while True:
             i, draw = 0, draws.item
@@ -228,148 +228,162 @@ class Mix(Among, frozen=True):
                 break
             if len(inner) == 1:
                 return None
-            inner, weights = inner[:i] + inner[i + 1 :], _without(weights, i)
-        what, now = step
-        if now is not inner[i]:
-            inner = (*inner[:i], now, *inner[i + 1 :])
-        if type(what) is Op:
+            inner, weights = inner[:i] + inner[i + 1 :], _remove_weight(weights, i)
+        result, next_gen = step
+        if next_gen is not inner[i]:
+            inner = (*inner[:i], next_gen, *inner[i + 1 :])
+        if type(result) is Op:
             draws = draws.next  # type: ignore[assignment]  # it never ends
-        return what, Mix(inner, weights, draws)
+        return result, MixGenerator(inner, weights, draws)
 
 
 def mix(
-    sources: Iterable[Source], rng: Random, weights: Iterable[float] | None = None
+    sources: Iterable[GeneratorLike], rng: Random, weights: Iterable[float] | None = None
 ) -> Generator:
     """For each op one of the sources, drawn evenly (or by `weights`) from those not exhausted."""
-    inner = tuple(lift(s) for s in sources)
-    shares = [1.0] * len(inner) if weights is None else list(weights)
-    assert len(shares) == len(inner) and min(shares, default=0) >= 0
-    weighted = [(g, share) for g, share in zip(inner, shares, strict=True) if share > 0]
-    draws = Stream.of(_draws(Random(rng.getrandbits(64))))
+    inner = tuple(to_generator(s) for s in sources)
+    ratios = [1.0] * len(inner) if weights is None else list(weights)
+    assert len(ratios) == len(inner) and min(ratios, default=0) >= 0
+    weighted = [(g, ratio) for g, ratio in zip(inner, ratios, strict=True) if ratio > 0]
+    draws = LazyList.from_iterable(_random_draws(Random(rng.getrandbits(64))))
     assert draws is not None and weighted, "nothing to mix"
-    return Mix(tuple(g for g, _ in weighted), _cumulative([s for _, s in weighted]), draws)
+    return MixGenerator(
+        tuple(g for g, _ in weighted), _cumulative_weights([s for _, s in weighted]), draws
+    )
 
 
-def _cumulative(shares: list[float]) -> tuple[float, ...]:
-    total, upto, bounds = sum(shares), 0.0, []
-    for share in shares:
-        upto += share
-        bounds.append(upto / total)
+def _cumulative_weights(weights: list[float]) -> tuple[float, ...]:
+    total, partial_sum, bounds = sum(weights), 0.0, []
+    for weight in weights:
+        partial_sum += weight
+        bounds.append(partial_sum / total)
     bounds[-1] = 1.0  # a draw is below 1: rounding must not leave it without a taker
     return tuple(bounds)
 
 
-def _without(weights: tuple[float, ...], i: int) -> tuple[float, ...]:
-    shares = [b - a for a, b in zip((0.0, *weights), weights, strict=False)]
-    return _cumulative(shares[:i] + shares[i + 1 :])
+def _remove_weight(weights: tuple[float, ...], i: int) -> tuple[float, ...]:
+    individual = [b - a for a, b in zip((0.0, *weights), weights, strict=False)]
+    return _cumulative_weights(individual[:i] + individual[i + 1 :])
 
 
-def _draws(rng: Random) -> Iterator[float]:
+def _random_draws(rng: Random) -> Iterator[float]:
     while True:
         yield rng.random()
 
 
-class FlipFlop(Among, frozen=True):
+class FlipFlop(CompositeGenerator, frozen=True):
     """Takes an op from each generator in turn."""
 
     turn: int = 0
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         i = self.turn
         step = self.inner[i].op(ctx)
         if step is None:
             return None
-        what, now = step
-        turn = (i + 1) % len(self.inner) if type(what) is Op else i
-        return what, FlipFlop((*self.inner[:i], now, *self.inner[i + 1 :]), turn)
+        result, next_gen = step
+        turn = (i + 1) % len(self.inner) if type(result) is Op else i
+        return result, FlipFlop((*self.inner[:i], next_gen, *self.inner[i + 1 :]), turn)
 
 
-def flip_flop(*sources: Source) -> Generator:
+def flip_flop(*sources: GeneratorLike) -> Generator:
     """An op of the first source, one of the second, and so on round; ends when one whose turn it is
     has ended."""
-    return FlipFlop(tuple(lift(s) for s in sources))
+    return FlipFlop(tuple(to_generator(s) for s in sources))
 
 
-def sequential(keys: Iterable[Any], source_of: Callable[[Any], Source]) -> Generator:
+def sequential(keys: Iterable[Any], source_for_key: Callable[[Any], GeneratorLike]) -> Generator:
     """For one key after another all ops of `source_of(key)`, with that key."""
-    return sequence(keyed(key, source_of(key)) for key in keys)
+    return sequence(with_key(key, source_for_key(key)) for key in keys)
 
 
-class Concurrent(Struct, frozen=True):
+class ConcurrentKeys(Struct, frozen=True):
     """Groups of threads, each working on a key of its own."""
 
-    size: int
-    source_of: Callable[[Any], Source]
-    keys: Stream | None  # those nobody has begun
+    group_size: int
+    source_for_key: Callable[[Any], GeneratorLike]
+    keys: LazyList | None  # those nobody has begun
     groups: tuple[Generator | None, ...] | None = None  # None: not asked yet, all keys are done
 
-    hears = True
+    wants_events = True
 
-    def op(self, ctx: Context) -> Step:
-        members = bits_of(ctx.all & ~1)
-        masks = [_mask(members[i : i + self.size]) for i in range(0, len(members), self.size)]
+    def op(self, ctx: Context) -> GeneratorStep:
+        members = bit_indices(ctx.all & ~1)
+        masks = [
+            _bits_to_mask(members[i : i + self.group_size])
+            for i in range(0, len(members), self.group_size)
+        ]
         groups, keys = list(self.groups or ()), self.keys
         while len(groups) < len(masks):
-            group, keys = self._begin(keys)
+            group, keys = self._start_next_key(keys)
             groups.append(group)
-        at, n = PENDING.at, len(groups)
-        first = ctx.spread(n) if n else 0
+        wake_at, n = PENDING.at, len(groups)
+        first = ctx.pick_index(n) if n else 0
         for i in (*range(first, n), *range(first)):
-            step, keys = self._ask(groups, i, keys, ctx.only(masks[i]))
+            step, keys = self._next_group_op(groups, i, keys, ctx.restrict(masks[i]))
             if step is None:
                 continue
             if isinstance(step[0], Op):
-                return step[0], Concurrent(self.size, self.source_of, keys, tuple(groups))
-            at = min(at, step[0].at)
+                return step[0], ConcurrentKeys(
+                    self.group_size, self.source_for_key, keys, tuple(groups)
+                )
+            wake_at = min(wake_at, step[0].at)
         if all(group is None for group in groups):
             return None
-        return Pending(at), Concurrent(self.size, self.source_of, keys, tuple(groups))
+        return Pending(wake_at), ConcurrentKeys(
+            self.group_size, self.source_for_key, keys, tuple(groups)
+        )
 
-    def _ask(
-        self, groups: list[Generator | None], i: int, keys: Stream | None, ctx: Context
-    ) -> tuple[Step, Stream | None]:
+    def _next_group_op(
+        self, groups: list[Generator | None], i: int, keys: LazyList | None, ctx: Context
+    ) -> tuple[GeneratorStep, LazyList | None]:
         """The next op of a group, which goes on to its next key where it must."""
         while (group := groups[i]) is not None:
             step = group.op(ctx) if ctx.free else (PENDING, group)
             if step is not None:
                 groups[i] = step[1]
                 return step, keys
-            groups[i], keys = self._begin(keys)
+            groups[i], keys = self._start_next_key(keys)
         return None, keys
 
-    def _begin(self, keys: Stream | None) -> tuple[Generator | None, Stream | None]:
+    def _start_next_key(self, keys: LazyList | None) -> tuple[Generator | None, LazyList | None]:
         """A group at its next key, and the keys that are left."""
         if keys is None:
             return None, None
-        return keyed(keys.item, self.source_of(keys.item)), keys.next
+        return with_key(keys.item, self.source_for_key(keys.item)), keys.next
 
     def update(self, ctx: Context, event: Op) -> Generator:
         if self.groups is None or isinstance(event.process, str):
             return self
-        members = bits_of(ctx.all & ~1)
-        bit = ctx.bit(event.process)
+        members = bit_indices(ctx.all & ~1)
+        bit = ctx.thread_bit(event.process)
         if bit not in members:
             return self
-        i = members.index(bit) // self.size
+        i = members.index(bit) // self.group_size
         group = self.groups[i]
-        if group is None or not group.hears:
+        if group is None or not group.wants_events:
             return self
-        changed = group.update(ctx.only(_mask(members[i * self.size : (i + 1) * self.size])), event)
+        changed = group.update(
+            ctx.restrict(_bits_to_mask(members[i * self.group_size : (i + 1) * self.group_size])),
+            event,
+        )
         groups = (*self.groups[:i], changed, *self.groups[i + 1 :])
-        return Concurrent(self.size, self.source_of, self.keys, groups)
+        return ConcurrentKeys(self.group_size, self.source_for_key, self.keys, groups)
 
 
-def concurrent(size: int, keys: Iterable[Any], source_of: Callable[[Any], Source]) -> Generator:
-    """Groups of `size` client threads (the last may be smaller), each doing all ops of
+def concurrent(
+    group_size: int, keys: Iterable[Any], source_for_key: Callable[[Any], GeneratorLike]
+) -> Generator:
+    """Groups of `group_size` client threads (the last may be smaller), each doing all ops of
     `source_of(key)` for one key after another, until the keys are used up."""
-    assert size > 0
-    return Concurrent(size, source_of, Stream.of(keys))
+    assert group_size > 0
+    return ConcurrentKeys(group_size, source_for_key, LazyList.from_iterable(keys))
 
 
-def _mask(bits: Iterable[int]) -> int:
+def _bits_to_mask(bits: Iterable[int]) -> int:
     return sum(1 << bit for bit in bits)
 
 
-def keyed(key: Any, source: Source) -> Generator:
+def with_key(key: Any, source: GeneratorLike) -> Generator:
     """Every op of `source`, with this key."""
     return map_ops(lambda op: replace(op, key=key), source)

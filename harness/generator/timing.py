@@ -12,164 +12,170 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.generator.base import (
     PENDING,
-    Among,
-    Around,
+    CompositeGenerator,
     Context,
-    Deaf,
     Generator,
+    GeneratorLike,
+    GeneratorStep,
+    IgnoresEvents,
+    LazyList,
     Pending,
-    Source,
-    Step,
-    Stream,
-    fill,
-    lift,
-    mask_of,
+    WrapperGenerator,
+    fill_in_op,
+    thread_mask,
+    to_generator,
 )
-from weaklink.harness.history.op import NODE_LINES, Op
+from weaklink.harness.history.op import NODE_REPORT_FS, Op
 
-QUICKER = 10  # times as fast as usual, in a burst
+BURST_SPEEDUP = 10  # times as fast as usual, in a burst
 
 
-class TimeLimit(Around, frozen=True):
+class TimeLimit(WrapperGenerator, frozen=True):
     """Ends `limit` ns after it was first asked."""
 
     limit: Nanos
-    end: Nanos = -1
+    deadline: Nanos = -1
 
-    def op(self, ctx: Context) -> Step:
-        end = self.end if self.end >= 0 else ctx.time + self.limit
-        if ctx.time >= end:
+    def op(self, ctx: Context) -> GeneratorStep:
+        deadline = self.deadline if self.deadline >= 0 else ctx.time + self.limit
+        if ctx.time >= deadline:
             return None
         step = self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        if type(what) is Pending and what.at > end:
-            what = Pending(end, what.sure)
-        if inner is self.inner and end == self.end:
-            return what, self
-        return what, TimeLimit(inner, self.limit, end)
+        result, inner = step
+        if type(result) is Pending and result.at > deadline:
+            result = Pending(deadline, result.is_firm)
+        if inner is self.inner and deadline == self.deadline:
+            return result, self
+        return result, TimeLimit(inner, self.limit, deadline)
 
 
-def time_limit(limit: Nanos, source: Source) -> Generator:
+def time_limit(limit: Nanos, source: GeneratorLike) -> Generator:
     """Ops of `source` for `limit` ns, counted from the first time it is asked."""
-    return TimeLimit(lift(source), limit)
+    return TimeLimit(to_generator(source), limit)
 
 
-class Stoppable(Around, frozen=True):
+class Stoppable(WrapperGenerator, frozen=True):
     """Ends once `stop` is called; operations that are open then still complete."""
 
-    is_over: Callable[[], bool]
+    should_stop: Callable[[], bool]
 
-    def op(self, ctx: Context) -> Step:
-        step = None if self.is_over() else self.inner.op(ctx)
+    def op(self, ctx: Context) -> GeneratorStep:
+        step = None if self.should_stop() else self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        if type(what) is Pending and what.sure:
-            what = Pending(what.at)
-        return what, self if inner is self.inner else Stoppable(inner, self.is_over)
+        result, inner = step
+        if type(result) is Pending and result.is_firm:
+            result = Pending(result.at)
+        return result, self if inner is self.inner else Stoppable(inner, self.should_stop)
 
 
-def stoppable(is_over: Callable[[], bool], source: Source) -> Generator:
-    """Ops of `source` until `is_over` says so. That is for what only the one who runs it can know,
+def stoppable(should_stop: Callable[[], bool], source: GeneratorLike) -> Generator:
+    """Ops of `source` until `should_stop` says so. That is for what only the one who runs it can know,
     and must stay true once it is."""
-    return Stoppable(lift(source), is_over)
+    return Stoppable(to_generator(source), should_stop)
 
 
-class Paced(Around, frozen=True):
+class PacedGenerator(WrapperGenerator, frozen=True):
     """Ops with gaps between their invocations, each gap drawn from a stream."""
 
-    gaps: Stream
-    longest: Nanos  # a late op delays what follows only by how much it is later than this
+    gaps: LazyList
+    max_catch_up: Nanos  # a late op delays what follows only by how much it is later than this
     due: Nanos = -1
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         if self.due > ctx.time:
             return Pending(self.due, True), self
         step = self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        if type(what) is Pending:
+        result, inner = step
+        if type(result) is Pending:
             if inner is self.inner:
-                return what, self
-            return what, Paced(inner, self.gaps, self.longest, self.due)
-        base = max(self.due, ctx.time - self.longest)
+                return result, self
+            return result, PacedGenerator(inner, self.gaps, self.max_catch_up, self.due)
+        base = max(self.due, ctx.time - self.max_catch_up)
         gaps = self.gaps.next
         assert gaps is not None  # gaps never end
-        return what, Paced(inner, gaps, self.longest, base + self.gaps.item)
+        return result, PacedGenerator(inner, gaps, self.max_catch_up, base + self.gaps.item)
 
 
-def stagger(mean: Nanos, source: Source, rng: Random) -> Generator:
+def stagger(mean: Nanos, source: GeneratorLike, rng: Random) -> Generator:
     """Ops of all threads together with gaps of `mean` ns in the mean, uniform in 0 to 2 `mean`.
 
     An op that was due while no thread was free comes late; at most one gap is made up for.
     """
-    gaps = Stream.of(_uniform(2 * mean, Random(rng.getrandbits(64))))
+    gaps = LazyList.from_iterable(_uniform_gaps(2 * mean, Random(rng.getrandbits(64))))
     assert gaps is not None
-    return Paced(lift(source), gaps, mean)
+    return PacedGenerator(to_generator(source), gaps, mean)
 
 
-def delay(gap: Nanos, source: Source) -> Generator:
+def delay(gap: Nanos, source: GeneratorLike) -> Generator:
     """Ops of all threads together, each at least `gap` ns after the one before."""
-    gaps = Stream.of(_always(gap))
+    gaps = LazyList.from_iterable(_constant_gaps(gap))
     assert gaps is not None
-    return Paced(lift(source), gaps, 0)
+    return PacedGenerator(to_generator(source), gaps, 0)
 
 
-def _uniform(limit: Nanos, rng: Random) -> Iterator[Nanos]:
+def _uniform_gaps(max_gap: Nanos, rng: Random) -> Iterator[Nanos]:
     while True:
-        yield int(rng.random() * (limit + 1))
+        yield int(rng.random() * (max_gap + 1))
 
 
-def _always(value: Nanos) -> Iterator[Nanos]:
+def _constant_gaps(gap: Nanos) -> Iterator[Nanos]:
     while True:
-        yield value
+        yield gap
 
 
-class Bursting(Struct, frozen=True):
-    """Paced ops, of which the next `left` come QUICKER times as fast."""
+class BurstGenerator(Struct, frozen=True):
+    """Paced ops, of which the next `remaining` come QUICKER times as fast."""
 
-    paced: Paced
+    paced: PacedGenerator
     size: int
-    left: int = 0
+    remaining: int = 0
 
-    hears = True
+    wants_events = True
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         step = self.paced.op(ctx)
         if step is None:
             return None
-        what, paced = cast(tuple[Op | Pending, Paced], step)
-        if type(what) is Pending or not self.left:
-            return what, self if paced is self.paced else Bursting(paced, self.size, self.left)
-        return what, Bursting(_sooner(paced, ctx.time), self.size, self.left - 1)
+        result, paced = cast(tuple[Op | Pending, PacedGenerator], step)
+        if type(result) is Pending or not self.remaining:
+            return result, self if paced is self.paced else BurstGenerator(
+                paced, self.size, self.remaining
+            )
+        return result, BurstGenerator(_speed_up(paced, ctx.time), self.size, self.remaining - 1)
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        paced = cast(Paced, self.paced.update(ctx, event)) if self.paced.hears else self.paced
+        paced = (
+            cast(PacedGenerator, self.paced.update(ctx, event))
+            if self.paced.wants_events
+            else self.paced
+        )
         if event.f == "role":
-            return Bursting(_sooner(paced, ctx.time), self.size, self.size)
-        return self if paced is self.paced else Bursting(paced, self.size, self.left)
+            return BurstGenerator(_speed_up(paced, ctx.time), self.size, self.size)
+        return self if paced is self.paced else BurstGenerator(paced, self.size, self.remaining)
 
 
-def _sooner(paced: Paced, now: Nanos) -> Paced:
-    return replace(paced, due=now + max(0, paced.due - now) // QUICKER)
+def _speed_up(paced: PacedGenerator, now: Nanos) -> PacedGenerator:
+    return replace(paced, due=now + max(0, paced.due - now) // BURST_SPEEDUP)
 
 
 def bursts(size: int, paced: Generator) -> Generator:
     """The ops of a `stagger`. Whenever a node says that it has another role, the next `size` of
     them come QUICKER times as fast: what is wrong then is often wrong for a few ms only."""
-    assert isinstance(paced, Paced)
-    return Bursting(paced, size)
+    assert isinstance(paced, PacedGenerator)
+    return BurstGenerator(paced, size)
 
 
-class AtTimes(Around, frozen=True):
+class AtTimes(WrapperGenerator, frozen=True):
     """Emits one op at each of some times."""
 
-    times: Stream | None
+    times: LazyList | None
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         if self.times is None:
             return None
         if self.times.item > ctx.time:
@@ -177,25 +183,25 @@ class AtTimes(Around, frozen=True):
         step = self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        return what, AtTimes(inner, self.times.next if type(what) is Op else self.times)
+        result, inner = step
+        return result, AtTimes(inner, self.times.next if type(result) is Op else self.times)
 
 
-def at_times(times: Iterable[Nanos], source: Source) -> Generator:
+def at_times(times: Iterable[Nanos], source: GeneratorLike) -> Generator:
     """One op of `source` at each of these times of the run, or as soon after it as there is one."""
-    return AtTimes(lift(source), Stream.of(times))
+    return AtTimes(to_generator(source), LazyList.from_iterable(times))
 
 
-class Timetable(Deaf, frozen=True):
+class Timetable(IgnoresEvents, frozen=True):
     """Emits given ops, each on its own thread and not before its time."""
 
     ops: tuple[tuple[int, Op], ...]
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         for i, (thread, op) in enumerate(self.ops):
             if op.time > ctx.time:
                 return Pending(op.time), self
-            if filled := fill(op, ctx.only(mask_of([thread]))):
+            if filled := fill_in_op(op, ctx.restrict(thread_mask([thread]))):
                 return filled, Timetable(self.ops[:i] + self.ops[i + 1 :])
         return (PENDING, self) if self.ops else None
 
@@ -206,107 +212,109 @@ def timetable(ops: Iterable[tuple[int, Op]]) -> Generator:
     return Timetable(tuple(ops))
 
 
-class Sleep(Deaf, frozen=True):
+class SleepGenerator(IgnoresEvents, frozen=True):
     """Emits nothing for a time."""
 
-    time: Nanos
+    duration: Nanos
     end: Nanos = -1
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         if self.end < 0:
-            return Sleep(self.time, ctx.time + self.time).op(ctx)
+            return SleepGenerator(self.duration, ctx.time + self.duration).op(ctx)
         return None if ctx.time >= self.end else (Pending(self.end, True), self)
 
 
-def sleep(time: Nanos) -> Generator:
-    """No op for `time` ns, counted from the first time it is asked; then it ends."""
-    return Sleep(time)
+def sleep(duration: Nanos) -> Generator:
+    """No op for `duration` ns, counted from the first time it is asked; then it ends."""
+    return SleepGenerator(duration)
 
 
-class Until(Deaf, frozen=True):
+class SleepUntil(IgnoresEvents, frozen=True):
     """Emits nothing before a time of the run."""
 
     at: Nanos
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         return None if ctx.time >= self.at else (Pending(self.at, True), self)
 
 
 def until(at: Nanos) -> Generator:
     """No op before `at` ns of the run; then it ends."""
-    return Until(at)
+    return SleepUntil(at)
 
 
-class When(Struct, frozen=True):
+class WaitForEvent(Struct, frozen=True):
     """Emits nothing before a line of a node that fits."""
 
-    fits: Callable[[Op], bool]
-    then: Callable[[Op], Source]
-    is_asked: bool = False
+    predicate: Callable[[Op], bool]
+    then: Callable[[Op], GeneratorLike]
+    is_armed: bool = False
 
-    hears = True
+    wants_events = True
 
-    def op(self, ctx: Context) -> Step:
-        return PENDING, When(self.fits, self.then, True)
+    def op(self, ctx: Context) -> GeneratorStep:
+        return PENDING, WaitForEvent(self.predicate, self.then, True)
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        fits = self.is_asked and event.f in NODE_LINES and self.fits(event)
-        return lift(self.then(event)) if fits else self
+        matches = self.is_armed and event.f in NODE_REPORT_FS and self.predicate(event)
+        return to_generator(self.then(event)) if matches else self
 
 
-def when(fits: Callable[[Op], bool], then: Callable[[Op], Source] = lambda line: None) -> Generator:
-    """No op before a node says something of itself (a line of f "role" or "state") that `fits`;
+def when(
+    predicate: Callable[[Op], bool], then: Callable[[Op], GeneratorLike] = lambda line: None
+) -> Generator:
+    """No op before a node says something of itself (a line of f "role" or "state") that `predicate`;
     `then` the ops of what is made of that line. What was said before it was first asked does not
     count."""
-    return When(fits, then)
+    return WaitForEvent(predicate, then)
 
 
-class CycleTimes(Among, frozen=True):
+class CycleTimes(CompositeGenerator, frozen=True):
     """Lets generators take turns by the clock."""
 
-    lengths: tuple[Nanos, ...]
+    durations: tuple[Nanos, ...]
     start: Nanos = -1
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         start = self.start if self.start >= 0 else ctx.time
-        i, end = self._turn(ctx.time - start)
+        i, end = self._current_turn(ctx.time - start)
         step = self.inner[i].op(ctx)
         if step is None:
             return None
-        what, now = step
-        inner = (*self.inner[:i], now, *self.inner[i + 1 :])
-        if type(what) is Pending:
-            what = Pending(min(what.at, start + end))
-        return what, CycleTimes(inner, self.lengths, start)
+        result, next_gen = step
+        inner = (*self.inner[:i], next_gen, *self.inner[i + 1 :])
+        if type(result) is Pending:
+            result = Pending(min(result.at, start + end))
+        return result, CycleTimes(inner, self.durations, start)
 
-    def _turn(self, passed: Nanos) -> tuple[int, Nanos]:
+    def _current_turn(self, elapsed: Nanos) -> tuple[int, Nanos]:
         """Whose turn it is, and when (ns since the start) that turn ends."""
-        cycle = sum(self.lengths)
-        end = passed - passed % cycle
-        for i, length in enumerate(self.lengths):
-            end += length
-            if passed < end:
+        cycle = sum(self.durations)
+        end = elapsed - elapsed % cycle
+        for i, duration in enumerate(self.durations):
+            end += duration
+            if elapsed < end:
                 return i, end
         raise AssertionError("a turn is shorter than its cycle")
 
 
-def cycle_times(*turns: Nanos | Source) -> Generator:
+def cycle_times(*turns: Nanos | GeneratorLike) -> Generator:
     """`cycle_times(10 * SECOND, writes, 5 * SECOND, reads)`: writes for 10 s, then reads for 5 s,
     and so on from the start; ends when one whose turn it is has ended."""
-    lengths, sources = turns[::2], turns[1::2]
-    assert len(lengths) == len(sources) and all(length > 0 for length in lengths)
-    return CycleTimes(tuple(lift(s) for s in sources), tuple(lengths))
+    durations, sources = turns[::2], turns[1::2]
+    assert len(durations) == len(sources) and all(duration > 0 for duration in durations)
+    return CycleTimes(tuple(to_generator(s) for s in sources), tuple(durations))
 
 
-class Synchronize(Deaf, frozen=True):
+class Synchronize(IgnoresEvents, frozen=True):
     """Begins once every thread is free."""
 
     inner: Generator
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         return self.inner.op(ctx) if ctx.free == ctx.all else (PENDING, self)
 
 
-def synchronize(source: Source) -> Generator:
+def synchronize(source: GeneratorLike) -> Generator:
     """Wait until every thread is free, then emit the ops of `source`."""
-    return Synchronize(lift(source))
+    return Synchronize(to_generator(source))

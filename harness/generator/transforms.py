@@ -13,281 +13,293 @@ from weaklink.harness.generator.base import (
     LOG,
     NOTHING,
     PENDING,
-    Around,
     Context,
     Generator,
+    GeneratorLike,
+    GeneratorStep,
     Pending,
-    Source,
-    Step,
-    lift,
+    WrapperGenerator,
+    to_generator,
 )
-from weaklink.harness.history.op import NEMESIS, OK, Op, Process, invoke
+from weaklink.harness.history.op import NEMESIS, OK, Op, ProcessId, invoke
 
 
-class Mapped(Around, frozen=True):
+class MapGenerator(WrapperGenerator, frozen=True):
     """Passes every op through a function."""
 
     function: Callable[[Op], Op]
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         step = self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        changed = what if type(what) is Pending else self.function(what)  # type: ignore[arg-type]
-        return changed, Mapped(inner, self.function)
+        result, inner = step
+        mapped = result if type(result) is Pending else self.function(result)  # type: ignore[arg-type]
+        return mapped, MapGenerator(inner, self.function)
 
 
-def map_ops(function: Callable[[Op], Op], source: Source) -> Generator:
+def map_ops(function: Callable[[Op], Op], source: GeneratorLike) -> Generator:
     """Every op passed through `function`, which keeps its index, time and process."""
-    return Mapped(lift(source), function)
+    return MapGenerator(to_generator(source), function)
 
 
-def f_map(names: Mapping[str, str], source: Source) -> Generator:
+def f_map(names: Mapping[str, str], source: GeneratorLike) -> Generator:
     """Every op's `f` renamed by `names`."""
     return map_ops(lambda op: replace(op, f=names.get(op.f, op.f)), source)
 
 
-class Filtered(Around, frozen=True):
+class FilterGenerator(WrapperGenerator, frozen=True):
     """Emits only the ops that pass a test."""
 
-    test: Callable[[Op], bool]
+    predicate: Callable[[Op], bool]
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         inner = self.inner
         while (step := inner.op(ctx)) is not None:
-            what, inner = step
-            if isinstance(what, Pending) or self.test(what):
-                return what, Filtered(inner, self.test)
+            result, inner = step
+            if isinstance(result, Pending) or self.predicate(result):
+                return result, FilterGenerator(inner, self.predicate)
         return None
 
 
-def filter_ops(test: Callable[[Op], bool], source: Source) -> Generator:
-    """Only the ops for which `test` is true."""
-    return Filtered(lift(source), test)
+def filter_ops(predicate: Callable[[Op], bool], source: GeneratorLike) -> Generator:
+    """Only the ops for which `predicate` is true."""
+    return FilterGenerator(to_generator(source), predicate)
 
 
-class Limit(Around, frozen=True):
+class LimitGenerator(WrapperGenerator, frozen=True):
     """Emits at most so many ops."""
 
-    left: int
+    remaining: int
 
-    def op(self, ctx: Context) -> Step:
-        step = self.inner.op(ctx) if self.left > 0 else None
+    def op(self, ctx: Context) -> GeneratorStep:
+        step = self.inner.op(ctx) if self.remaining > 0 else None
         if step is None:
             return None
-        what, inner = step
-        return what, Limit(inner, self.left - (type(what) is Op))
+        result, inner = step
+        return result, LimitGenerator(inner, self.remaining - (type(result) is Op))
 
 
-def limit(count: int, source: Source) -> Generator:
+def limit(count: int, source: GeneratorLike) -> Generator:
     """At most `count` ops of a source."""
-    return Limit(lift(source), count)
+    return LimitGenerator(to_generator(source), count)
 
 
-def once(source: Source) -> Generator:
+def once(source: GeneratorLike) -> Generator:
     """One op of a source."""
     return limit(1, source)
 
 
 def log(message: str) -> Generator:
     """One line in the run's log; it is no operation and takes no time."""
-    return lift(replace(invoke("log", message), type=LOG))
+    return to_generator(replace(invoke("log", message), type=LOG))
 
 
-class Repeat(Around, frozen=True):
+class RepeatGenerator(WrapperGenerator, frozen=True):
     """The next op of a generator, again and again."""
 
-    left: int  # below 0: endless
+    remaining: int  # below 0: endless
 
-    def op(self, ctx: Context) -> Step:
-        step = self.inner.op(ctx) if self.left else None
+    def op(self, ctx: Context) -> GeneratorStep:
+        step = self.inner.op(ctx) if self.remaining else None
         if step is None:
             return None
-        what, inner = step
-        if type(what) is Pending:
-            return what, Repeat(inner, self.left)
-        return what, Repeat(self.inner, self.left - 1)
+        result, inner = step
+        if type(result) is Pending:
+            return result, RepeatGenerator(inner, self.remaining)
+        return result, RepeatGenerator(self.inner, self.remaining - 1)
 
 
-def repeat(source: Source, count: int = -1) -> Generator:
+def repeat(source: GeneratorLike, count: int = -1) -> Generator:
     """The first op of `source` again and again, `count` times or for ever."""
-    return Repeat(lift(source), count)
+    return RepeatGenerator(to_generator(source), count)
 
 
-class Cycle(Around, frozen=True):
+class CycleGenerator(WrapperGenerator, frozen=True):
     """A generator, and from the start again when it has ended."""
 
-    left: int  # further rounds; below 0: endless
-    fresh: Generator
+    remaining: int  # further rounds; below 0: endless
+    initial: Generator
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         step = self.inner.op(ctx)
         if step is not None:
-            what, inner = step
-            return what, (self if inner is self.inner else Cycle(inner, self.left, self.fresh))
-        if not self.left:
+            result, inner = step
+            return result, (
+                self if inner is self.inner else CycleGenerator(inner, self.remaining, self.initial)
+            )
+        if not self.remaining:
             return None
-        again = self.fresh.op(ctx)  # a round that is empty ends it: it would never end
-        return None if again is None else (again[0], Cycle(again[1], self.left - 1, self.fresh))
+        restart = self.initial.op(ctx)  # a round that is empty ends it: it would never end
+        return (
+            None
+            if restart is None
+            else (restart[0], CycleGenerator(restart[1], self.remaining - 1, self.initial))
+        )
 
 
-def cycle(source: Source, count: int = -1) -> Generator:
+def cycle(source: GeneratorLike, count: int = -1) -> Generator:
     """`source` from start to end, `count` times or for ever."""
-    inner = lift(source)
-    return NOTHING if count == 0 else Cycle(inner, count - 1 if count > 0 else -1, inner)
+    inner = to_generator(source)
+    return NOTHING if count == 0 else CycleGenerator(inner, count - 1 if count > 0 else -1, inner)
 
 
-class ProcessLimit(Around, frozen=True):
+class ProcessLimit(WrapperGenerator, frozen=True):
     """Emits ops of at most so many processes."""
 
-    most: int
-    seen: frozenset[Process] = frozenset()
+    max_processes: int
+    seen: frozenset[ProcessId] = frozenset()
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         step = self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
+        result, inner = step
         seen = self.seen
-        if isinstance(what, Op) and what.process not in seen:
-            seen |= {what.process}
-            if len(seen) > self.most:
+        if isinstance(result, Op) and result.process not in seen:
+            seen |= {result.process}
+            if len(seen) > self.max_processes:
                 return None
-        return what, ProcessLimit(inner, self.most, seen)
+        return result, ProcessLimit(inner, self.max_processes, seen)
 
 
-def process_limit(most: int, source: Source) -> Generator:
-    """Ends before an op of a process beyond the first `most`: bounds the unknown outcomes, each of
+def process_limit(max_processes: int, source: GeneratorLike) -> Generator:
+    """Ends before an op of a process beyond the first `max_processes`: bounds the unknown outcomes, each of
     which retires a process."""
-    return ProcessLimit(lift(source), most)
+    return ProcessLimit(to_generator(source), max_processes)
 
 
 class UntilOk(Struct, frozen=True):
     """Emits ops until one of them is ok."""
 
     inner: Generator
-    open: frozenset[Process] = frozenset()
-    over: bool = False
+    pending: frozenset[ProcessId] = frozenset()
+    done: bool = False
 
-    hears = True
+    wants_events = True
 
-    def op(self, ctx: Context) -> Step:
-        step = None if self.over else self.inner.op(ctx)
+    def op(self, ctx: Context) -> GeneratorStep:
+        step = None if self.done else self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        open_ = self.open | {what.process} if isinstance(what, Op) else self.open
-        return what, UntilOk(inner, open_)
+        result, inner = step
+        pending = self.pending | {result.process} if isinstance(result, Op) else self.pending
+        return result, UntilOk(inner, pending)
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        inner = self.inner.update(ctx, event) if self.inner.hears else self.inner
-        if event.process not in self.open or event.type == "invoke":
-            return UntilOk(inner, self.open, self.over)
-        return UntilOk(inner, self.open - {event.process}, self.over or event.type == OK)
+        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
+        if event.process not in self.pending or event.type == "invoke":
+            return UntilOk(inner, self.pending, self.done)
+        return UntilOk(inner, self.pending - {event.process}, self.done or event.type == OK)
 
 
-def until_ok(source: Source) -> Generator:
+def until_ok(source: GeneratorLike) -> Generator:
     """Ops of `source` until one of them has completed ok."""
-    return UntilOk(lift(source))
+    return UntilOk(to_generator(source))
 
 
-class Try(Struct, frozen=True):
+class RetryAttempt(Struct, frozen=True):
     """One op of a retry: not before `due`, and how often it may still be tried."""
 
     due: Nanos
-    place: int
-    left: int
+    index: int
+    remaining: int
     op: Op
 
 
-class Retry(Struct, frozen=True):
+class RetryGenerator(Struct, frozen=True):
     """Ops that are each tried again until they are ok."""
 
-    wait: Nanos
-    todo: tuple[Try, ...]  # by (due, place)
-    open: Mapping[Process, Try] = {}
+    backoff: Nanos
+    queue: tuple[RetryAttempt, ...]  # by (due, place)
+    pending: Mapping[ProcessId, RetryAttempt] = {}
 
-    hears = True
+    wants_events = True
 
-    def op(self, ctx: Context) -> Step:
-        if not self.todo:
-            return (PENDING, self) if self.open else None
-        first = self.todo[0]
+    def op(self, ctx: Context) -> GeneratorStep:
+        if not self.queue:
+            return (PENDING, self) if self.pending else None
+        first = self.queue[0]
         if first.due > ctx.time:
             return Pending(first.due), self
-        step = lift(first.op).op(ctx)
+        step = to_generator(first.op).op(ctx)
         assert step is not None
         if isinstance(step[0], Pending):
             return step[0], self
-        return step[0], Retry(self.wait, self.todo[1:], {**self.open, step[0].process: first})
+        return step[0], RetryGenerator(
+            self.backoff, self.queue[1:], {**self.pending, step[0].process: first}
+        )
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        attempt = self.open.get(event.process)
+        attempt = self.pending.get(event.process)
         if attempt is None or event.type == "invoke":
             return self
-        left = {process: t for process, t in self.open.items() if process != event.process}
-        if event.type == OK or attempt.left <= 1:
-            return Retry(self.wait, self.todo, left)
-        again = Try(ctx.time + self.wait, attempt.place, attempt.left - 1, attempt.op)
-        todo = tuple(sorted((*self.todo, again), key=lambda t: (t.due, t.place)))
-        return Retry(self.wait, todo, left)
+        pending = {process: t for process, t in self.pending.items() if process != event.process}
+        if event.type == OK or attempt.remaining <= 1:
+            return RetryGenerator(self.backoff, self.queue, pending)
+        next_attempt = RetryAttempt(
+            ctx.time + self.backoff, attempt.index, attempt.remaining - 1, attempt.op
+        )
+        queue = tuple(sorted((*self.queue, next_attempt), key=lambda t: (t.due, t.index)))
+        return RetryGenerator(self.backoff, queue, pending)
 
 
-def retry(ops: tuple[Op, ...] | list[Op], tries: int, wait: Nanos) -> Generator:
-    """Each of `ops` once, and again `wait` ns after it was not ok, at most `tries` times in all."""
-    return Retry(wait, tuple(Try(0, i, tries, op) for i, op in enumerate(ops)))
+def retry(ops: tuple[Op, ...] | list[Op], max_attempts: int, backoff: Nanos) -> Generator:
+    """Each of `ops` once, and again `backoff` ns after it was not ok, at most `max_attempts` times in all."""
+    return RetryGenerator(
+        backoff, tuple(RetryAttempt(0, i, max_attempts, op) for i, op in enumerate(ops))
+    )
 
 
-class Trace(Struct, frozen=True):
+class TraceGenerator(Struct, frozen=True):
     """Wraps a generator, and reports what it is asked and what it answers."""
 
     name: str
-    tell: Callable[[str], Any]
+    log: Callable[[str], Any]
     inner: Generator
 
-    hears = True
+    wants_events = True
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         step = self.inner.op(ctx)
-        self.tell(f"{self.name} at {ctx.time}: {'ends' if step is None else step[0]}")
-        return None if step is None else (step[0], Trace(self.name, self.tell, step[1]))
+        self.log(f"{self.name} at {ctx.time}: {'ends' if step is None else step[0]}")
+        return None if step is None else (step[0], TraceGenerator(self.name, self.log, step[1]))
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        self.tell(f"{self.name} at {ctx.time}: hears {event}")
-        inner = self.inner.update(ctx, event) if self.inner.hears else self.inner
-        return Trace(self.name, self.tell, inner)
+        self.log(f"{self.name} at {ctx.time}: hears {event}")
+        inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
+        return TraceGenerator(self.name, self.log, inner)
 
 
-def trace(name: str, source: Source, tell: Callable[[str], Any]) -> Generator:
-    """`source`, with a line to `tell` for whatever it is asked, answers and hears."""
-    return Trace(name, tell, lift(source))
+def trace(name: str, source: GeneratorLike, write_log: Callable[[str], Any]) -> Generator:
+    """`source`, with a line to `write_log` for whatever it is asked, answers and hears."""
+    return TraceGenerator(name, write_log, to_generator(source))
 
 
-class Validated(Around, frozen=True):
+class ValidatingGenerator(WrapperGenerator, frozen=True):
     """Another generator, each answer of which is checked."""
 
-    def op(self, ctx: Context) -> Step:
+    def op(self, ctx: Context) -> GeneratorStep:
         step = self.inner.op(ctx)
         if step is None:
             return None
-        what, inner = step
-        if isinstance(what, Pending):
-            assert what.at > ctx.time, f"waits for {what.at}, and it is {ctx.time}"
-        elif what.type != LOG:
-            check_op(what, ctx)
-        return what, Validated(inner)
+        result, inner = step
+        if isinstance(result, Pending):
+            assert result.at > ctx.time, f"waits for {result.at}, and it is {ctx.time}"
+        elif result.type != LOG:
+            check_op(result, ctx)
+        return result, ValidatingGenerator(inner)
 
 
-def validate(source: Source) -> Generator:
+def validate(source: GeneratorLike) -> Generator:
     """`source`; AssertionError where an op is not for now, or its process is not free."""
-    return Validated(lift(source))
+    return ValidatingGenerator(to_generator(source))
 
 
 def check_op(op: Op, ctx: Context) -> None:
     """AssertionError unless this op can be invoked now."""
     assert op.time == ctx.time, f"{op} is not for now, {ctx.time}"
-    bit = ctx.bit(op.process)
+    bit = ctx.thread_bit(op.process)
     assert ctx.processes[bit] == op.process, f"{op}: no thread runs process {op.process}"
     assert ctx.free >> bit & 1, f"{op}: process {op.process} is not free"
     kind = "info" if op.process == NEMESIS else "invoke"

@@ -1,7 +1,7 @@
 """Operations, values, counts and times in words, for the terminal, pictures and pages.
 
-`say` reads an operation once. A sentence and the label of a bar are both made from that reading, so
-a new kind of operation is taught in `_asked` and `_outcome`, and nowhere else.
+`describe_call` reads an operation once. A sentence and the label of a bar are both made from that reading, so
+a new kind of operation is taught in `_describe_request` and `_describe_outcome`, and nowhere else.
 """
 
 from __future__ import annotations
@@ -12,277 +12,322 @@ from typing import Any
 
 from msgspec import UNSET, Struct
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos, show
+from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 
-READS = ("read", "get")
-TAKES = ("dequeue", "pop", "extract-min")  # what they return is taken out
-ASKS = (*READS, *TAKES, "contains", "generate", "exists")  # even None is an answer to these
-WRITES = ("write", "put", "cas")  # what they are answered beside the value is a version or a token
-OF_TREE = ("create", "delete", "setData", "check", "exists", "getData", "getChildren")
-MOST_PARTS = 12  # of a transaction that a sentence names
+READ_OPS = ("read", "get")
+REMOVAL_OPS = ("dequeue", "pop", "extract-min")  # what they return is taken out
+# even None is an answer to these
+QUERY_OPS = (*READ_OPS, *REMOVAL_OPS, "contains", "generate", "exists")
+# what they are answered beside the value is a version or a token
+WRITE_OPS = ("write", "put", "cas")
+ZNODE_OPS = ("create", "delete", "setData", "check", "exists", "getData", "getChildren")
+MAX_MICRO_OPS = 12  # of a transaction that a sentence names
 
 
-class Bare(str):
+class UnquotedText(str):
     """A text that is shown without quotes: a name or a path."""
 
 
-class Words(Struct, frozen=True):
+class PhraseTemplate(Struct, frozen=True):
     """The form that words have in a sentence, and their short form in a label. Each {} stands for
     one of the `values`, or for all the `parts` of a transaction."""
 
     long: str
     short: str
     values: Sequence[Any] = ()
-    parts: Sequence[Words] = ()
+    parts: Sequence[PhraseTemplate] = ()
 
     def __str__(self) -> str:
-        parts = [few(map(str, self.parts), MOST_PARTS)] if self.parts else []
-        return self.long.format(*parts, *map(value, self.values))
+        parts = [join_truncated(map(str, self.parts), MAX_MICRO_OPS)] if self.parts else []
+        return self.long.format(*parts, *map(format_value, self.values))
 
-    def label(self, room: int, most: int) -> str:
-        """The short form, with `room` for each value and at `most` so many parts."""
-        parts = [few((p.label(room - 4, most) for p in self.parts), most)] if self.parts else []
-        return self.short.format(*parts, *(bare(one, room) for one in self.values))
+    def format_label(self, max_width: int, max_parts: int) -> str:
+        """The short form, with `max_width` for each value and at `max_parts` so many parts."""
+        parts = (
+            [
+                join_truncated(
+                    (part.format_label(max_width - 4, max_parts) for part in self.parts), max_parts
+                )
+            ]
+            if self.parts
+            else []
+        )
+        return self.short.format(
+            *parts, *(format_unquoted(item, max_width) for item in self.values)
+        )
 
 
-class Phrase(Struct, frozen=True):
-    """An operation as it is told: what was `asked`, by whom, and what `came` of it. `returned` is
+class CallDescription(Struct, frozen=True):
+    """An operation as it is told: what was `request`, by whom, and what `outcome` of it. `end_time` is
     None if it never did, or if the history has no times."""
 
-    asked: Words
+    request: PhraseTemplate
     key: Any
-    who: str
-    came: Words
-    returned: Nanos | None
+    actor: str
+    outcome: PhraseTemplate
+    end_time: Nanos | None
 
     @property
-    def what(self) -> str:
+    def request_text(self) -> str:
         """What was asked, and of which key."""
-        return str(self.asked) + ("" if self.key is UNSET else f" of key {value(self.key)}")
+        return str(self.request) + (
+            "" if self.key is UNSET else f" of key {format_value(self.key)}"
+        )
 
     def __str__(self) -> str:
-        return f"{self.what} by {self.who}"
+        return f"{self.request_text} by {self.actor}"
 
     @property
-    def whole(self) -> str:
+    def full_text(self) -> str:
         """The operation and what came of it."""
-        at = "" if self.returned is None else f" at {show(self.returned)}"
-        return f"{self} {self.came}{at}"
+        time_suffix = "" if self.end_time is None else f" at {format_duration(self.end_time)}"
+        return f"{self} {self.outcome}{time_suffix}"
 
 
-def say(call: Call, timed: bool = True) -> Phrase:
+def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
     """An operation for a sentence: "write 7 by process 1 through n2 was acknowledged at 5 ms"."""
-    op, is_answered = call.invoke, not call.is_unsure
-    done = _transaction(op.f, call.result) if call.is_ok else None
-    asked = done or _asked(op.f, op.value)
-    through = f" through {call.served_by}" if call.served_by and is_answered else ""
-    return Phrase(
-        asked,
-        UNSET if asked.parts else op.key,
-        f"process {op.process}{through}",
-        Words("was committed", "✓") if done else _outcome(call),
-        call.end if timed and is_answered else None,
+    op, is_determinate = call.invoke, not call.is_indeterminate
+    committed = _describe_transaction(op.f, call.result) if call.is_ok else None
+    request = committed or _describe_request(op.f, op.value)
+    node_suffix = f" through {call.served_by}" if call.served_by and is_determinate else ""
+    return CallDescription(
+        request,
+        UNSET if request.parts else op.key,
+        f"process {op.process}{node_suffix}",
+        PhraseTemplate("was committed", "✓") if committed else _describe_outcome(call),
+        call.end_time if is_timed and is_determinate else None,
     )
 
 
-def request(op: Op) -> Phrase:
+def describe_invocation(op: Op) -> CallDescription:
     """An operation for a sentence, before it is answered."""
-    return say(Call(op, None))
+    return describe_call(Call(op, None))
 
 
-def describe(call: Call, room: int = 28, most: int = 3) -> str:
+def format_call_label(call: Call, max_width: int = 28, max_parts: int = 3) -> str:
     """An operation for a bar or a row: "write 7 ✓", "read → 4", "cas 3→5 ✗ saw 4", "write 7 ?".
     A tick says that it took effect, a cross that it did not, a question mark that nobody knows."""
-    phrase = say(call)
-    return f"{phrase.asked.label(room, most)} {phrase.came.label(room, most)}".rstrip()
+    description = describe_call(call)
+    return f"{description.request.format_label(max_width, max_parts)} {description.outcome.format_label(max_width, max_parts)}".rstrip()
 
 
-def route(*calls: Call) -> str:
+def format_route(*calls: Call) -> str:
     """A process and the nodes that it asked, beside the labels of its calls: "process 3 → n2"."""
     nodes = list(dict.fromkeys(node for call in calls if (node := call.served_by)))
-    asked = ", ".join(nodes) if len(nodes) < 3 else several(len(nodes), "node")
-    return f"process {calls[0].invoke.process}" + (f" → {asked}" if nodes else "")
+    targets = ", ".join(nodes) if len(nodes) < 3 else pluralize(len(nodes), "node")
+    return f"process {calls[0].invoke.process}" + (f" → {targets}" if nodes else "")
 
 
-def _asked(f: str, given: Any) -> Words:
-    if f == "cas" and _is_list(given, 2, 2):
-        return Words("cas {} -> {}", "cas {}→{}", given)
-    if f == "multi" and _is_list(given) and all(_is_list(part, 2) for part in given):
-        return Words("multi ({})", "multi ({})", parts=[_asked(str(p[0]), p[1:]) for p in given])
-    path, *rest = given if _is_list(given) else [given]
-    if f in OF_TREE and isinstance(path, str) and path.startswith("/"):
-        return _of_znode(f, path, rest)
-    if f in READS or (given is None and f not in WRITES):
-        return _row(f)
-    return _transaction(f, given) or _row(f, Bare("null") if given is None else given)
+def _describe_request(f: str, argument: Any) -> PhraseTemplate:
+    if f == "cas" and _is_list(argument, 2, 2):
+        return PhraseTemplate("cas {} -> {}", "cas {}→{}", argument)
+    if f == "multi" and _is_list(argument) and all(_is_list(part, 2) for part in argument):
+        return PhraseTemplate(
+            "multi ({})",
+            "multi ({})",
+            parts=[_describe_request(str(p[0]), p[1:]) for p in argument],
+        )
+    path, *rest = argument if _is_list(argument) else [argument]
+    if f in ZNODE_OPS and isinstance(path, str) and path.startswith("/"):
+        return _describe_znode_op(f, path, rest)
+    if f in READ_OPS or (argument is None and f not in WRITE_OPS):
+        return _describe_generic_op(f)
+    return _describe_transaction(f, argument) or _describe_generic_op(
+        f, UnquotedText("null") if argument is None else argument
+    )
 
 
-def _row(f: Any, *values: Any) -> Words:
-    form = "{}" + " {}" * len(values)
-    return Words(form, form, (Bare(f), *values))
+def _describe_generic_op(f: Any, *values: Any) -> PhraseTemplate:
+    template = "{}" + " {}" * len(values)
+    return PhraseTemplate(template, template, (UnquotedText(f), *values))
 
 
-def _transaction(f: str, parts: Any) -> Words | None:
+def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
     if f != "txn" or not _is_list(parts) or not all(_is_list(part, 3, 3) for part in parts):
         return None
-    rows = [_row(f, key) if it is None and f == "r" else _row(f, key, it) for f, key, it in parts]
-    return Words("txn ({})", "{}", parts=rows)
+    rows = [
+        _describe_generic_op(f, key)
+        if value is None and f == "r"
+        else _describe_generic_op(f, key, value)
+        for f, key, value in parts
+    ]
+    return PhraseTemplate("txn ({})", "{}", parts=rows)
 
 
-def _of_znode(f: str, path: str, rest: list[Any]) -> Words:
+def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
     """A sentence names the path and the data. A label adds version, flags and watch, if any."""
-    word = {"create": "with", "setData": "to"}.get(f)
-    data, options = (rest[:1], rest[1:]) if word else ([], rest)
-    options = ["watch" if it is True else it for it in options if it not in (-1, "", None)]
-    row = _row(f, Bare(path), *data, *(it for it in options if it is not False))
-    long = "{} {}" + ("" if data in ([], [None]) else f" {word} {{}}")
-    return Words(long, row.short, row.values)
+    preposition = {"create": "with", "setData": "to"}.get(f)
+    data, options = (rest[:1], rest[1:]) if preposition else ([], rest)
+    options = [
+        "watch" if option is True else option for option in options if option not in (-1, "", None)
+    ]
+    row = _describe_generic_op(
+        f, UnquotedText(path), *data, *(option for option in options if option is not False)
+    )
+    long = "{} {}" + ("" if data in ([], [None]) else f" {preposition} {{}}")
+    return PhraseTemplate(long, row.short, row.values)
 
 
-def _outcome(call: Call) -> Words:
-    f, done = call.invoke.f, call.last
-    if call.is_unsure:
-        return Words("had no answer", "?")
-    if f in TAKES and (done.value is None if call.is_ok else done.error == "empty"):
-        return Words("found nothing", "→ nothing")
-    if call.is_failed and done.observed is not UNSET:
-        return Words("was refused, having seen {},", "✗ saw {}", [done.observed])
+def _describe_outcome(call: Call) -> PhraseTemplate:
+    f, completion = call.invoke.f, call.last_op
+    if call.is_indeterminate:
+        return PhraseTemplate("had no answer", "?")
+    if f in REMOVAL_OPS and (
+        completion.value is None if call.is_ok else completion.error == "empty"
+    ):
+        return PhraseTemplate("found nothing", "→ nothing")
+    if call.is_failed and completion.observed is not UNSET:
+        return PhraseTemplate("was refused, having seen {},", "✗ saw {}", [completion.observed])
     if call.is_failed:
-        why = [] if done.code is None else [Bare(show_error(done.code, 20))]
-        return Words("was refused", "✗" + " {}" * len(why), why)
-    is_echo = done.value == call.invoke.value and f != "increment"
-    if f not in ASKS and (done.value is None or is_echo):
-        return Words("was acknowledged", "✓")
-    gist = _gist(call, done.value)
-    long = "was acknowledged" if f in WRITES else "returned {0}"
-    return Words(long, "✓" if gist is UNSET else "→ {1}", [done.value, gist])
+        reason = (
+            [] if completion.code is None else [UnquotedText(format_op_error(completion.code, 20))]
+        )
+        return PhraseTemplate("was refused", "✗" + " {}" * len(reason), reason)
+    is_echo = completion.value == call.invoke.value and f != "increment"
+    if f not in QUERY_OPS and (completion.value is None or is_echo):
+        return PhraseTemplate("was acknowledged", "✓")
+    summary = _summarize_result(call, completion.value)
+    long = "was acknowledged" if f in WRITE_OPS else "returned {0}"
+    return PhraseTemplate(long, "✓" if summary is UNSET else "→ {1}", [completion.value, summary])
 
 
-def _gist(call: Call, answer: Any) -> Any:
+def _summarize_result(call: Call, result: Any) -> Any:
     """What a label shows of an answer; UNSET for nothing. It leaves out the Stats of znodes. Of
     what a recipe says of itself it keeps the token: {"token": 5}, or [5, what was written]."""
-    f, names = call.invoke.f, set(answer) if isinstance(answer, Mapping) else set()
+    f, names = call.invoke.f, set(result) if isinstance(result, Mapping) else set()
     if f == "multi" or "czxid" in names:
         return "there" if f == "exists" else UNSET
-    if f not in ASKS and names & {"token", "requests", "deleted"}:
-        return f"token {zxid(answer['token'])}" if type(answer.get("token")) is int else UNSET
-    if f == "write" and _is_list(answer, 2, 2) and answer[0] != answer[1] == call.invoke.value:
-        return f"token {zxid(answer[0])}" if type(answer[0]) is int else answer
-    if _is_list(answer, 2, 2) and isinstance(answer[1], Mapping) and "czxid" in answer[1]:
-        return answer[0]
-    return answer
+    if f not in QUERY_OPS and names & {"token", "requests", "deleted"}:
+        return (
+            f"token {format_zxid(result['token'])}" if type(result.get("token")) is int else UNSET
+        )
+    if f == "write" and _is_list(result, 2, 2) and result[0] != result[1] == call.invoke.value:
+        return f"token {format_zxid(result[0])}" if type(result[0]) is int else result
+    if _is_list(result, 2, 2) and isinstance(result[1], Mapping) and "czxid" in result[1]:
+        return result[0]
+    return result
 
 
-def _is_list(item: Any, least: int = 1, most: float = float("inf")) -> bool:
-    return isinstance(item, (list, tuple)) and least <= len(item) <= most
+def _is_list(item: Any, min_length: int = 1, max_length: float = float("inf")) -> bool:
+    return isinstance(item, (list, tuple)) and min_length <= len(item) <= max_length
 
 
-def value(item: Any, room: int = 40) -> str:
-    """A value as a reader writes it, in so much `room`. A long text or list keeps its end, which is
+def format_value(item: Any, max_width: int = 40) -> str:
+    """A value as a reader writes it, in so much `max_width`. A long text or list keeps its end, which is
     newest. None is what a missing key reads as.
 
-    >>> value(None), value([1, "a"]), value("x"), value(True)
+    >>> format_value(None), format_value([1, "a"]), format_value("x"), format_value(True)
     ('nothing', '[1, "a"]', '"x"', 'true')
-    >>> value("x 0 1 y " * 20 + "x 3 4 y", 20), value(list(range(100, 200)), 28)
+    >>> format_value("x 0 1 y " * 20 + "x 3 4 y", 20), format_value(list(range(100, 200)), 28)
     ('"...x 0 1 y x 3 4 y"', '[..., 197, 198, 199] (100)')
     """
     if item is None:
         return "nothing"
-    if isinstance(item, Bare):
-        text = clean(item) or '""'
-        return text if len(text) <= room else "..." + text[3 - room :]
+    if isinstance(item, UnquotedText):
+        text = sanitize_line(item) or '""'
+        return text if len(text) <= max_width else "..." + text[3 - max_width :]
     try:
-        listed = sorted(item, key=repr) if isinstance(item, (set, frozenset)) else item
-        text = visible(json.dumps(listed, ensure_ascii=False))
+        serializable = sorted(item, key=repr) if isinstance(item, (set, frozenset)) else item
+        text = strip_control_chars(json.dumps(serializable, ensure_ascii=False))
     except (TypeError, ValueError):
-        text = clean(str(item))
-    if len(text) <= room or not isinstance(item, (str, list, tuple)):
-        return cut(text, room)
+        text = sanitize_line(str(item))
+    if len(text) <= max_width or not isinstance(item, (str, list, tuple)):
+        return truncate_end(text, max_width)
     if isinstance(item, str):
-        return '"...' + text[4 - room :]
+        return '"...' + text[4 - max_width :]
     count = f" ({len(item)})"
-    end = text[min(6 + len(count) - room, -1) :]
+    end = text[min(6 + len(count) - max_width, -1) :]
     return "[..., " + end.split(", ", 1)[-1] + count
 
 
-def bare(item: Any, room: int = 28) -> str:
+def format_unquoted(item: Any, max_width: int = 28) -> str:
     """A value for a label or a table, where a text has no quotes."""
-    return value(Bare(item) if isinstance(item, str) else item, room)
+    return format_value(UnquotedText(item) if isinstance(item, str) else item, max_width)
 
 
-def show_error(item: Any, room: int) -> str:
-    """An error in so much `room`. A long text keeps its beginning, which says what happened."""
-    return cut(clean(item), room) if isinstance(item, str) else value(item, room)
+def format_op_error(item: Any, max_width: int) -> str:
+    """An error in so much `max_width`. A long text keeps its beginning, which says what happened."""
+    return (
+        truncate_end(sanitize_line(item), max_width)
+        if isinstance(item, str)
+        else format_value(item, max_width)
+    )
 
 
-def cut(text: str, room: int) -> str:
-    """The beginning of a text that is too long for its `room`."""
-    return text if len(text) <= room else text[: room - 3] + "..."
+def truncate_end(text: str, max_width: int) -> str:
+    """The beginning of a text that is too long for its `max_width`."""
+    return text if len(text) <= max_width else text[: max_width - 3] + "..."
 
 
-def zxid(position: int | None) -> str:
+def format_zxid(position: int | None) -> str:
     """A zxid as epoch:index, such as 2:15; a number without an epoch (etcd's) as it is."""
     if position is None:
         return "?"
     return f"{position >> 32}:{position & 0xFFFFFFFF}" if position >> 32 else str(position)
 
 
-def several(number: int, noun: str) -> str:
+def pluralize(count: int, noun: str) -> str:
     """So many of something: "1 run", "1,277 operations"."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def few(texts: Iterable[str], most: int = 3) -> str:
+def join_truncated(texts: Iterable[str], max_items: int = 3) -> str:
     """The first of these, and how many more there are: "a, b, c and 2 more"."""
     texts = list(texts)
-    return ", ".join(texts[:most]) + (f" and {len(texts) - most:,} more" if texts[most:] else "")
+    return ", ".join(texts[:max_items]) + (
+        f" and {len(texts) - max_items:,} more" if texts[max_items:] else ""
+    )
 
 
-def listed(texts: Sequence[str], word: str) -> str:
+def join_with_conjunction(texts: Sequence[str], conjunction: str) -> str:
     """All of these, with a word before the last: "1, 2 or 3"."""
-    return f" {word} ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
+    return f" {conjunction} ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
 
 
-def clean(text: str) -> str:
+def sanitize_line(text: str) -> str:
     """The text on one line, without characters that XML cannot hold or a terminal obeys."""
-    return visible(" ".join(text.split()))
+    return strip_control_chars(" ".join(text.split()))
 
 
-def visible(text: str) -> str:
+def strip_control_chars(text: str) -> str:
     """The text with its lines as they are, but without what a terminal would obey: escapes, and
     what turns the direction of writing.
 
-    >>> visible("a\\x1b[31m\\n\\tb\\u202ec\\rd"), clean("a\\x00b\\nc")
+    >>> strip_control_chars("a\\x1b[31m\\n\\tb\\u202ec\\rd"), sanitize_line("a\\x00b\\nc")
     ('a�[31m\\n\\tb�c d', 'a�b c')
     """
-    return text if text.isprintable() else "".join(map(_visible, text))
+    return text if text.isprintable() else "".join(map(_replace_control_char, text))
 
 
-def _visible(letter: str) -> str:
-    if letter.isprintable() or letter in "\n\t":
-        return letter
-    return " " if letter.isspace() else "\N{REPLACEMENT CHARACTER}"
+def _replace_control_char(char: str) -> str:
+    if char.isprintable() or char in "\n\t":
+        return char
+    return " " if char.isspace() else "\N{REPLACEMENT CHARACTER}"
 
 
-def at_time(time: Nanos) -> str:
+def format_time(time: Nanos) -> str:
     """A point in time, to the millisecond: "12.310 s"; as it is below one millisecond."""
-    return show(time) if abs(time) < MS else f"{time / SECOND:.3f} s"
+    return format_duration(time) if abs(time) < MS else f"{time / SECOND:.3f} s"
 
 
-def exact(time: Nanos) -> str:
+def format_precise_time(time: Nanos) -> str:
     """A point in time, as exactly as its size allows: "66.36 ms", "12.310 s"."""
-    return show(time) if time < SECOND else at_time(time)
+    return format_duration(time) if time < SECOND else format_time(time)
 
 
-def within(call: Call) -> str:
+def format_call_interval(call: Call) -> str:
     """From when to when an operation was open: "1 ms to 2 ms", "from 1 ms on"; "5.547 s, for 12 us"
     where both would read the same."""
     start = call.invoke.time
     if start < 0:
         return ""
-    if call.is_unsure:
-        return f"from {exact(start)} on"
-    begun, ended = exact(start), exact(call.end)
-    return f"{begun} to {ended}" if begun != ended else f"{begun}, for {show(call.end - start)}"
+    if call.is_indeterminate:
+        return f"from {format_precise_time(start)} on"
+    start_text, end_text = format_precise_time(start), format_precise_time(call.end_time)
+    return (
+        f"{start_text} to {end_text}"
+        if start_text != end_text
+        else f"{start_text}, for {format_duration(call.end_time - start)}"
+    )

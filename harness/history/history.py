@@ -19,15 +19,15 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import (
     FAIL,
     INFO,
     INVOKE,
+    JSON_DECODE_ERRORS,
     NEMESIS,
     OK,
-    TYPES,
-    UNREADABLE,
+    OP_TYPES,
     WATCH,
     Op,
 )
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     import numpy as np
 
     from weaklink.harness.history.columnar import HistoryColumns
-    from weaklink.harness.history.interning import CodedLines
+    from weaklink.harness.history.integer_encoding import EncodedEvents
 
-LONG = 1 << 17  # bytes of a file that are read as columns, which is sooner done
+COLUMNAR_MIN_BYTES = 1 << 17  # bytes of a file that are read as columns, which is sooner done
 _ENCODER = msgspec.json.Encoder()
 _DECODER = msgspec.json.Decoder(Op)
 
@@ -65,17 +65,17 @@ class Call(Struct, frozen=True, gc=False):
         return self.completion is not None and self.completion.type == FAIL
 
     @property
-    def is_unsure(self) -> bool:
+    def is_indeterminate(self) -> bool:
         """Whether it may have taken effect, or may yet."""
         return self.completion is None or self.completion.type == INFO
 
     @property
-    def last(self) -> Op:
+    def last_op(self) -> Op:
         """Its last line: the completion, or the invocation where there is none."""
         return self.completion or self.invoke
 
     @property
-    def end(self) -> Nanos:
+    def end_time(self) -> Nanos:
         """The time of its last line."""
         return (self.completion or self.invoke).time
 
@@ -87,7 +87,7 @@ class Call(Struct, frozen=True, gc=False):
     @property
     def served_by(self) -> str:
         """The node that answered, or else the one that was asked; "" where neither is known."""
-        return next((op.node for op in (self.last, self.invoke) if isinstance(op.node, str)), "")
+        return next((op.node for op in (self.last_op, self.invoke) if isinstance(op.node, str)), "")
 
     @property
     def position(self) -> int | None:
@@ -99,62 +99,62 @@ class Call(Struct, frozen=True, gc=False):
 class History:
     """Ops in the order they were recorded, with each completion paired to its invocation.
 
-    `dumps` is what each node held at the end of the run, where that is known. Where a foreign file
-    has no times, `timed` is false and an op's time is its place in the file. Raises HistoryError,
+    `node_states` is what each node held at the end of the run, where that is known. Where a foreign file
+    has no times, `is_timed` is false and an op's time is its place in the file. Raises HistoryError,
     naming `source` and the line, where a completion has no open invocation or a process invokes
     while its last operation is open. `partner` has for each op the place of the one that it is
-    paired with, or -1; `invoked` the places of the clients' invocations; `times` the times of all
-    ops, which are in order where `in_order` says so. `columns` are the lines as columns, where they
-    were read so, and `coded` are the lines as whole numbers, where the reader made these.
-    `taken` says what was taken to be so where a foreign file leaves something out;
+    paired with, or -1; `invocation_indices` the places of the clients' invocations; `times` the times of all
+    ops, which are in order where `is_time_ordered` says so. `columns` are the lines as columns, where they
+    were read so, and `encoded` are the lines as whole numbers, where the reader made these.
+    `assumptions` says what was taken to be so where a foreign file leaves something out;
     `details` has, by the place of the op, fields that only some workloads know (readers.foreign).
     """
 
     columns: HistoryColumns | None = None
-    coded: CodedLines | None = None
-    taken: tuple[str, ...] = ()
-    values = "json"  # how its file has them: a table has "cells", or with --columns "text"
+    encoded: EncodedEvents | None = None
+    assumptions: tuple[str, ...] = ()
+    value_format = "json"  # how its file has them: a table has "cells", or with --columns "text"
     details: Mapping[int, Mapping[str, Any]] = MappingProxyType({})
 
     def __init__(
         self,
         ops: Sequence[Op],
         *,
-        dumps: Mapping[NodeId, Dump] | None = None,
+        node_states: Mapping[NodeId, NodeState] | None = None,
         source: str = "history",
-        lines: Sequence[int] | None = None,
-        timed: bool = True,
+        line_numbers: Sequence[int] | None = None,
+        is_timed: bool = True,
     ) -> None:
         self.ops = ops
-        self.timed = timed
-        self.lines = lines
-        self.dumps: Mapping[NodeId, Dump] = dumps or {}
-        self.partner, self.invoked = _pair(ops, source, lines)
+        self.is_timed = is_timed
+        self.line_numbers = line_numbers
+        self.node_states: Mapping[NodeId, NodeState] = node_states or {}
+        self.partner, self.invocation_indices = _pair_ops(ops, source, line_numbers)
         self.times = [op.time for op in ops]
-        self.in_order = not any(map(gt, self.times, islice(self.times, 1, None)))
-        if not self.in_order:
-            _ask_one_at_a_time(self, source)
+        self.is_time_ordered = not any(map(gt, self.times, islice(self.times, 1, None)))
+        if not self.is_time_ordered:
+            _require_sequential_processes(self, source)
 
     @classmethod
-    def of(
+    def from_columns(
         cls,
         ops: Sequence[Op],
         columns: HistoryColumns,
-        timed: bool,
-        dumps: Mapping[NodeId, Dump] | None = None,
+        is_timed: bool,
+        node_states: Mapping[NodeId, NodeState] | None = None,
     ) -> History:
         """The history of lines that were read as columns, and are in order."""
         history = cls.__new__(cls)
-        history.ops, history.columns, history.dumps = ops, columns, dumps or {}
-        history.timed, history.lines, history.in_order = timed, None, True
-        history.coded = columns.coded() if columns.parts is None else None
+        history.ops, history.columns, history.node_states = ops, columns, node_states or {}
+        history.is_timed, history.line_numbers, history.is_time_ordered = is_timed, None, True
+        history.encoded = columns.to_encoded() if columns.micro_ops is None else None
         return history
 
-    def line(self, at: int) -> int:
-        """The line of op `at` in its file, from 1; of what was never in a file, its place."""
-        if self.lines is None or not 0 <= at < len(self.lines):
-            return at + 1
-        return self.lines[at]
+    def line_number(self, index: int) -> int:
+        """The line of op `index` in its file, from 1; of what was never in a file, its place."""
+        if self.line_numbers is None or not 0 <= index < len(self.line_numbers):
+            return index + 1
+        return self.line_numbers[index]
 
     @cached_property
     def partner(self) -> list[int]:
@@ -163,10 +163,10 @@ class History:
         return self.columns.partner.tolist()  # type: ignore[no-any-return]
 
     @cached_property
-    def invoked(self) -> list[int]:
+    def invocation_indices(self) -> list[int]:
         """See the class; made here only of columns."""
         assert self.columns is not None
-        return self.columns.invoked().tolist()  # type: ignore[no-any-return]
+        return self.columns.invocation_indices().tolist()  # type: ignore[no-any-return]
 
     @cached_property
     def times(self) -> list[int]:
@@ -174,13 +174,13 @@ class History:
         assert self.columns is not None
         return self.columns.time.tolist()  # type: ignore[no-any-return]
 
-    def tied(self) -> dict[int, int]:
+    def tied_times(self) -> dict[int, int]:
         """The time of each op that shares it with another, by its place."""
         if self.columns is not None:
-            return self.columns.tied()
-        count = Counter(self.times)
-        times = self.times if len(count) < len(self.times) else ()
-        return {place: time for place, time in enumerate(times) if count[time] > 1}
+            return self.columns.tied_times()
+        counts = Counter(self.times)
+        times = self.times if len(counts) < len(self.times) else ()
+        return {index: time for index, time in enumerate(times) if counts[time] > 1}
 
     def __len__(self) -> int:
         return len(self.ops)
@@ -192,149 +192,152 @@ class History:
     def calls(self) -> list[Call]:
         """The clients' operations, by invocation."""
         ops, partner = self.ops, self.partner
-        return [Call(ops[i], ops[partner[i]] if partner[i] >= 0 else None) for i in self.invoked]
+        return [
+            Call(ops[i], ops[partner[i]] if partner[i] >= 0 else None)
+            for i in self.invocation_indices
+        ]
 
     @cached_property
     def faults(self) -> list[Op]:
         """The nemesis's ops, invocations and completions, in order."""
         return [op for op in self.ops if op.process == "nemesis"]
 
-    def watched(self, f: str) -> list[Op]:
+    def observations(self, f: str) -> list[Op]:
         """The lines of this f that complete nothing (harness.history.op.seen), in order."""
-        return [op for op in self._watched if op.f == f]
+        return [op for op in self._observations if op.f == f]
 
     @cached_property
-    def _watched(self) -> list[Op]:
+    def _observations(self) -> list[Op]:
         if self.columns is not None:
-            return [op for op in self.columns.others.values() if op.process == WATCH]
+            return [op for op in self.columns.non_client_ops.values() if op.process == WATCH]
         unpaired = (self.ops[i] for i, j in enumerate(self.partner) if j < 0)
         return [op for op in unpaired if op.process == WATCH]
 
     @cached_property
-    def time(self) -> np.ndarray[Any, np.dtype[np.int64]]:
+    def time_column(self) -> np.ndarray[Any, np.dtype[np.int64]]:
         """Column: the time of each op in ns, shape (len(self),)."""
         import numpy as np
 
         return np.array(self.times, np.int64) if self.columns is None else self.columns.time
 
     @cached_property
-    def type_code(self) -> np.ndarray[Any, np.dtype[np.int8]]:
+    def type_column(self) -> np.ndarray[Any, np.dtype[np.int8]]:
         """Column: each op's type as its place in harness.history.op.TYPES, shape (len(self),)."""
         import numpy as np
 
         if self.columns is not None:
             return self.columns.type  # type: ignore[no-any-return]
-        code = {name: i for i, name in enumerate(TYPES)}
+        code = {name: i for i, name in enumerate(OP_TYPES)}
         return np.fromiter((code[op.type] for op in self.ops), np.int8, len(self.ops))
 
-    def index(self, line: int) -> int:
+    def op_index(self, position: int) -> int:
         """What the op of a line is called by: its own index, or where it has none the line (-1,
         no line, stays so)."""
-        index = self.ops[line].index if line >= 0 else -1
-        return index if index >= 0 else line
+        index = self.ops[position].index if position >= 0 else -1
+        return index if index >= 0 else position
 
     @property
-    def end(self) -> int:
+    def end_time(self) -> int:
         """The time of the last op in ns; 0 for an empty history."""
         return self.ops[-1].time if self.ops else 0
 
 
-def _pair(
-    ops: Sequence[Op], source: str, lines: Sequence[int] | None
+def _pair_ops(
+    ops: Sequence[Op], source: str, line_numbers: Sequence[int] | None
 ) -> tuple[list[int], list[int]]:
     """For each op the place of its partner, or -1; and the places of the clients' invocations.
     Nemesis ops pair with the next op of that f; watch events have no partner. Of what a loop over
-    millions of ops does, only what is wrong is looked at closely (`_wrong`)."""
+    millions of ops does, only what is wrong is looked at closely (`_pairing_error`)."""
     partner = [-1] * len(ops)
-    invoked: list[int] = []
-    open_: dict[Any, int] = {}
-    take, add = open_.pop, invoked.append
+    invocations: list[int] = []
+    pending: dict[Any, int] = {}
+    pop_pending, add_invocation = pending.pop, invocations.append
     for i, op in enumerate(ops):
         process = op.process
         if isinstance(process, str):
             if process == NEMESIS:
-                _pair_fault(partner, open_, i, op)
+                _pair_nemesis_op(partner, pending, i, op)
             continue
-        type_, j = op.type, take(process, -1)
+        type_, j = op.type, pop_pending(process, -1)
         if type_ == INVOKE:
             if j >= 0:
-                raise _wrong(ops, source, lines, i, j)
-            open_[process] = i
-            add(i)
+                raise _pairing_error(ops, source, line_numbers, i, j)
+            pending[process] = i
+            add_invocation(i)
             continue
         if j < 0:
-            raise _wrong(ops, source, lines, i, j)
-        call = ops[j]
-        if call.f != op.f or op.time < call.time:
-            raise _wrong(ops, source, lines, i, j)
+            raise _pairing_error(ops, source, line_numbers, i, j)
+        invocation = ops[j]
+        if invocation.f != op.f or op.time < invocation.time:
+            raise _pairing_error(ops, source, line_numbers, i, j)
         partner[i] = j
         partner[j] = i
-    return partner, invoked
+    return partner, invocations
 
 
-def _wrong(
-    ops: Sequence[Op], source: str, lines: Sequence[int] | None, i: int, j: int
+def _pairing_error(
+    ops: Sequence[Op], source: str, line_numbers: Sequence[int] | None, i: int, j: int
 ) -> HistoryError:
     """Why op i cannot follow op j, the open one of its process (-1: none is open)."""
-    op, place = ops[i], _location(source, lines, i)
+    op, location = ops[i], _op_location(source, line_numbers, i)
     if j < 0:
-        return HistoryError.at(
-            place, f"{op.type} of {op.f!r} by process {op.process}, which has no operation open"
+        return HistoryError.from_location(
+            location, f"{op.type} of {op.f!r} by process {op.process}, which has no operation open"
         )
-    call, its_place = ops[j], f"line {_location(source, lines, j).line}"
+    invocation, invocation_line = ops[j], f"line {_op_location(source, line_numbers, j).line}"
     if op.type == INVOKE:
-        return HistoryError.at(
-            place,
-            f"process {op.process} invokes {op.f!r} while its {call.f!r} of {its_place} is open",
+        return HistoryError.from_location(
+            location,
+            f"process {op.process} invokes {op.f!r} while its {invocation.f!r} of {invocation_line} is open",
         )
-    if call.f != op.f:
-        return HistoryError.at(
-            place,
+    if invocation.f != op.f:
+        return HistoryError.from_location(
+            location,
             f"{op.type} of {op.f!r} by process {op.process}, whose open operation "
-            f"({its_place}) is {call.f!r}",
+            f"({invocation_line}) is {invocation.f!r}",
         )
-    return HistoryError.at(
-        place,
+    return HistoryError.from_location(
+        location,
         f"{op.f!r} of process {op.process} returns at {op.time}, before it is called at "
-        f"{call.time} ({its_place})",
+        f"{invocation.time} ({invocation_line})",
     )
 
 
-def _ask_one_at_a_time(history: History, source: str) -> None:
+def _require_sequential_processes(history: History, source: str) -> None:
     """Raises HistoryError where a process did two things at once by their times, though not by
     their lines, which are in another order."""
-    ops, lines = history.ops, history.lines
-    last: dict[Any, int] = {}  # the place of each process's last completion
-    for i in history.invoked:
+    ops, line_numbers = history.ops, history.line_numbers
+    last_completion: dict[Any, int] = {}  # the place of each process's last completion
+    for i in history.invocation_indices:
         op = ops[i]
-        j = last.get(op.process, i)
+        j = last_completion.get(op.process, i)
         if op.time < ops[j].time:
-            raise HistoryError.at(
-                _location(source, lines, i),
+            raise HistoryError.from_location(
+                _op_location(source, line_numbers, i),
                 f"process {op.process} invokes {op.f!r} at {op.time}, "
                 f"while its {ops[j].f!r} is open, which returns at {ops[j].time} "
-                f"(line {_location(source, lines, j).line})",
+                f"(line {_op_location(source, line_numbers, j).line})",
             )
         if history.partner[i] >= 0:
-            last[op.process] = history.partner[i]
+            last_completion[op.process] = history.partner[i]
 
 
-def _pair_fault(partner: list[int], open_: dict[Any, int], i: int, op: Op) -> None:
+def _pair_nemesis_op(partner: list[int], pending: dict[Any, int], i: int, op: Op) -> None:
     """Nemesis ops are info both times: the second of the same f completes the first."""
     name = ("nemesis", op.f)
-    j = open_.pop(name, -1)
+    j = pending.pop(name, -1)
     if j < 0:
-        open_[name] = i
+        pending[name] = i
     else:
         partner[i] = j
         partner[j] = i
 
 
-def _location(source: str, lines: Sequence[int] | None, i: int) -> SourceLocation:
-    return SourceLocation(source, lines[i] if lines is not None else i + 1)
+def _op_location(source: str, line_numbers: Sequence[int] | None, i: int) -> SourceLocation:
+    return SourceLocation(source, line_numbers[i] if line_numbers is not None else i + 1)
 
 
-def encode(op: Op) -> bytes:
+def encode_jsonl_line(op: Op) -> bytes:
     """An op as one line of history.jsonl, newline included."""
     return _ENCODER.encode(op) + b"\n"
 
@@ -345,101 +348,119 @@ def dump_jsonl(ops: Iterable[Op], path: Path | str) -> None:
 
 
 def load_jsonl(
-    path: Path | str, *, dumps: Mapping[NodeId, Dump] | None = None, data: bytes | None = None
+    path: Path | str,
+    *,
+    node_states: Mapping[NodeId, NodeState] | None = None,
+    data: bytes | None = None,
 ) -> History:
     """Read history.jsonl; raises HistoryError naming the file, the line and what is wrong.
 
     `data` is the file's content where the caller has read it already.
     """
     data = Path(path).read_bytes() if data is None else data
-    return by_columns(data, dumps, whole=True) or by_lines(data, str(path), dumps)
+    return try_load_columnar(data, node_states, require_native=True) or load_line_by_line(
+        data, str(path), node_states
+    )
 
 
-def by_columns(
-    data: bytes, dumps: Mapping[NodeId, Dump] | None = None, *, whole: bool = False
+def try_load_columnar(
+    data: bytes,
+    node_states: Mapping[NodeId, NodeState] | None = None,
+    *,
+    require_native: bool = False,
 ) -> History | None:
     """The history of a long file, if it can be read as columns: see
     harness.history.formats.jsonl_columnar."""
-    if len(data) < LONG:
+    if len(data) < COLUMNAR_MIN_BYTES:
         return None
-    from weaklink.harness.history.formats.jsonl_columnar import read
+    from weaklink.harness.history.formats.jsonl_columnar import read_columns
 
-    parts = read(data, whole=whole)
-    return None if parts is None else History.of(*parts, dumps)
+    parts = read_columns(data, require_native=require_native)
+    return None if parts is None else History.from_columns(*parts, node_states)
 
 
-def by_lines(data: bytes, source: str, dumps: Mapping[NodeId, Dump] | None = None) -> History:
+def load_line_by_line(
+    data: bytes, source: str, node_states: Mapping[NodeId, NodeState] | None = None
+) -> History:
     """The history of any lines that have all that ours have; raises HistoryError."""
     with gc_paused():
         try:
             ops = _DECODER.decode_lines(data)
-        except UNREADABLE:
-            ops = _decode_slowly(data, source)
-        lines = _line_numbers(data, len(ops))
-        check_types(ops, source, lines)
-        return History(ops, dumps=dumps, source=source, lines=lines)
+        except JSON_DECODE_ERRORS:
+            ops = _decode_each_line(data, source)
+        line_numbers = _line_numbers(data, len(ops))
+        validate_op_types(ops, source, line_numbers)
+        return History(ops, node_states=node_states, source=source, line_numbers=line_numbers)
 
 
-def _line_numbers(data: bytes, ops: int) -> list[int] | None:
+def _line_numbers(data: bytes, op_count: int) -> list[int] | None:
     """The line of each op, or None where there are no blank lines and so nothing to count."""
-    if data.count(b"\n") + (not data.endswith(b"\n")) == ops:
+    if data.count(b"\n") + (not data.endswith(b"\n")) == op_count:
         return None
     return [number for number, line in enumerate(data.split(b"\n"), 1) if line.strip()]
 
 
-def _decode_slowly(data: bytes, source: str) -> list[Op]:
+def _decode_each_line(data: bytes, source: str) -> list[Op]:
     """Line by line, to name the bad one."""
     ops = []
-    lines = data.split(b"\n")
-    for number, line in enumerate(lines, 1):
+    raw_lines = data.split(b"\n")
+    for line_number, line in enumerate(raw_lines, 1):
         if not line.strip():
             continue
         try:
             ops.append(_DECODER.decode(line))
-        except UNREADABLE as error:
-            is_cut = number == len(lines)
-            raise unreadable(error, line, SourceLocation(source, number), is_cut=is_cut) from None
+        except JSON_DECODE_ERRORS as error:
+            is_truncated = line_number == len(raw_lines)
+            raise json_decode_error(
+                error, line, SourceLocation(source, line_number), is_truncated=is_truncated
+            ) from None
     return ops
 
 
-def unreadable(
-    error: Exception, line: bytes, place: SourceLocation, *, is_cut: bool = False
+def json_decode_error(
+    error: Exception, line: bytes, location: SourceLocation, *, is_truncated: bool = False
 ) -> HistoryError:
-    """What is wrong with a line of JSON, of which decoding says `error`; `is_cut` if it is the last
+    """What is wrong with a line of JSON, of which decoding says `error`; `is_truncated` if it is the last
     of its file, and was not ended."""
-    what = "the last line is cut short" if is_cut else str(error)
+    message = "the last line is cut short" if is_truncated else str(error)
     if isinstance(error, RecursionError):
-        what = "nested too deeply"
+        message = "nested too deeply"
     elif isinstance(error, msgspec.ValidationError):
-        with suppress(*UNREADABLE):  # else it is no whole line
+        with suppress(*JSON_DECODE_ERRORS):  # else it is no whole line
             fields = msgspec.json.decode(line)
-            what = f"{error}{_misspelt(str(error), fields)}"
-    return HistoryError.at(place, f"{what}: {line[:80].decode(errors='replace')!r}")
+            message = f"{error}{_misspelled_field_hint(str(error), fields)}"
+    return HistoryError.from_location(
+        location, f"{message}: {line[:80].decode(errors='replace')!r}"
+    )
 
 
-def _misspelt(error: str, fields: Any) -> str:
+def _misspelled_field_hint(error: str, fields: Any) -> str:
     """Which field may be meant to be the one that is missing, as the end of a sentence."""
     _, is_missing, name = error.partition("missing required field ")
-    others = [field for field in fields if field not in Op.__struct_fields__] if is_missing else []
-    close = get_close_matches(name.strip("`"), others, n=1)
-    return f" (it has `{close[0]}`)" if close else ""
+    unknown_fields = (
+        [field for field in fields if field not in Op.__struct_fields__] if is_missing else []
+    )
+    matches = get_close_matches(name.strip("`"), unknown_fields, n=1)
+    return f" (it has `{matches[0]}`)" if matches else ""
 
 
-def check_types(ops: list[Op], source: str, lines: Sequence[int] | None = None) -> list[Op]:
+def validate_op_types(
+    ops: list[Op], source: str, line_numbers: Sequence[int] | None = None
+) -> list[Op]:
     """Returns the ops. Raises HistoryError where a type is none of the four, or a process is named
     that is neither the nemesis nor a watch (only numbered ones are clients)."""
-    known = frozenset(TYPES)
+    known = frozenset(OP_TYPES)
     if {op.type for op in ops} <= known and {type(op.process) for op in ops} == {int}:
         return ops
     for i, op in enumerate(ops):
         if op.type not in known:
-            raise HistoryError.at(
-                _location(source, lines, i),
-                f"type is {op.type!r}; it must be one of {', '.join(TYPES)}",
+            raise HistoryError.from_location(
+                _op_location(source, line_numbers, i),
+                f"type is {op.type!r}; it must be one of {', '.join(OP_TYPES)}",
             )
         if isinstance(op.process, str) and op.process not in (NEMESIS, WATCH):
-            raise HistoryError.at(
-                _location(source, lines, i),
+            raise HistoryError.from_location(
+                _op_location(source, line_numbers, i),
                 f"process is {op.process!r}; it must be a number, {NEMESIS} or {WATCH}",
             )
     return ops

@@ -9,7 +9,7 @@ from msgspec import Struct
 NodeId = str
 
 
-class Dump(Struct, frozen=True):
+class NodeState(Struct, frozen=True):
     """What a node holds at the end of a run: its committed log (JSON-able entries, oldest first),
     its state (JSON-able), and `digest`, equal on two nodes exactly if their states are. Nodes hold
     replicas of one thing where their `group` is the same; others are not compared."""

@@ -13,19 +13,19 @@ INVOKE = "invoke"
 OK = "ok"
 FAIL = "fail"
 INFO = "info"
-TYPES = (INVOKE, OK, FAIL, INFO)
+OP_TYPES = (INVOKE, OK, FAIL, INFO)
 
-NODE_LINES = ("role", "state")  # the f of lines in which nodes speak of themselves
+NODE_REPORT_FS = ("role", "state")  # the f of lines in which nodes speak of themselves
 
 NEMESIS = "nemesis"
 WATCH = "watch"
-PROMISE = "promise"  # the f of lines in which a question is answered that a promise depends on
-LOGGED, ASSERTION = "logged", "assertion"  # the f of lines with what nodes wrote to their files
+PROPERTY_F = "promise"  # the f of lines in which a question is answered that a promise depends on
+LOGGED_F, ASSERTION_F = "logged", "assertion"  # the f of lines with what nodes wrote to their files
 NO_TERM = "no term"  # in the value of a role: nobody was elected for its epoch
 
-Process = int | str
+ProcessId = int | str
 
-UNREADABLE = (MsgspecError, UnicodeDecodeError, RecursionError)  # of a line of JSON
+JSON_DECODE_ERRORS = (MsgspecError, UnicodeDecodeError, RecursionError)  # of a line of JSON
 
 
 class Op(Struct, frozen=True, gc=False):
@@ -41,7 +41,7 @@ class Op(Struct, frozen=True, gc=False):
 
     index: int
     time: Nanos
-    process: Process
+    process: ProcessId
     type: str
     f: str
     value: Any = None
@@ -61,7 +61,7 @@ class Op(Struct, frozen=True, gc=False):
     @property
     def code(self) -> Any:
         """The code of the error; None where there is no error."""
-        return code_of(self.error)
+        return error_code(self.error)
 
 
 _FAILED_INDEX_PREFIX = "operation "  # Part of the history format: it must not be reworded.
@@ -83,10 +83,10 @@ def failed_index(error: Any) -> int | None:
     return int(index) if index != detail and index.isdecimal() else None
 
 
-def code_of(error: Any) -> Any:
+def error_code(error: Any) -> Any:
     """The code of an error, which is the code alone or [code, detail].
 
-    >>> code_of(["no-node", "operation 2"]), code_of("timeout"), code_of(UNSET)
+    >>> error_code(["no-node", "operation 2"]), error_code("timeout"), error_code(UNSET)
     ('no-node', 'timeout', None)
     """
     if isinstance(error, (list, tuple)) and error:
@@ -98,7 +98,7 @@ def invoke(
     f: str,
     value: Any = None,
     *,
-    process: Process = -1,
+    process: ProcessId = -1,
     key: Any = UNSET,
     node: str | UnsetType = UNSET,
     time: Nanos = -1,
@@ -120,7 +120,7 @@ def fail(op: Op, error: Any, **fields: Any) -> Op:
     return replace(op, type=FAIL, error=error, **fields)
 
 
-def seen(f: str, value: Any, **fields: Any) -> Op:
+def observation(f: str, value: Any, **fields: Any) -> Op:
     """A line that completes nothing: f "watch" with value [type, path], type one of created,
     deleted, changed, child; f "session" with value opened, moved, closed or expired; f "role" with
     what a node says it is, and under which epoch: ["leader", 3]; or f "state" with what it begins,

@@ -5,14 +5,19 @@ killed and loses its disk. Nothing in the system changes, and nothing that judge
 
 from __future__ import annotations
 
-from weaklink.harness.mutation.client import Lie
-from weaklink.harness.mutation.data_loss import Forgotten
-from weaklink.harness.mutation.response_mutations import Dropped, Half, Old, Twice
+from weaklink.harness.mutation.data_loss import DataLoss
+from weaklink.harness.mutation.mutating_client import Mutation
+from weaklink.harness.mutation.response_mutations import (
+    DroppedWrite,
+    DuplicateRequest,
+    FracturedRead,
+    StaleRead,
+)
 
-LIES: dict[str, type[Lie]] = {
-    "dropped": Dropped,
-    "old": Old,
-    "twice": Twice,
-    "half": Half,
-    "forgotten": Forgotten,
+MUTATIONS: dict[str, type[Mutation]] = {
+    "dropped": DroppedWrite,
+    "old": StaleRead,
+    "twice": DuplicateRequest,
+    "half": FracturedRead,
+    "forgotten": DataLoss,
 }

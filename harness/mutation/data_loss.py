@@ -8,78 +8,82 @@ from typing import Any, cast
 
 from weaklink.harness.contracts.nemesis import (
     Action,
-    Actions,
-    Crash,
-    Kill,
+    ActionPlan,
+    ActionResult,
+    ClusterView,
+    KillNode,
     Nemesis,
-    Outcome,
-    View,
-    Wipe,
+    PowerFailure,
+    WipeNode,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.mutation.client import Lie
+from weaklink.harness.mutation.mutating_client import Mutation
 from weaklink.harness.plan.schema import Plan
 
-ENDS = (Kill, Crash)
+KILL_ACTIONS = (KillNode, PowerFailure)
 
 
-class Forgotten(Lie):
+class DataLoss(Mutation):
     """Whoever a plan kills first loses what is on its disk; but where it kills a majority now and
     then, they do, since the others might still have everything."""
 
-    words = "a node comes back without its data"
-    lacks = "no node is killed, or too few at once"
+    description = "a node comes back without its data"
+    inapplicable_reason = "no node is killed, or too few at once"
 
-    def __init__(self, plan: Plan, reads: Collection[str] = ()) -> None:
-        super().__init__(plan, reads)
-        self.moment = 0
+    def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        super().__init__(plan, read_ops)
+        self.start_time = 0
         targets = [fault.options.get("targets") for fault in plan.nemesis]
-        drawn = [word for it in targets for word in (it if isinstance(it, list) else [it])]
-        self._waits = "all" in drawn or "majority" in drawn
+        names = [
+            name for entry in targets for name in (entry if isinstance(entry, list) else [entry])
+        ]
+        self._needs_majority = "all" in names or "majority" in names
 
     @classmethod
-    def fits(cls, fs: Collection[str], acts: Collection[type]) -> bool:
+    def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
         """Only where nodes are killed."""
-        return any(end in acts for end in ENDS)
+        return any(action_type in action_types for action_type in KILL_ACTIONS)
 
-    def hits(self, nodes: Collection[NodeId], view: View) -> bool:
+    def should_wipe(self, nodes: Collection[NodeId], view: ClusterView) -> bool:
         """Whether it is the turn of these, who are about to be killed."""
-        is_enough = not self._waits or 2 * len(nodes) > len(view.nodes)
+        is_enough = not self._needs_majority or 2 * len(nodes) > len(view.nodes)
         return bool(nodes) and is_enough and not self.effect
 
-    def nemesis(self, nemesis: Nemesis) -> Nemesis:
+    def wrap_nemesis(self, nemesis: Nemesis) -> Nemesis:
         """The run's faults, of which one takes more than it says."""
-        return cast(Nemesis, _Forgetting(nemesis, self))
+        return cast(Nemesis, _WipingNemesis(nemesis, self))
 
 
-class _Forgetting:
+class _WipingNemesis:
     """A nemesis whose kills are followed by a Wipe, once. The nemesis itself does not know of it,
     and so does not report it."""
 
-    def __init__(self, inner: Nemesis, lie: Forgotten) -> None:
-        self._inner, self._lie = inner, lie
-        self._wipes: Collection[int] = ()  # places among the actions of the present op
+    def __init__(self, inner: Nemesis, mutation: DataLoss) -> None:
+        self._inner, self._mutation = inner, mutation
+        self._wipe_indexes: Collection[int] = ()  # places among the actions of the present op
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._inner, name)
 
-    def plan(self, op: Op, view: View, rng: Random) -> Actions:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
         """What the nemesis plans, and the Wipe of each node that it kills."""
-        planned = self._inner.plan(op, view, rng)
-        self._wipes = ()
+        planned = self._inner.plan_actions(op, view, rng)
+        self._wipe_indexes = ()
         if isinstance(planned, Generator):
             return planned
-        nodes = [action.node for action in planned if isinstance(action, ENDS)]
-        if not self._lie.hits(nodes, view):
+        nodes = [action.node for action in planned if isinstance(action, KILL_ACTIONS)]
+        if not self._mutation.should_wipe(nodes, view):
             return planned
-        self._wipes = range(len(planned), len(planned) + len(nodes))
-        return [*planned, *map(Wipe, nodes)]
+        self._wipe_indexes = range(len(planned), len(planned) + len(nodes))
+        return [*planned, *map(WipeNode, nodes)]
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """The completion, by what the nemesis itself had planned."""
-        wiped = [actions[i].node for i in self._wipes if any(outcomes[i].proof.values())]  # type: ignore[union-attr]
+        wiped = [actions[i].node for i in self._wipe_indexes if any(results[i].evidence.values())]  # type: ignore[union-attr]
         if wiped:  # others had stored nothing
-            self._lie.effect = f"{', '.join(wiped)} lost what was stored"
-        kept = [place for place in range(len(actions)) if place not in self._wipes]
-        return self._inner.done(op, [actions[i] for i in kept], [outcomes[i] for i in kept])
+            self._mutation.effect = f"{', '.join(wiped)} lost what was stored"
+        inner_indexes = [i for i in range(len(actions)) if i not in self._wipe_indexes]
+        return self._inner.complete_op(
+            op, [actions[i] for i in inner_indexes], [results[i] for i in inner_indexes]
+        )

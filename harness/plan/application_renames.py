@@ -8,18 +8,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.base.options import OptionError
-from weaklink.harness.contracts.op_templates import COUNT
-from weaklink.harness.contracts.properties import FIELD_REFERENCE, similar_keyword
+from weaklink.harness.contracts.op_templates import COUNT_FIELD
+from weaklink.harness.contracts.properties import FIELD_REFERENCE, find_similar_keyword
 from weaklink.harness.contracts.requests import HTTP_METHODS
 from weaklink.harness.plan.rename_rules import (
     RenamedKey,
     RenamedValue,
     RenameRule,
-    Rewrite,
-    Scope,
+    RenameScope,
+    RewriteRule,
 )
 from weaklink.harness.plan.schema import OPERATIONS, PROGRAM
-from weaklink.harness.plan.yaml_source import Tree
+from weaklink.harness.plan.yaml_source import PlanNode
 
 _PROGRAM_KEYS = {
     "ready": "healthcheck",
@@ -50,7 +50,7 @@ _SERVICE_KEYS = ("nodes", "replicas", "depends_on", "logs")
 
 
 def _rename_keys(
-    scope: Scope, parent: str, keys: Mapping[str, str], *only: str
+    scope: RenameScope, parent: str, keys: Mapping[str, str], *only: str
 ) -> Iterator[RenameRule]:
     for old, new in keys.items():
         path = f"{parent}.{old}" if parent else old
@@ -62,7 +62,7 @@ def is_movable_service_key(key: str | None) -> bool:
     return key in _SERVICE_KEYS
 
 
-def _hoist_service_keys(service: Tree) -> str | None:
+def _hoist_service_keys(service: PlanNode) -> str | None:
     """Move the keys of a service out of its database's options: `postgres: {nodes: 3}`."""
     if not isinstance(service.value, dict) or service.value.keys() & _NOT_A_DATABASE:
         return None
@@ -76,7 +76,7 @@ def _hoist_service_keys(service: Tree) -> str | None:
     return f"{' and '.join(moved)} is deprecated; move it up to the service" if moved else None
 
 
-def _name_property(entry: Tree) -> str | None:
+def _name_property(entry: PlanNode) -> str | None:
     """Turn `- sentence: {always: ...}` into `- name: sentence` with `always: ...`."""
     if not isinstance(entry.value, dict):
         return None
@@ -94,11 +94,11 @@ def _name_property(entry: Tree) -> str | None:
                 raise OptionError((), f"{message} under it, or a property with a `name`")
             return None
         ((sentence, body),) = entry.value.items()
-        entry.value = {"name": Tree(sentence, body.place, path=body.path), **body.value}
+        entry.value = {"name": PlanNode(sentence, body.location, path=body.path), **body.value}
     return "a sentence as the key of a property is deprecated; use `name: ...`"
 
 
-def _is_keyed_by_sentence(entry: Tree) -> bool:
+def _is_keyed_by_sentence(entry: PlanNode) -> bool:
     if len(entry.value) != 1:
         return False
     ((key, body),) = entry.value.items()
@@ -108,7 +108,7 @@ def _is_keyed_by_sentence(entry: Tree) -> bool:
     )
 
 
-def _merge_override(target: Tree, override: Tree) -> None:
+def _merge_override(target: PlanNode, override: PlanNode) -> None:
     for key, node in override.value.items():
         existing = target.child(key)
         if existing is not None and node.is_implicit and isinstance(existing.value, dict):
@@ -117,30 +117,30 @@ def _merge_override(target: Tree, override: Tree) -> None:
             target.value[key] = node
 
 
-def _quote_literal(finds: Tree) -> str | None:
+def _quote_literal(finds: PlanNode) -> str | None:
     """Wrap a `finds` value in `equals` if `expect` would give it a different meaning."""
     is_mapping = isinstance(finds.value, dict)
     is_range = is_mapping and finds.value and finds.value.keys() <= _BOUNDS.keys()
-    if is_range or not (is_mapping or similar_keyword(finds.value)):
+    if is_range or not (is_mapping or find_similar_keyword(finds.value)):
         return None
     _wrap(finds, "equals")
     return "write this value as `expect: {equals: ...}`"
 
 
-def _expect_each(query: Tree) -> str | None:
+def _expect_each(query: PlanNode) -> str | None:
     """Turn `expect: "{order.id}"` into `contains_each`, unless the query is sent for each order."""
     expect = query.child("expect")
     if expect is None or not isinstance(expect.value, str):
         return None
     reference = FIELD_REFERENCE.fullmatch(expect.value)
-    request = {key: value for key, value in query.plain().items() if key != "expect"}
-    if reference is None or reference[2] == COUNT or FIELD_REFERENCE.search(str(request)):
+    request = {key: value for key, value in query.to_builtins().items() if key != "expect"}
+    if reference is None or reference[2] == COUNT_FIELD or FIELD_REFERENCE.search(str(request)):
         return None
     _wrap(expect, "contains_each")
     return f'"{reference[0]}" is deprecated here; use {{contains_each: "{reference[0]}"}}'
 
 
-def _drop_unused_times(query: Tree) -> str | None:
+def _drop_unused_times(query: PlanNode) -> str | None:
     """Remove a `times` that had no effect, since `occurs` would be an error there."""
     occurs, expect = query.child("occurs"), query.child("expect")
     if occurs is None or (occurs.path or ())[-1:] != ("times",):
@@ -151,39 +151,44 @@ def _drop_unused_times(query: Tree) -> str | None:
     return "`times` has no effect in this query; remove it"
 
 
-def _wrap(node: Tree, key: str) -> None:
-    node.value, node.written = {key: Tree(node.value, node.place, node.written, node.path)}, ""
+def _wrap(node: PlanNode, key: str) -> None:
+    node.value, node.source_text = (
+        {key: PlanNode(node.value, node.location, node.source_text, node.path)},
+        "",
+    )
 
 
-def _query_rules(query: str) -> Iterator[RenameRule]:
-    yield Rewrite(Scope.PLAN, f"{query}.finds", _quote_literal)
-    yield from _rename_keys(Scope.PLAN, query, _QUERY_KEYS)
-    yield from _rename_keys(Scope.PLAN, f"{query}.expect", _BOUNDS)
+def _make_query_rules(query: str) -> Iterator[RenameRule]:
+    yield RewriteRule(RenameScope.PLAN, f"{query}.finds", _quote_literal)
+    yield from _rename_keys(RenameScope.PLAN, query, _QUERY_KEYS)
+    yield from _rename_keys(RenameScope.PLAN, f"{query}.expect", _BOUNDS)
     for key, values in (("expect", _EMPTINESS), ("occurs", _OCCURRENCES)):
         for old, new in values.items():
-            yield RenamedValue(Scope.PLAN, f"{query}.{key}", old, new)
-    yield Rewrite(Scope.PLAN, query, _expect_each)
-    yield Rewrite(Scope.PLAN, query, _drop_unused_times)
+            yield RenamedValue(RenameScope.PLAN, f"{query}.{key}", old, new)
+    yield RewriteRule(RenameScope.PLAN, query, _expect_each)
+    yield RewriteRule(RenameScope.PLAN, query, _drop_unused_times)
 
 
 # These precede the rules for `logs`, which they may move.
 SYSTEM_RENAMES: tuple[RenameRule, ...] = (
-    *_rename_keys(Scope.SYSTEM, "", _PROGRAM_KEYS, PROGRAM),
-    *_rename_keys(Scope.SYSTEM, "client", _CLIENT_KEYS, PROGRAM),
-    *_rename_keys(Scope.SYSTEM, "join", _HTTP_KEYS, PROGRAM),
-    *_rename_keys(Scope.SYSTEM, "post_start", _HTTP_KEYS, PROGRAM),
-    *_rename_keys(Scope.SYSTEM, "client.http.*", _HTTP_KEYS, PROGRAM),
-    *_rename_keys(Scope.SYSTEM, "client.http.*.#", _HTTP_KEYS, PROGRAM),
-    *_rename_keys(Scope.SYSTEM, "client.text.*", _TEXT_KEYS, PROGRAM),
-    *_rename_keys(Scope.SYSTEM, "client.text.*.#", _TEXT_KEYS, PROGRAM),
-    Rewrite(Scope.SERVICE, "", _hoist_service_keys),
-    *_rename_keys(Scope.SERVICE, "", {"once": "oneshot", "nodes": "replicas", **_REQUEST_KEYS}),
+    *_rename_keys(RenameScope.SYSTEM, "", _PROGRAM_KEYS, PROGRAM),
+    *_rename_keys(RenameScope.SYSTEM, "client", _CLIENT_KEYS, PROGRAM),
+    *_rename_keys(RenameScope.SYSTEM, "join", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(RenameScope.SYSTEM, "post_start", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(RenameScope.SYSTEM, "client.http.*", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(RenameScope.SYSTEM, "client.http.*.#", _HTTP_KEYS, PROGRAM),
+    *_rename_keys(RenameScope.SYSTEM, "client.text.*", _TEXT_KEYS, PROGRAM),
+    *_rename_keys(RenameScope.SYSTEM, "client.text.*.#", _TEXT_KEYS, PROGRAM),
+    RewriteRule(RenameScope.SERVICE, "", _hoist_service_keys),
+    *_rename_keys(
+        RenameScope.SERVICE, "", {"once": "oneshot", "nodes": "replicas", **_REQUEST_KEYS}
+    ),
 )
 
 REQUEST_RENAMES: tuple[RenameRule, ...] = (
-    *_rename_keys(Scope.WORKLOAD, "operations.*", _REQUEST_KEYS, OPERATIONS),
-    Rewrite(Scope.PLAN, "properties.*", _name_property),
-    RenamedKey(Scope.PLAN, "properties.*.in the end", "eventually"),
-    *_query_rules("properties.*.always"),
-    *_query_rules("properties.*.eventually"),
+    *_rename_keys(RenameScope.WORKLOAD, "operations.*", _REQUEST_KEYS, OPERATIONS),
+    RewriteRule(RenameScope.PLAN, "properties.*", _name_property),
+    RenamedKey(RenameScope.PLAN, "properties.*.in the end", "eventually"),
+    *_make_query_rules("properties.*.always"),
+    *_make_query_rules("properties.*.eventually"),
 )

@@ -15,9 +15,9 @@ from weaklink.harness.base.options import (
     ListShape,
     MappingShape,
     Options,
+    OptionShape,
     PrimitiveShape,
     ScalarShape,
-    Shape,
     StructShape,
     TupleShape,
     UnionShape,
@@ -51,9 +51,9 @@ class SchemaBuilder:
         """Add a definition, and return a reference to it."""
         if self.definitions.setdefault(name, schema) != schema:
             raise TypeError(f"two different definitions are called {name}")
-        return _reference(name)
+        return _make_reference(name)
 
-    def build(self, shape: Shape) -> JsonSchema:
+    def build(self, shape: OptionShape) -> JsonSchema:
         """Return the schema of a shape. Structs become references."""
         match shape:
             case StructShape():
@@ -65,8 +65,8 @@ class SchemaBuilder:
                 array = {"type": "array", "items": items}
                 return {"anyOf": [array, items]} if shape.allows_single else array
             case TupleShape():
-                size, each = len(shape.items), [self.build(item) for item in shape.items]
-                return {"type": "array", "items": each, "minItems": size, "maxItems": size}
+                size, item_schemas = len(shape.items), [self.build(item) for item in shape.items]
+                return {"type": "array", "items": item_schemas, "minItems": size, "maxItems": size}
             case MappingShape():
                 keys = _leaf_schema(shape.key)  # Variables are not expanded in keys.
                 names = {} if keys == {"type": "string"} else {"propertyNames": keys}
@@ -84,45 +84,47 @@ class SchemaBuilder:
         shape, descriptions = StructShape(cls), _field_descriptions(cls)
         properties = {}
         for key, option in shape.fields.items():
-            notes: dict[str, Any] = {"description": descriptions.get(option.name)}
+            keywords: dict[str, Any] = {"description": descriptions.get(option.name)}
             if not option.is_required and option.default is not UNSET:
                 default = option.shape.dump(option.default)
-                notes["default"] = default if isinstance(default, (int, float, str)) else None
-            properties[key] = annotate(self.build(option.shape), notes)
+                keywords["default"] = default if isinstance(default, (int, float, str)) else None
+            properties[key] = annotate(self.build(option.shape), keywords)
             if option.is_optional_mapping:
                 properties[key]["type"] = ["object", "null"]
         schema = {"type": "object", "properties": properties, "additionalProperties": False}
-        if shape.extra is not None:
-            schema["additionalProperties"] = self.build(shape.extra.shape)["additionalProperties"]
+        if shape.extra_keys_field is not None:
+            schema["additionalProperties"] = self.build(shape.extra_keys_field.shape)[
+                "additionalProperties"
+            ]
         if required := [key for key, option in shape.fields.items() if option.is_required]:
             schema["required"] = required
         if issubclass(cls, Options) and (keys := cls.ALTERNATIVE_KEYS):
-            schema["anyOf"] = [{"required": [it], "properties": {it: _HAS_VALUE}} for it in keys]
-        return annotate(schema, {"description": _summary(cls)})
+            schema["anyOf"] = [{"required": [k], "properties": {k: _HAS_VALUE}} for k in keys]
+        return annotate(schema, {"description": _docstring_summary(cls)})
 
     def _struct_reference(self, shape: StructShape) -> JsonSchema:
         name = shape.cls.__name__
         if shape.cls not in self._structs:
             self._structs.add(shape.cls)  # First, since a struct may refer to itself.
             self.define(name, self.build_struct(shape.cls))
-        return _reference(name)
+        return _make_reference(name)
 
 
-def annotate(schema: JsonSchema, notes: Mapping[str, Any]) -> JsonSchema:
+def annotate(schema: JsonSchema, keywords: Mapping[str, Any]) -> JsonSchema:
     """Add keywords such as `description` to a schema. Those that are None are omitted."""
-    notes = {key: value for key, value in notes.items() if value is not None}
-    if notes and "$ref" in schema:  # Draft 7 ignores the siblings of a reference.
+    keywords = {key: value for key, value in keywords.items() if value is not None}
+    if keywords and "$ref" in schema:  # Draft 7 ignores the siblings of a reference.
         schema = {"allOf": [schema]}
-    return {**notes, **{key: value for key, value in schema.items() if key not in notes}}
+    return {**keywords, **{key: value for key, value in schema.items() if key not in keywords}}
 
 
-def _summary(documented: object) -> str | None:
+def _docstring_summary(documented: object) -> str | None:
     """Return the first paragraph of a docstring, on one line."""
     text = inspect.cleandoc(documented.__doc__ or "")
     return " ".join(text.partition("\n\n")[0].split()) or None
 
 
-def _reference(name: str) -> JsonSchema:
+def _make_reference(name: str) -> JsonSchema:
     return {"$ref": f"#/definitions/{name}"}
 
 
@@ -136,13 +138,13 @@ def _field_descriptions(cls: type[Struct]) -> dict[str, str]:
     return descriptions
 
 
-def _is_leaf(shape: Shape) -> bool:
+def _is_leaf(shape: OptionShape) -> bool:
     if isinstance(shape, ConstrainedShape):
         return _is_leaf(shape.inner)
     return isinstance(shape, (PrimitiveShape, ChoiceShape, ScalarShape))
 
 
-def _leaf_schema(shape: Shape) -> JsonSchema:
+def _leaf_schema(shape: OptionShape) -> JsonSchema:
     match shape:
         case PrimitiveShape():
             return {"type": shape.json_type}

@@ -19,9 +19,9 @@ from weaklink.harness.base.errors import (
     ValidationIssue,
 )
 from weaklink.harness.base.options import OptionCode, OptionError, convert_fields
-from weaklink.harness.contracts.system import is_own
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.application_renames import is_movable_service_key
-from weaklink.harness.plan.rename_rules import RenamedKey, Renamer
+from weaklink.harness.plan.rename_rules import PlanRenamer, RenamedKey
 from weaklink.harness.plan.renames import RENAMES
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
@@ -32,11 +32,18 @@ from weaklink.harness.plan.schema import (
     ClientsPerNode,
     Plan,
     PlanDocument,
-    lasting,
+    stable_field_path,
 )
-from weaklink.harness.plan.ssh_target import hidden
+from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.template_fields import protect_variables
-from weaklink.harness.plan.yaml_source import Override, Tree, given, override, parse, sort_issues
+from weaklink.harness.plan.yaml_source import (
+    FieldOverride,
+    PlanNode,
+    apply_override,
+    build_tree,
+    parse_yaml_file,
+    sort_issues,
+)
 
 PlanSource = Path | Mapping[str, Any]
 _DEFAULT_NODES = 3
@@ -65,7 +72,7 @@ class ParsedPlan(NamedTuple):
     """
 
     plan: Plan | None
-    tree: Tree
+    tree: PlanNode
     issues: list[ValidationIssue]
     deprecations: list[str]
 
@@ -77,7 +84,7 @@ class ParsedPlan(NamedTuple):
 
     def require_valid(self, errors: Sequence[OptionError] = ()) -> Plan:
         """Return the plan, or raise PlanError with the parser's issues and the given `errors`."""
-        issues = [*self.issues, *_locate(self.tree, errors, self.issues)]
+        issues = [*self.issues, *_locate_errors(self.tree, errors, self.issues)]
         if issues or self.plan is None:
             raise PlanError(sort_issues(issues))
         return self.plan
@@ -85,7 +92,7 @@ class ParsedPlan(NamedTuple):
 
 def read_plan(
     path: Path,
-    overrides: Sequence[str | Override] = (),
+    overrides: Sequence[str | FieldOverride] = (),
     *,
     environ: Mapping[str, str] | None = None,
 ) -> Plan:
@@ -99,7 +106,7 @@ def read_plan(
 
 def parse_plan(
     source: PlanSource,
-    overrides: Sequence[str | Override] = (),
+    overrides: Sequence[str | FieldOverride] = (),
     environ: Mapping[str, str] | None = None,
 ) -> ParsedPlan:
     """Parse a YAML file or an equivalent mapping, and collect every problem.
@@ -115,75 +122,77 @@ def parse_plan(
     issues: list[ValidationIssue] = []
     environ = os.environ if environ is None else environ
     path = None if isinstance(source, Mapping) else source
-    tree = given(source) if path is None else parse(path, environ, issues)
+    tree = build_tree(source) if path is None else parse_yaml_file(path, environ, issues)
     system = tree.child("system")
     if system and isinstance(system.value, str) and system.value.endswith((".yaml", ".yml")):
         _include_system(tree, (path or Path()).parent / system.value, environ, issues)
     tree.record_paths()
-    renamer = Renamer(RENAMES, tree, issues)
+    renamer = PlanRenamer(RENAMES, tree, issues)
     early, late = _split_overrides([_as_override(change) for change in overrides])
     for change in early:
-        override(tree, change, environ, issues)
+        apply_override(tree, change, environ, issues)
     renamer.apply(*(SourceLocation(change.flag) for change in early))
     for change in late:
-        override(tree, change, environ, issues)
+        apply_override(tree, change, environ, issues)
         renamer.apply(SourceLocation(change.flag))
-    plan, errors = _convert(tree, path)
-    if plan and any("{" in value for _, value in tree.variables()):
+    plan, errors = _convert_tree(tree, path)
+    if plan and any("{" in value for _, value in tree.collect_variables()):
         protect_variables(tree, environ, has_programs=plan.system.name in (PROGRAM, SERVICES))
-        plan, errors = _convert(tree, path)
-    issues += _locate(tree, errors, issues)
+        plan, errors = _convert_tree(tree, path)
+    issues += _locate_errors(tree, errors, issues)
     return ParsedPlan(plan, tree, issues, renamer.warnings)
 
 
 def _include_system(
-    tree: Tree, file: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
+    tree: PlanNode, file: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
 ) -> None:
     """Replace the plan's `system` with the content of a file, or with null if that is unusable."""
     try:
-        tree.value["system"] = parse(file, environ, issues)
+        tree.value["system"] = parse_yaml_file(file, environ, issues)
     except PlanError as error:
         issues += [
-            ValidationIssue(it.location, "system", it.message, it.code)
-            if it.location.line
-            else tree.issue(("system",), f"{file}: {it.message}", OptionCode(it.code))
-            for it in error.issues
+            ValidationIssue(issue.location, "system", issue.message, issue.code)
+            if issue.location.line
+            else tree.locate_issue(("system",), f"{file}: {issue.message}", OptionCode(issue.code))
+            for issue in error.issues
         ]
-        tree.value["system"] = Tree(None, tree.value["system"].place)
+        tree.value["system"] = PlanNode(None, tree.value["system"].location)
 
 
-def _locate(
-    tree: Tree, errors: Sequence[OptionError], earlier: Sequence[ValidationIssue]
+def _locate_errors(
+    tree: PlanNode, errors: Sequence[OptionError], earlier: Sequence[ValidationIssue]
 ) -> list[ValidationIssue]:
     """Locate errors in the source. Omit those that follow from an earlier issue at or above."""
-    located = [tree.issue(error.path, error.message, error.code) for error in errors]
+    located = [tree.locate_issue(error.path, error.message, error.code) for error in errors]
     return [
         issue
         for issue in located
-        if not any(f"{issue.path}.".startswith(f"{it.path}.") for it in earlier)
+        if not any(f"{issue.path}.".startswith(f"{other.path}.") for other in earlier)
     ]
 
 
-def _as_override(change: str | Override) -> Override:
+def _as_override(change: str | FieldOverride) -> FieldOverride:
     if not isinstance(change, str):
         return change
     field, equals, text = change.partition("=")
-    flag = f"--set {hidden(change)}"
+    flag = f"--set {mask_passwords(change)}"
     if not equals or not all(field.split(".")):
         message = "expected key=value, such as system.bug=stale-read"
-        raise PlanError.at(SourceLocation(flag), message, OptionCode.INVALID_VALUE)
-    return Override(flag, field, text)
+        raise PlanError.from_location(SourceLocation(flag), message, OptionCode.INVALID_VALUE)
+    return FieldOverride(flag, field, text)
 
 
-def _split_overrides(changes: Sequence[Override]) -> tuple[list[Override], list[Override]]:
+def _split_overrides(
+    changes: Sequence[FieldOverride],
+) -> tuple[list[FieldOverride], list[FieldOverride]]:
     """Return the overrides to apply before old keys are translated, and those to apply after.
 
     The meaning of an old key depends on its component, so components are settled first. Any other
     override may spell a key differently than the file does, so it needs the translated tree, unless
     a later override replaces its component anyway.
     """
-    early: list[Override] = []
-    late: list[Override] = []
+    early: list[FieldOverride] = []
+    late: list[FieldOverride] = []
     for change in reversed(changes):
         is_replaced = any(change.field.startswith(f"{it.field}.") for it in early)
         (early if is_replaced or _selects_component(change.field) else late).insert(0, change)
@@ -200,18 +209,18 @@ def _selects_component(field: str) -> bool:
     )
 
 
-def _convert(tree: Tree, path: Path | None) -> tuple[Plan | None, list[OptionError]]:
+def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[OptionError]]:
     if tree.child("command") and not tree.child("system"):
         message = "this file describes a program, not a plan; name it as the `system` of a plan"
         return None, [OptionError((), message, OptionCode.MISSING_KEY)]
-    known = PlanDocument.__struct_fields__
-    data = {k: v for k, v in tree.plain().items() if v is not None or k not in known}
+    plan_keys = PlanDocument.__struct_fields__
+    data = {k: v for k, v in tree.to_builtins().items() if v is not None or k not in plan_keys}
     for key in ("title", "description"):  # These are only displayed, so variables stay as written.
-        if key in data and tree.value[key].written:
-            data[key] = tree.value[key].written.replace("$${", "${")
+        if key in data and tree.value[key].source_text:
+            data[key] = tree.value[key].source_text.replace("$${", "${")
     data.setdefault("name", path.stem if path else _name_from_components(data))
     values, errors = convert_fields(PlanDocument, data)
-    if (name := tree.child("name")) and name.written:
+    if (name := tree.child("name")) and name.source_text:
         message = "a variable may be a secret, and the name is in every file; use `--set name=...`"
         errors.insert(0, OptionError(("name",), message))
     if "system" not in values or "workload" not in values:
@@ -223,12 +232,15 @@ def _convert(tree: Tree, path: Path | None) -> tuple[Plan | None, list[OptionErr
         order = sorted(range(len(ops)), key=lambda index: ops[index].at)
         values["ops"], nodes[:] = tuple(ops[i] for i in order), [nodes[i] for i in order]
     values.setdefault("name", "run")  # The name is invalid; validate the rest all the same.
-    return Plan(**values, path=path, variables=_secret_variables(tree, values)), errors
+    return Plan(**values, path=path, variables=_find_secret_variables(tree, values)), errors
 
 
 def _name_from_components(data: Mapping[str, Any]) -> str:
-    parts = {key: data[key] for key in ("system", "workload") if key in data}
-    names = [it.name.rpartition(":")[2] for it in convert_fields(PlanDocument, parts)[0].values()]
+    components = {key: data[key] for key in ("system", "workload") if key in data}
+    names = [
+        component.name.rpartition(":")[2]
+        for component in convert_fields(PlanDocument, components)[0].values()
+    ]
     return "-".join(names) or "run"
 
 
@@ -241,7 +253,7 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
             yield OptionError(("concurrency",), message, OptionCode.OUT_OF_RANGE)
     if values["system"].name == SERVICES:
         services = values["system"].options.get("services")
-        count = nodes_of_services(services)
+        count = count_service_nodes(services)
         is_single_program = isinstance(services, Mapping) and DEFAULT_SERVICE in services
         if values.get("nodes", count) != count and not is_single_program:
             message = f"the services have {count} nodes in total; set the number in each service"
@@ -249,18 +261,18 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
         values["nodes"] = count
 
 
-def nodes_of_services(services: Any) -> int:
+def count_service_nodes(services: Any) -> int:
     """How many nodes all services have together, as far as they say so."""
     count = 0
-    for one in services.values() if isinstance(services, Mapping) else ():
-        inner = one if isinstance(one, Mapping) else {}
-        replicas = inner.get("replicas")
-        if not inner.get("oneshot"):
+    for service in services.values() if isinstance(services, Mapping) else ():
+        options = service if isinstance(service, Mapping) else {}
+        replicas = options.get("replicas")
+        if not options.get("oneshot"):
             count += replicas if isinstance(replicas, int) else 1
     return max(count, 1)
 
 
-def _secret_variables(tree: Tree, values: Mapping[str, Any]) -> dict[tuple[str, str], str]:
+def _find_secret_variables(tree: PlanNode, values: Mapping[str, Any]) -> dict[tuple[str, str], str]:
     """Return the values that use variables and must be saved as written, since they may be secrets.
 
     Values that are needed to check a saved run again are saved expanded.
@@ -268,7 +280,7 @@ def _secret_variables(tree: Tree, values: Mapping[str, Any]) -> dict[tuple[str, 
     system, has_operations = values["system"].name, values["workload"].name == OPERATIONS
     patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]
     if (
-        is_own(system)
+        is_import_path(system)
         or system in (PROGRAM, SERVICES)
         or has_operations
         or values.get("properties")
@@ -277,7 +289,8 @@ def _secret_variables(tree: Tree, values: Mapping[str, Any]) -> dict[tuple[str, 
     if has_operations:
         patterns.append(r"\.workload\b")
     return {
-        (lasting(field), value): written
-        for (field, value), written in tree.variables().items()
-        if re.match("|".join(patterns), lasting(field)) and not _NEEDED_TO_CHECK.match(field)
+        (stable_field_path(field), value): written
+        for (field, value), written in tree.collect_variables().items()
+        if re.match("|".join(patterns), stable_field_path(field))
+        and not _NEEDED_TO_CHECK.match(field)
     }

@@ -2,7 +2,7 @@
 
 A rule has a scope, which selects the mappings that it applies to, and a dotted path inside such a
 mapping. In a path, `*` matches any key or list index, `#` matches any list index, `**` matches any
-number of levels, and "" is the mapping itself. Scopes are processed in the order of `Scope`, and
+number of levels, and "" is the mapping itself. Scopes are processed in the order of `RenameScope`, and
 the rules of one scope in table order, so a path spells its parent keys as earlier rules left them.
 
 Nodes are moved and never copied. They keep the line and the path at which the user wrote them.
@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import SourceLocation, ValidationIssue
 from weaklink.harness.base.options import OptionCode, OptionError, format_path
-from weaklink.harness.contracts.system import is_own
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
     IMPLIED_SYSTEMS,
@@ -28,11 +28,15 @@ from weaklink.harness.plan.schema import (
     PROGRAM,
     SERVICES,
 )
-from weaklink.harness.plan.tunables import own_name, program_setting_names, setting_prefix
-from weaklink.harness.plan.yaml_source import Tree
+from weaklink.harness.plan.tunables import (
+    program_setting_names,
+    setting_prefix,
+    strip_service_prefix,
+)
+from weaklink.harness.plan.yaml_source import PlanNode
 
 
-class Scope(Enum):
+class RenameScope(Enum):
     """The mappings that a rule applies to."""
 
     PLAN = auto()  # The top level. `only` names systems.
@@ -42,7 +46,7 @@ class Scope(Enum):
     FAULT = auto()
 
 
-class Rule(Struct, frozen=True, kw_only=True):
+class BaseRenameRule(Struct, frozen=True, kw_only=True):
     """The filters that every rule has.
 
     Attributes:
@@ -57,48 +61,48 @@ class Rule(Struct, frozen=True, kw_only=True):
     workloads: Collection[str] = ()
 
 
-class RenamedKey(Rule, frozen=True):
+class RenamedKey(BaseRenameRule, frozen=True):
     """The last key of `path` is now `new`. `convert` translates its scalar value, if given.
 
     The setting of the same name in `overrides` is renamed too, unless `is_setting` is false. A
     program's own settings appear there under names that the user chose.
     """
 
-    scope: Scope
+    scope: RenameScope
     path: str
     new: str
     convert: Callable[[Any], Any] | None = None
     is_setting: bool = True
 
 
-class RenamedValue(Rule, frozen=True):
+class RenamedValue(BaseRenameRule, frozen=True):
     """The string `old` at `path` is now `new`. With `in_text`, also as a word of a longer one."""
 
-    scope: Scope
+    scope: RenameScope
     path: str
     old: str
     new: str
     in_text: bool = False
 
 
-class RenamedComponent(Rule, frozen=True):
+class RenamedComponent(BaseRenameRule, frozen=True):
     """The system, workload or fault `old` is now called `new`."""
 
-    scope: Scope
+    scope: RenameScope
     old: str
     new: str
 
 
-class RemovedOption(Rule, frozen=True):
+class RemovedOption(BaseRenameRule, frozen=True):
     """The key at `path` no longer exists, or no longer takes `value`. `hint` names what to use."""
 
-    scope: Scope
+    scope: RenameScope
     path: str
     hint: str
     value: str | None = None
 
 
-class Rewrite(Rule, frozen=True):
+class RewriteRule(BaseRenameRule, frozen=True):
     """A change of structure.
 
     `rewrite` modifies the node at `path` in place and returns the text of the warning, or returns
@@ -106,27 +110,27 @@ class Rewrite(Rule, frozen=True):
     raises OptionError if the node is a malformed instance of the old form.
     """
 
-    scope: Scope
+    scope: RenameScope
     path: str
-    rewrite: Callable[[Tree], str | None]
+    rewrite: Callable[[PlanNode], str | None]
 
 
-RenameRule = RenamedKey | RenamedValue | RenamedComponent | RemovedOption | Rewrite
+RenameRule = RenamedKey | RenamedValue | RenamedComponent | RemovedOption | RewriteRule
 
 
-class _Component(NamedTuple):
+class _RenameTarget(NamedTuple):
     """A mapping that rules apply to. `setting_prefix` precedes its options in `overrides`."""
 
     name: str
-    node: Tree
+    node: PlanNode
     setting_prefix: str | None = None
 
 
-class Renamer:
+class PlanRenamer:
     """Applies rules to the tree of one plan, and collects warnings and errors."""
 
     def __init__(
-        self, rules: Sequence[RenameRule], root: Tree, issues: list[ValidationIssue]
+        self, rules: Sequence[RenameRule], root: PlanNode, issues: list[ValidationIssue]
     ) -> None:
         self.warnings: list[str] = []
         self._rules = rules
@@ -144,55 +148,66 @@ class Renamer:
         self._override = override
         # Most plans have no old keys, so skip those rules without matching their paths.
         keys = {str(key) for _, key, _ in _select(self._root, "**")}
-        keys |= {own_name(key) for key in keys}
+        keys |= {strip_service_prefix(key) for key in keys}
         relevant = [
             rule
             for rule in self._rules
             if not isinstance(rule, RenamedKey) or rule.path.rpartition(".")[2] in keys
         ]
-        for scope in Scope:
+        for scope in RenameScope:
             rules = [rule for rule in relevant if rule.scope is scope]
-            system = _name_of(self._root.child("system"), Scope.SYSTEM)
-            workload = _name_of(self._root.child("workload"), Scope.WORKLOAD)
+            system = _component_name(self._root.child("system"), RenameScope.SYSTEM)
+            workload = _component_name(self._root.child("workload"), RenameScope.WORKLOAD)
             rules = [rule for rule in rules if not rule.systems or system in rule.systems]
             rules = [rule for rule in rules if not rule.workloads or workload in rule.workloads]
             for rule in rules:
                 if isinstance(rule, RenamedComponent):
                     self._rename_component(rule)
             for component in list(self._components(scope, system)):
-                is_plugin = is_own(component.name) and scope in (Scope.SYSTEM, Scope.WORKLOAD)
+                is_plugin = is_import_path(component.name) and scope in (
+                    RenameScope.SYSTEM,
+                    RenameScope.WORKLOAD,
+                )
                 for rule in rules:
                     if component.name in rule.only if rule.only else not is_plugin:
                         self._apply_rule(rule, component)
 
-    def _components(self, scope: Scope, system: str) -> Iterator[_Component]:
+    def _components(self, scope: RenameScope, system: str) -> Iterator[_RenameTarget]:
         root = self._root
         services = [*_select(root, "system.services.*")] if system == SERVICES else []
-        if scope is Scope.PLAN:
-            yield _Component(system, root)
-        elif scope is Scope.SERVICE:
-            yield from (_Component("", node, setting_prefix(str(key))) for _, key, node in services)
-            has_requests = any(_select(root, "properties.#")) or (
-                _name_of(root.child("workload"), Scope.WORKLOAD) == OPERATIONS
+        if scope is RenameScope.PLAN:
+            yield _RenameTarget(system, root)
+        elif scope is RenameScope.SERVICE:
+            yield from (
+                _RenameTarget("", node, setting_prefix(str(key))) for _, key, node in services
             )
-            if has_requests and system != SERVICES and not is_own(system):
+            has_requests = any(_select(root, "properties.#")) or (
+                _component_name(root.child("workload"), RenameScope.WORKLOAD) == OPERATIONS
+            )
+            if has_requests and system != SERVICES and not is_import_path(system):
                 # The system runs as a service, whose keys appear only in `overrides`.
-                yield _Component("", Tree(None, root.place), setting_prefix(DEFAULT_SERVICE))
-        elif scope is Scope.SYSTEM:
-            yield from (_Component(system, node, "") for _, _, node in _select(root, "system"))
+                yield _RenameTarget(
+                    "", PlanNode(None, root.location), setting_prefix(DEFAULT_SERVICE)
+                )
+        elif scope is RenameScope.SYSTEM:
+            yield from (_RenameTarget(system, node, "") for _, _, node in _select(root, "system"))
             for _, key, node in services:
-                yield from _service_parts(
+                yield from _service_components(
                     node, setting_prefix(str(key)), node.child("command") is not None
                 )
-            for to in filter(None, (fault.child("to") for fault in self._nodes(Scope.FAULT))):
-                yield from _service_parts(to, None, True) if services else [_Component(system, to)]
-                yield from _service_parts(to, None, False) if services else ()
+            for to in filter(None, (fault.child("to") for fault in self._nodes(RenameScope.FAULT))):
+                yield from (
+                    _service_components(to, None, True) if services else [_RenameTarget(system, to)]
+                )
+                yield from _service_components(to, None, False) if services else ()
         else:
-            yield from (_Component(_name_of(node, scope), node) for node in self._nodes(scope))
+            yield from (
+                _RenameTarget(_component_name(node, scope), node) for node in self._nodes(scope)
+            )
 
-    def _nodes(self, scope: Scope) -> list[Tree]:
+    def _nodes(self, scope: RenameScope) -> list[PlanNode]:
         """Return the nodes that name the plan's system, workload or faults."""
-        node = self._root.child("nemesis" if scope is Scope.FAULT else scope.name.lower())
+        node = self._root.child("nemesis" if scope is RenameScope.FAULT else scope.name.lower())
         if node is None:
             return []
         return list(node.value) if isinstance(node.value, list) else [node]
@@ -204,7 +219,7 @@ class Renamer:
                 name.value = rule.new
                 self._warn(name, f"`{rule.old}` is deprecated; use `{rule.new}`")
 
-    def _apply_rule(self, rule: RenameRule, component: _Component) -> None:
+    def _apply_rule(self, rule: RenameRule, component: _RenameTarget) -> None:
         if isinstance(rule, RenamedComponent):
             return
         for parent, key, node in list(_select(component.node, rule.path)):
@@ -212,7 +227,7 @@ class Renamer:
                 self._rename_key(parent, key, rule.new, rule.convert)
             elif isinstance(rule, RenamedValue):
                 self._rename_value(node, rule)
-            elif isinstance(rule, Rewrite):
+            elif isinstance(rule, RewriteRule):
                 self._rewrite(node, rule)
             elif rule.value is None or node.value == rule.value:
                 del parent.value[key]
@@ -223,7 +238,7 @@ class Renamer:
             if settings.child(prefix + rule.path) and not _is_shadowed(rule, component):
                 self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
 
-    def _rewrite(self, node: Tree, rule: Rewrite) -> None:
+    def _rewrite(self, node: PlanNode, rule: RewriteRule) -> None:
         try:
             if message := rule.rewrite(node):
                 self._warn(node, message)
@@ -231,24 +246,26 @@ class Renamer:
             self._fail(node, error.message, error.code)
 
     def _rename_key(
-        self, parent: Tree, old: str | int, new: str, convert: Callable[[Any], Any] | None
+        self, parent: PlanNode, old: str | int, new: str, convert: Callable[[Any], Any] | None
     ) -> None:
         node, existing = parent.value[old], parent.child(new)
         if convert is not None and not isinstance(node.value, (dict, list)):
-            node.value, node.written = convert(node.value), ""
+            node.value, node.source_text = convert(node.value), ""
         if existing is None:  # Keep the order of the keys.
-            parent.value = {new if key == old else key: it for key, it in parent.value.items()}
+            parent.value = {
+                new if key == old else key: child for key, child in parent.value.items()
+            }
         else:
             del parent.value[old]
-            if node.place not in self._override or existing.place == node.place:
-                message = f"`{old}` is the old name of `{new}`, which is set at {existing.place}"
+            if node.location not in self._override or existing.location == node.location:
+                message = f"`{old}` is the old name of `{new}`, which is set at {existing.location}"
                 self._fail(node, message, OptionCode.DUPLICATE_KEY)
                 return
             parent.value[new] = self._merge(existing, node)
         value = f": {str(node.value).lower()}" if convert and isinstance(node.value, bool) else ""
         self._warn(node, f"`{old}` is deprecated; use `{new}{value}`")
 
-    def _merge(self, existing: Tree, override: Tree) -> Tree:
+    def _merge(self, existing: PlanNode, override: PlanNode) -> PlanNode:
         """Return `existing` with the one value that an override sets at or below it."""
         if not override.is_implicit or not isinstance(existing.value, (dict, list)):
             return override
@@ -263,7 +280,7 @@ class Renamer:
                 self._fail(node, message, OptionCode.UNKNOWN_KEY)
         return existing
 
-    def _rename_value(self, node: Tree, rule: RenamedValue) -> None:
+    def _rename_value(self, node: PlanNode, rule: RenamedValue) -> None:
         if not isinstance(node.value, str):
             return
         old = re.escape(rule.old)
@@ -272,57 +289,61 @@ class Renamer:
         if count:
             self._warn(node, f"`{rule.old}` is deprecated; use `{rule.new}`")
 
-    def _warn(self, node: Tree, message: str) -> None:
-        self.warnings.append(f"{node.place}: {message}")
+    def _warn(self, node: PlanNode, message: str) -> None:
+        self.warnings.append(f"{node.location}: {message}")
 
-    def _fail(self, node: Tree, message: str, code: OptionCode) -> None:
+    def _fail(self, node: PlanNode, message: str, code: OptionCode) -> None:
         self._issues.append(
-            ValidationIssue(node.place, format_path(node.path or ()), message, code)
+            ValidationIssue(node.location, format_path(node.path or ()), message, code)
         )
 
 
-def _is_shadowed(rule: RenamedKey, component: _Component) -> bool:
+def _is_shadowed(rule: RenamedKey, component: _RenameTarget) -> bool:
     """Return whether a program has a setting of its own under the rule's old or new name."""
-    return not program_setting_names(component.node.plain()).isdisjoint((rule.path, rule.new))
+    return not program_setting_names(component.node.to_builtins()).isdisjoint((rule.path, rule.new))
 
 
-def _name_key(scope: Scope) -> str:
-    return "fault" if scope is Scope.FAULT else "name"
+def _name_key(scope: RenameScope) -> str:
+    return "fault" if scope is RenameScope.FAULT else "name"
 
 
-def _name_of(node: Tree | None, scope: Scope) -> str:
+def _component_name(node: PlanNode | None, scope: RenameScope) -> str:
     """Return the name of a component, or "" if it has none."""
     if node is None:
         return ""
     name = node.child(_name_key(scope)) or node
     if isinstance(name.value, str):
         return name.value
-    implied = {Scope.SYSTEM: IMPLIED_SYSTEMS, Scope.WORKLOAD: IMPLIED_WORKLOADS}.get(scope, {})
+    implied = {RenameScope.SYSTEM: IMPLIED_SYSTEMS, RenameScope.WORKLOAD: IMPLIED_WORKLOADS}.get(
+        scope, {}
+    )
     return next((name for key, name in implied.items() if node.child(key)), "")
 
 
-def _service_parts(service: Tree, prefix: str | None, is_program: bool) -> Iterator[_Component]:
+def _service_components(
+    service: PlanNode, prefix: str | None, is_program: bool
+) -> Iterator[_RenameTarget]:
     """Yield a service as a program, or yield the database that it names by a key."""
     if is_program:
-        yield _Component(PROGRAM, service, prefix)
+        yield _RenameTarget(PROGRAM, service, prefix)
     else:
-        yield from (_Component(str(key), node, prefix) for _, key, node in _select(service, "*"))
+        yield from (_RenameTarget(str(key), node, prefix) for _, key, node in _select(service, "*"))
 
 
-def _select(node: Tree, path: str) -> Iterator[tuple[Tree, str | int, Tree]]:
+def _select(node: PlanNode, path: str) -> Iterator[tuple[PlanNode, str | int, PlanNode]]:
     """Yield `(parent, key, node)` for each node that matches a path pattern."""
     return _match(node, "", node, path.split(".") if path else [])
 
 
 def _match(
-    parent: Tree, key: str | int, node: Tree, parts: Sequence[str]
-) -> Iterator[tuple[Tree, str | int, Tree]]:
+    parent: PlanNode, key: str | int, node: PlanNode, parts: Sequence[str]
+) -> Iterator[tuple[PlanNode, str | int, PlanNode]]:
     if not parts:
         yield parent, key, node
     elif parts[0] in ("*", "**") or (parts[0] == "#" and isinstance(node.value, list)):
         if parts[0] == "**":
             yield from _match(parent, key, node, parts[1:])
-        for inner, child in node.children():
-            yield from _match(node, inner, child, parts if parts[0] == "**" else parts[1:])
+        for child_key, child in node.children():
+            yield from _match(node, child_key, child, parts if parts[0] == "**" else parts[1:])
     elif isinstance(node.value, dict) and parts[0] in node.value:
         yield from _match(node, parts[0], node.value[parts[0]], parts[1:])

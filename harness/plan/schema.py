@@ -13,7 +13,7 @@ from typing import Annotated, Any, Literal
 from msgspec import UNSET, Meta, Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.errors import nearest
+from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import (
     Duration,
     OneOrMany,
@@ -21,17 +21,17 @@ from weaklink.harness.base.options import (
     OptionError,
     Options,
     PositiveDuration,
-    Scalar,
+    ScalarType,
     convert_value,
     describe_value,
     dump_options,
 )
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import history_name
-from weaklink.harness.contracts.service_time import Costs
+from weaklink.harness.contracts.nemesis import fault_history_name
+from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.history.op import Op, invoke
-from weaklink.harness.plan.ssh_target import has_password, remote
+from weaklink.harness.plan.ssh_target import has_password, parse_ssh_target
 
 PROGRAM = "program"  # The system of a plan that gives a `command` instead of a name.
 SERVICES = "services"  # The system of a plan with several kinds of processes.
@@ -41,7 +41,7 @@ DEFAULT_SERVICE = "n"  # The service that a single program runs as, so its nodes
 IMPLIED_SYSTEMS = {"command": PROGRAM, "services": SERVICES}
 IMPLIED_WORKLOADS = {"operations": OPERATIONS}
 
-HOSTS = ("local", "namespaces")
+LOCAL_HOST_KINDS = ("local", "namespaces")
 # These limits exceed what any machine can run. They keep a typo from exhausting its memory.
 MAX_CLIENTS, MAX_NODES, MAX_RUNS = 10_000, 100, 1_000_000
 MIN_RATE = 0.0001  # Operations per second.
@@ -54,10 +54,10 @@ RESERVED_NAMES = (
 SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"
 _NAME_PATTERN = r"\w[\w.+@-]*"
 _PER_NODE_PATTERN = r"[1-9]\d{0,8}n"
-_TEXT, _MAP = "tag:yaml.org,2002:str", "tag:yaml.org,2002:map"
+_YAML_STR_TAG, _YAML_MAP_TAG = "tag:yaml.org,2002:str", "tag:yaml.org,2002:map"
 
 
-class Named(Struct, frozen=True):
+class ComponentSpec(Struct, frozen=True):
     """A component by its registered name, with its options as plain data.
 
     A plan writes it as `zookeeper` or as `{name: zookeeper, ...}`. The options are converted to the
@@ -68,26 +68,32 @@ class Named(Struct, frozen=True):
     options: Mapping[str, Any] = {}
 
 
-def _parse_component(key: str, implied: Mapping[str, str], data: str | Mapping[str, Any]) -> Named:
+def _parse_component(
+    key: str, implied: Mapping[str, str], data: str | Mapping[str, Any]
+) -> ComponentSpec:
     if isinstance(data, str):
-        return Named(data)
+        return ComponentSpec(data)
     if key in data:
         if not isinstance(data[key], str):
             message = f"expected a name, got {describe_value(data[key])}"
             raise OptionError((key,), message, OptionCode.WRONG_TYPE)
-        return Named(data[key], {k: v for k, v in data.items() if k != key})
+        return ComponentSpec(data[key], {k: v for k, v in data.items() if k != key})
     for option, name in implied.items():
         if option in data:
-            return Named(name, dict(data))
+            return ComponentSpec(name, dict(data))
     keys = [key, *implied]
-    close = [(typo, it) for it in keys for typo in get_close_matches(it, list(data), n=1)]
+    close = [
+        (typo, expected)
+        for expected in keys
+        for typo in get_close_matches(expected, list(data), n=1)
+    ]
     hint = f"; is {close[0][0]!r} a misspelling of {close[0][1]!r}?" if close else ""
     message = f"expected a mapping with {' or '.join(map(repr, keys))}{hint}"
     raise OptionError((), message, OptionCode.MISSING_KEY)
 
 
-def _component_type(key: str, implied: Mapping[str, str]) -> Scalar:
-    return Scalar(
+def _component_type(key: str, implied: Mapping[str, str]) -> ScalarType:
+    return ScalarType(
         f"a name or a mapping with {key!r}",
         {"type": ["string", "object"]},
         partial(_parse_component, key, implied),
@@ -127,17 +133,19 @@ def _parse_rate(rate: float) -> float:
 
 
 _SshAddress = Annotated[
-    str, Scalar("an address", {"type": "string"}, lambda text: str(remote(text)))
+    str, ScalarType("an address", {"type": "string"}, lambda text: str(parse_ssh_target(text)))
 ]
-_HOSTS_EXPECTED = f"{', '.join(HOSTS)} or addresses such as ssh://user@host:22"
+_HOSTS_EXPECTED = f"{', '.join(LOCAL_HOST_KINDS)} or addresses such as ssh://user@host:22"
 
 
 def _parse_hosts(data: str | list[Any]) -> str | tuple[str, ...]:
     if isinstance(data, str):
-        if data in HOSTS:
+        if data in LOCAL_HOST_KINDS:
             return data
         if not data.startswith("ssh://") and not has_password(data):
-            raise ValueError(f"expected {_HOSTS_EXPECTED}, got {data!r}; {nearest(data, HOSTS)}")
+            raise ValueError(
+                f"expected {_HOSTS_EXPECTED}, got {data!r}; {suggest_spelling(data, LOCAL_HOST_KINDS)}"
+            )
         data = [part.strip() for part in data.split(",")]  # As the --hosts flag has them.
     if not data:
         raise ValueError(f"expected {_HOSTS_EXPECTED}, got an empty list")
@@ -163,16 +171,16 @@ def _parse_log_pattern(text: str) -> str:
 
 
 _NonNegative = Annotated[int, Meta(ge=0)]
-_System = Annotated[Named, _component_type("name", IMPLIED_SYSTEMS)]
-_Workload = Annotated[Named, _component_type("name", IMPLIED_WORKLOADS)]
-_Fault = Annotated[Named, _component_type("fault", {})]
-_Name = Annotated[
-    str, Scalar("a name", {"type": "string", "maxLength": MAX_NAME_LENGTH}, _parse_name)
+_SystemSpec = Annotated[ComponentSpec, _component_type("name", IMPLIED_SYSTEMS)]
+_WorkloadSpec = Annotated[ComponentSpec, _component_type("name", IMPLIED_WORKLOADS)]
+_FaultSpec = Annotated[ComponentSpec, _component_type("fault", {})]
+_PlanName = Annotated[
+    str, ScalarType("a name", {"type": "string", "maxLength": MAX_NAME_LENGTH}, _parse_name)
 ]
-_Rate = Annotated[float, Scalar("a number", {"type": "number", "minimum": 0}, _parse_rate)]
+_Rate = Annotated[float, ScalarType("a number", {"type": "number", "minimum": 0}, _parse_rate)]
 _Concurrency = Annotated[
     int,
-    Scalar(
+    ScalarType(
         "an integer, or a number per node such as 2n",
         {
             "type": ["integer", "string"],
@@ -185,28 +193,28 @@ _Concurrency = Annotated[
 ]
 _Hosts = Annotated[
     str | tuple[str, ...],
-    Scalar(
+    ScalarType(
         _HOSTS_EXPECTED,
         {
             "type": ["string", "array"],
-            "pattern": rf"^({'|'.join(HOSTS)}|ssh://.+|.*\$\{{.*)$",
+            "pattern": rf"^({'|'.join(LOCAL_HOST_KINDS)}|ssh://.+|.*\$\{{.*)$",
             "items": {"type": "string", "pattern": r"^ssh://|\$\{"},
             "minItems": 1,
-            "examples": list(HOSTS),
+            "examples": list(LOCAL_HOST_KINDS),
         },
         _parse_hosts,
     ),
 ]
 _Setting = Annotated[
     int | float | str,
-    Scalar(
+    ScalarType(
         "a number, or a duration such as 300ms",
         {"type": ["number", "string"], "minimum": 0, "pattern": f"^{SETTING_PATTERN}$"},
         _parse_setting,
     ),
 ]
 _LogPattern = Annotated[
-    str, Scalar("a regular expression", {"type": "string", "minLength": 1}, _parse_log_pattern)
+    str, ScalarType("a regular expression", {"type": "string", "minLength": 1}, _parse_log_pattern)
 ]
 
 
@@ -245,7 +253,7 @@ class PinnedClients(Options, kw_only=False):
         return self.readers + self.writers
 
 
-class Listed(Options, kw_only=False):
+class ScheduledOp(Options, kw_only=False):
     """A scheduled operation. With only `at`, the workload chooses the operation and the client.
 
     Attributes:
@@ -278,7 +286,7 @@ class Listed(Options, kw_only=False):
         return invoke(self.f, self.value, key=key, node=self.node or UNSET, time=self.at)
 
 
-class Logs(Options, kw_only=False):
+class LogRules(Options, kw_only=False):
     """What nodes must not log.
 
     Attributes:
@@ -291,15 +299,15 @@ class Logs(Options, kw_only=False):
     forbid: OneOrMany[_LogPattern] = ()
     allow: OneOrMany[_LogPattern] = ()
     builtin_patterns: bool = True
-    services: Mapping[str, Logs] = {}
+    services: Mapping[str, LogRules] = {}
 
-    def __add__(self, other: Logs) -> Logs:
-        return Logs(
+    def __add__(self, other: LogRules) -> LogRules:
+        return LogRules(
             forbid=tuple(dict.fromkeys(self.forbid + other.forbid)),
             allow=tuple(dict.fromkeys(self.allow + other.allow)),
             builtin_patterns=self.builtin_patterns and other.builtin_patterns,
             services={
-                name: self.services.get(name, Logs()) + other.services.get(name, Logs())
+                name: self.services.get(name, LogRules()) + other.services.get(name, LogRules())
                 for name in (*self.services, *other.services)
             },
         )
@@ -339,21 +347,21 @@ class PlanDocument(Options, kw_only=False):
         overrides: Other values for numeric settings of the system, by name.
     """
 
-    name: _Name
-    system: _System
-    workload: _Workload
+    name: _PlanName
+    system: _SystemSpec
+    workload: _WorkloadSpec
     title: str = ""
     description: str = ""
     seed: _NonNegative = 0
     driver: DriverMode = DriverMode.SIM
-    nemesis: OneOrMany[_Fault] = ()
+    nemesis: OneOrMany[_FaultSpec] = ()
     nemesis_interval: PositiveDuration = 10 * SECOND
     time_limit: PositiveDuration = 20 * SECOND
     concurrency: _Concurrency = 10
     rate: _Rate = 0.0
     burst_on_role_change: _NonNegative = 0
     pinned_clients: PinnedClients = PinnedClients()
-    ops: tuple[Listed, ...] | None = None
+    ops: tuple[ScheduledOp, ...] | None = None
     test_count: Annotated[int, Meta(ge=1, le=MAX_RUNS)] = 1
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 3
     hosts: _Hosts = "local"
@@ -362,8 +370,8 @@ class PlanDocument(Options, kw_only=False):
     expect: Mapping[str, Verdict] = {}
     thresholds: Thresholds = Thresholds()
     stop_on: Literal["", "invalid"] = ""
-    logs: Logs = Logs()
-    service_times: Costs = Costs()
+    logs: LogRules = LogRules()
+    service_times: ServiceTimes = ServiceTimes()
     properties: tuple[Mapping[str, Any], ...] = ()
     driver_options: Mapping[str, Any] = {}
     overrides: Mapping[str, _Setting] = {}
@@ -388,35 +396,35 @@ class Plan(PlanDocument):
         return {str(entry["name"]) for entry in self.properties if "name" in entry}
 
 
-def package_names(plan: Plan) -> tuple[str, ...]:
+def list_package_names(plan: Plan) -> tuple[str, ...]:
     """What each fault of the plan is called in its history: its name, with its place in the plan
     where several have that name."""
-    faults = [history_name(fault.name) for fault in plan.nemesis]
-    number = Counter(faults)
+    faults = [fault_history_name(fault.name) for fault in plan.nemesis]
+    counts = Counter(faults)
     return tuple(
-        name.rpartition(":")[2] + (f"-{place}" if number[name] > 1 else "")
-        for place, name in enumerate(faults, 1)
+        name.rpartition(":")[2] + (f"-{position}" if counts[name] > 1 else "")
+        for position, name in enumerate(faults, 1)
     )
 
 
-class _Quoted(str):
+class _QuotedString(str):
     """Text that stays text, whatever its variables turn into."""
 
 
-class _Line(dict[str, Any]):
+class _FlowMapping(dict[str, Any]):
     """A mapping that is written in braces."""
 
 
-def hosts_in_words(hosts: str | tuple[str, ...]) -> str:
+def format_hosts(hosts: str | tuple[str, ...]) -> str:
     """Where nodes run, as a page or a line says it.
 
-    >>> hosts_in_words(("ssh://a", "ssh://b")), hosts_in_words("local")
+    >>> format_hosts(("ssh://a", "ssh://b")), format_hosts("local")
     ('ssh://a, ssh://b', 'local')
     """
     return hosts if isinstance(hosts, str) else ", ".join(hosts)
 
 
-def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
+def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
     """Serialize a plan to YAML that loads back to an equal plan.
 
     Values that may be secrets keep their `${NAME}` variables; see `Plan.variables`.
@@ -424,30 +432,35 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
     Args:
         plan: The plan.
         command: The command that reproduces the run, for a comment at the top.
-        is_short: Omit the title, the description and all default values.
+        compact: Omit the title, the description and all default values.
     """
     import yaml
 
-    document = dump_options(plan, PlanDocument, omit_defaults=is_short)
-    if not is_short:
+    document = dump_options(plan, PlanDocument, omit_defaults=compact)
+    if not compact:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     unused = ("burst_on_role_change", "pinned_clients", "overrides")
     omitted = [key for key in unused if not getattr(plan, key)]
-    for key in (*omitted, *(("title", "description") if is_short else ())):
+    for key in (*omitted, *(("title", "description") if compact else ())):
         document.pop(key, None)
-    head = f"# Run again with: {command}\n" if command else ""
+    header = f"# Run again with: {command}\n" if command else ""
     ops = document.pop("ops", None)
-    document = _plain(document, plan.variables)
+    document = _to_yaml_data(document, plan.variables)
     if ops is not None:  # Last, and one per line.
-        document["ops"] = [_Line(_plain(op, {})) for op in ops]
+        document["ops"] = [_FlowMapping(_to_yaml_data(op, {})) for op in ops]
 
     class Dumper(yaml.SafeDumper):
         """Quotes what is to stay text."""
 
-    Dumper.add_representer(_Line, lambda to, op: to.represent_mapping(_MAP, op, flow_style=True))
-    Dumper.add_representer(_Quoted, lambda to, text: to.represent_scalar(_TEXT, text, style="'"))
-    flow = None if is_short else False
-    return head + yaml.dump(
+    Dumper.add_representer(
+        _FlowMapping,
+        lambda dumper, op: dumper.represent_mapping(_YAML_MAP_TAG, op, flow_style=True),
+    )
+    Dumper.add_representer(
+        _QuotedString, lambda dumper, text: dumper.represent_scalar(_YAML_STR_TAG, text, style="'")
+    )
+    flow = None if compact else False
+    return header + yaml.dump(
         document,
         None,
         Dumper,
@@ -458,12 +471,12 @@ def dump_plan(plan: Plan, command: str = "", *, is_short: bool = False) -> str:
     )
 
 
-def lasting(field: str) -> str:
+def stable_field_path(field: str) -> str:
     """Return the key of a field in `Plan.variables`, without the indexes that may change.
 
     Shrinking reorders faults, and a single log pattern is saved as a list.
 
-    >>> lasting(".nemesis.3.command.1"), lasting(".system.logs.forbid.0"), lasting(".rate")
+    >>> stable_field_path(".nemesis.3.command.1"), stable_field_path(".system.logs.forbid.0"), stable_field_path(".rate")
     ('.nemesis.command.1', '.logs', '.rate')
     """
     if re.search(r"\.logs(\.services\.[^.]+)?\.(forbid|allow)(\.\d+)?$", field):
@@ -471,15 +484,15 @@ def lasting(field: str) -> str:
     return re.sub(r"^\.nemesis\.\d+", ".nemesis", field)
 
 
-def _plain(value: Any, variables: Mapping[tuple[str, str], str], field: str = "") -> Any:
+def _to_yaml_data(value: Any, variables: Mapping[tuple[str, str], str], field: str = "") -> Any:
     """Only what YAML knows; the values of variables as they were written. `${` of others is
     doubled, so that it is not taken for a variable."""
     if isinstance(value, Mapping):
-        return {str(k): _plain(v, variables, f"{field}.{k}") for k, v in value.items()}
+        return {str(k): _to_yaml_data(v, variables, f"{field}.{k}") for k, v in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_plain(v, variables, f"{field}.{i}") for i, v in enumerate(value)]
-    if written := variables.get((lasting(field), str(value))):
-        return _Quoted(written) if isinstance(value, str) else written
+        return [_to_yaml_data(v, variables, f"{field}.{i}") for i, v in enumerate(value)]
+    if written := variables.get((stable_field_path(field), str(value))):
+        return _QuotedString(written) if isinstance(value, str) else written
     if isinstance(value, str):
         return value.replace("${", "$${")
     return value

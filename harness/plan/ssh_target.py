@@ -9,12 +9,14 @@ from msgspec import Struct
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.options import Options
 
-_FORM = re.compile(r"ssh://(?:([^@/:\s]+)@)?([A-Za-z0-9](?:[A-Za-z0-9._-]*))(?::(\d{1,5}))?/?")
+_ADDRESS_PATTERN = re.compile(
+    r"ssh://(?:([^@/:\s]+)@)?([A-Za-z0-9](?:[A-Za-z0-9._-]*))(?::(\d{1,5}))?/?"
+)
 _PASSWORD = re.compile(r"""([^\s/:,=\["']+):(?!//)[^\s,]*@""")
-EXAMPLE = "an address such as ssh://user@host:22"
+EXPECTED_ADDRESS = "an address such as ssh://user@host:22"
 
 
-class Remote(Struct, frozen=True):
+class SshTarget(Struct, frozen=True):
     """Where to log in; ~/.ssh/config fills in what is left out."""
 
     host: str
@@ -27,20 +29,20 @@ class Remote(Struct, frozen=True):
         return f"ssh://{user}{self.host}{port}"
 
 
-def remote(text: str) -> Remote:
+def parse_ssh_target(text: str) -> SshTarget:
     """Read such an address. Raises UserError, which never repeats a password.
 
-    >>> remote("ssh://root@n1:2222")
+    >>> parse_ssh_target("ssh://root@n1:2222")
     Remote(host='n1', user='root', port=2222)
-    >>> str(remote("ssh://n1"))
+    >>> str(parse_ssh_target("ssh://n1"))
     'ssh://n1'
     """
     if has_password(text):
         raise UserError("a password has no place in a plan: keys and the agent are asked")
-    match = _FORM.fullmatch(text)
+    match = _ADDRESS_PATTERN.fullmatch(text)
     if match is None or not 0 < int(match[3] or 22) < 65_536:
-        raise UserError(f"expected {EXAMPLE}, got {text!r}")
-    return Remote(match[2], match[1], int(match[3]) if match[3] else None)
+        raise UserError(f"expected {EXPECTED_ADDRESS}, got {text!r}")
+    return SshTarget(match[2], match[1], int(match[3]) if match[3] else None)
 
 
 def has_password(text: str) -> bool:
@@ -53,10 +55,10 @@ def has_password(text: str) -> bool:
     return bool(at) and ":" in login.rpartition("ssh://")[2]
 
 
-def hidden(text: str) -> str:
+def mask_passwords(text: str) -> str:
     """The text without the passwords of addresses in it.
 
-    >>> hidden("hosts=[ssh://me:secret@n1, ssh://me@n2:22]")
+    >>> mask_passwords("hosts=[ssh://me:secret@n1, ssh://me@n2:22]")
     'hosts=[ssh://me:***@n1, ssh://me@n2:22]'
     """
     return _PASSWORD.sub(r"\1:***@", text)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from weaklink.harness.base.literal_braces import restore_braces
-from weaklink.harness.plan.yaml_source import Tree, expand_in_template
+from weaklink.harness.plan.yaml_source import PlanNode, expand_in_template
 
 _REQUEST = "(get|put|post|patch|delete|json|text|headers|value_path|capture|sql|redis|run)"
 _REQUEST_FIELD = re.compile(
@@ -20,7 +20,7 @@ _PROGRAM_FIELD = re.compile(
 )
 
 
-def protect_variables(tree: Tree, environ: Mapping[str, str], *, has_programs: bool) -> None:
+def protect_variables(tree: PlanNode, environ: Mapping[str, str], *, has_programs: bool) -> None:
     """Protect the braces that variables brought into the plan's templates.
 
     Args:
@@ -29,19 +29,19 @@ def protect_variables(tree: Tree, environ: Mapping[str, str], *, has_programs: b
         has_programs: Whether the system is a program or services. The options of other systems
             are not templates.
     """
-    for node in _templates(tree, "", has_programs):
-        protected = expand_in_template(node.written, environ)
+    for node in _find_templates(tree, "", has_programs):
+        protected = expand_in_template(node.source_text, environ)
         if restore_braces(protected) == node.value:
             node.value = protected
 
 
-def _templates(tree: Tree, field: str, has_programs: bool) -> Iterator[Tree]:
-    if tree.written:
+def _find_templates(tree: PlanNode, field: str, has_programs: bool) -> Iterator[PlanNode]:
+    if tree.source_text:
         if _REQUEST_FIELD.match(field) or (has_programs and _PROGRAM_FIELD.match(field)):
             yield tree
         return
     fault, command = tree.child("fault"), tree.child("command")
     if field.startswith(".nemesis") and fault and fault.value == "exec" and command:
-        yield from (word for _, word in command.children() if word.written)
+        yield from (arg for _, arg in command.children() if arg.source_text)
     for key, child in tree.children():
-        yield from _templates(child, f"{field}.{key}", has_programs)
+        yield from _find_templates(child, f"{field}.{key}", has_programs)

@@ -14,65 +14,76 @@ from math import inf
 from pathlib import PurePath
 from typing import Any
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos, duration
+from weaklink.harness.base.durations import MS, SECOND, Nanos, parse_duration
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, PROGRAM, SETTING_PATTERN
 
-Value = int | float | str  # a text is a time with its unit
-Options = Mapping[str, Any]
-Defaults = Callable[[str], Options]  # the options that a system of this name takes
-Change = Callable[[str, Value], Value]
+SettingValue = int | float | str  # a text is a time with its unit
+SystemOptionValues = Mapping[str, Any]
+DefaultsLookup = Callable[[str], SystemOptionValues]  # the options that a system of this name takes
+SettingTransform = Callable[[str, SettingValue], SettingValue]
 
 REPLICAS = "replicas"  # The option of a service that sets its number of nodes.
 # A program's own setting takes precedence over these options, if it has the same name.
 _SHADOWED_OPTIONS = frozenset(("startup_timeout", REPLICAS))
-SCRIPTS = frozenset((".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar"))
-_WORDS = "\0"  # between those of a command
-_NAMED = re.compile(
+SCRIPT_SUFFIXES = frozenset(
+    (".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar")
+)
+_ARG_SEPARATOR = "\0"  # between those of a command
+_NAMED_NUMBER = re.compile(
     r"(?<![\w.-])(-{0,2}[A-Za-z][\w.-]*)([\"']? *[=:] *[\"']?| +|\0)"
     rf"(\d{{1,3}}(?:_\d{{3}}){{1,3}}|{SETTING_PATTERN})(?![\w.:{{/-]|,\d)"
 )
-_CONSTANT = re.compile(
+_SOURCE_CONSTANT = re.compile(
     r"\b(\w+)[\"']? *(?::[\w ]{1,80})?= *(\d[\d_]{0,11}(?:\.\d+)?)(?: *\* *(\w+))?"
 )
 # These are looked for in the words of a name: `snapCount` is "snap count".
-_TIME = re.compile(
+_DURATION_NAME = re.compile(
     r"timeout|interval|heartbeat|(?<!\bre)lease|(?<!\bs)election|\b(ttl|tick(?!et))|period|delay"
     r"|expir|millis|\bms$"
 )
-_IN_MS = re.compile(r"millis|\bms$")
-_HOUSEKEEPING = re.compile("snapshot|snap ?count|compact|checkpoint|batch")
-_LIMIT = re.compile(  # what is too small may lose data, or stop the system
+_MILLISECONDS_NAME = re.compile(r"millis|\bms$")
+_THRESHOLD_NAME = re.compile("snapshot|snap ?count|compact|checkpoint|batch")
+_LIMIT_NAME = re.compile(  # what is too small may lose data, or stop the system
     r"timeout|deadline|keep|retain|retention|limit|byte|max(?! ?batch)|expir|(?<!\bre)lease"
     r"|\b(ttl|age|[kmg]i?b|rate|queue|buffer|capacity|memory)\b"
 )
-_NO_AMOUNT = re.compile(r"port$|\b(port|listen|id|version|mode|seed|quorum)\b")
+_NON_QUANTITY_NAME = re.compile(r"port$|\b(port|listen|id|version|mode|seed|quorum)\b")
 
 
-def settings(name: str, options: Options, defaults: Defaults) -> dict[str, Value]:
+def find_settings(
+    system: str, options: SystemOptionValues, defaults: DefaultsLookup
+) -> dict[str, SettingValue]:
     """The settings of the system with this name and these options. A name that has two values is
     left out.
 
     >>> command = ["./kv", "--port", "{client}", "--batch=64", "--lease", "0.5"]
-    >>> settings("program", {"command": command}, lambda name: {"timeout": "1s"})
+    >>> find_settings("program", {"command": command}, lambda name: {"timeout": "1s"})
     {'timeout': '1s', '--batch': 64, '--lease': 0.5}
     """
-    found: dict[str, set[Value]] = {}
+    found: dict[str, set[SettingValue]] = {}
 
-    def note(setting: str, value: Value) -> Value:
+    def record(setting: str, value: SettingValue) -> SettingValue:
         found.setdefault(setting, set()).add(value)
         return value
 
-    _changed(name, options, defaults, note)
+    _map_settings(system, options, defaults, record)
     return {setting: values.pop() for setting, values in found.items() if len(values) == 1}
 
 
-def tuned(name: str, options: Options, defaults: Defaults, tune: Options) -> Options:
+def override_settings(
+    system: str,
+    options: SystemOptionValues,
+    defaults: DefaultsLookup,
+    overrides: SystemOptionValues,
+) -> SystemOptionValues:
     """The options with which the settings in `overrides` have those values.
 
-    >>> tuned("program", {"command": ["./kv", "--batch", "64"]}, lambda name: {}, {"--batch": 2})
+    >>> override_settings("program", {"command": ["./kv", "--batch", "64"]}, lambda name: {}, {"--batch": 2})
     {'command': ['./kv', '--batch', '2']}
     """
-    return _changed(name, options, defaults, lambda setting, value: tune.get(setting, value))
+    return _map_settings(
+        system, options, defaults, lambda setting, value: overrides.get(setting, value)
+    )
 
 
 def program_setting_names(options: object) -> set[str]:
@@ -80,7 +91,7 @@ def program_setting_names(options: object) -> set[str]:
     if not isinstance(options, Mapping) or "command" not in options:
         return set()
     own = {key: options[key] for key in ("command", "environment", "files") if key in options}
-    return set(settings(PROGRAM, own, lambda name: {}))
+    return set(find_settings(PROGRAM, own, lambda name: {}))
 
 
 def setting_prefix(service: str) -> str:
@@ -88,7 +99,7 @@ def setting_prefix(service: str) -> str:
     return "" if service == DEFAULT_SERVICE else f"{service} "
 
 
-def own_name(name: str) -> str:
+def strip_service_prefix(name: str) -> str:
     """A setting's name without that of its service: "--batch" of "api --batch"."""
     return name.rpartition(" ")[2]
 
@@ -99,113 +110,136 @@ def is_threshold(name: str) -> bool:
     >>> [is_threshold(name) for name in ("snapCount", "--max-batch", "snapshot_timeout", "quorum")]
     [True, True, False, False]
     """
-    own = _words(name)
-    return bool(_HOUSEKEEPING.search(own)) and not (_LIMIT.search(own) or _NO_AMOUNT.search(own))
+    normalized = _normalize_name(name)
+    return bool(_THRESHOLD_NAME.search(normalized)) and not (
+        _LIMIT_NAME.search(normalized) or _NON_QUANTITY_NAME.search(normalized)
+    )
 
 
 def is_in_ms(name: str) -> bool:
     """Whether the name of a setting says that it is in milliseconds."""
-    return bool(_IN_MS.search(_words(name)))
+    return bool(_MILLISECONDS_NAME.search(_normalize_name(name)))
 
 
-def time_of(name: str, value: Value) -> Nanos:
+def infer_duration(name: str, value: SettingValue) -> Nanos:
     """The time that a setting is, 0 where it is none. Without a unit in its name or value, a
     number below 30 is taken for seconds, one from ten million for ns, and any other for ms.
 
-    >>> [time_of(*it) // MS for it in (("ping", "100ms"), ("--lease", 0.5), ("tickTime", 2000))]
+    >>> [infer_duration(*it) // MS for it in (("ping", "100ms"), ("--lease", 0.5), ("tickTime", 2000))]
     [100, 500, 2000]
     """
-    own = _words(name)
+    normalized = _normalize_name(name)
     if isinstance(value, str):
         with suppress(ValueError):  # so long that it means never
-            return duration(value)
+            return parse_duration(value)
         return 0
-    if not (_TIME.search(own) and 0 < value < inf) or _NO_AMOUNT.search(own):
+    if not (_DURATION_NAME.search(normalized) and 0 < value < inf) or _NON_QUANTITY_NAME.search(
+        normalized
+    ):
         return 0
-    if is_in_ms(name) or "sec" in own:
+    if is_in_ms(name) or "sec" in normalized:
         return round(value * (MS if is_in_ms(name) else SECOND))
     return round(value * (SECOND if value < 30 else MS if value < 10 * MS else 1))
 
 
-def times_in(source: str) -> Iterator[Nanos]:
+def find_source_durations(source: str) -> Iterator[Nanos]:
     """The times that a program's source gives names to.
 
-    >>> [time // MS for time in times_in("LEASE = 0.5\\nPORT = 80\\nELECTION: int = 20 * MS")]
+    >>> [time // MS for time in find_source_durations("LEASE = 0.5\\nPORT = 80\\nELECTION: int = 20 * MS")]
     [500, 20]
     """
-    for name, number, unit in _CONSTANT.findall(source):
+    for name, number, unit in _SOURCE_CONSTANT.findall(source):
         value = float(number.replace("_", ""))
-        known = {"MS": MS, "SECOND": SECOND}.get(unit)
-        if time := round(value * known) if known else time_of(name, value):
+        unit_ns = {"MS": MS, "SECOND": SECOND}.get(unit)
+        if time := round(value * unit_ns) if unit_ns else infer_duration(name, value):
             yield time
 
 
-def _changed(
-    name: str, options: Options, defaults: Defaults, change: Change, whose: str = ""
-) -> Options:
-    """The options, in which each setting is as `change` says."""
+def _map_settings(
+    system: str,
+    options: SystemOptionValues,
+    defaults: DefaultsLookup,
+    transform: SettingTransform,
+    name_prefix: str = "",
+) -> SystemOptionValues:
+    """The options, in which each setting is as `transform` says."""
 
-    def plain(key: str, value: Any) -> Any:
+    def map_scalar(key: str, value: Any) -> Any:
         if isinstance(value, bool) or not isinstance(value, int | float | str):
             return value
         if not isinstance(value, str):
-            return change(whose + key, value)
+            return transform(name_prefix + key, value)
         if not re.fullmatch(SETTING_PATTERN, value):
             return value
-        new = change(whose + key, old := _value(value))
+        new = transform(name_prefix + key, old := _parse_value(value))
         return value if new == old else str(new)
 
-    def text(whole: str, *, is_command: bool = False) -> str:
-        def named(it: re.Match[str]) -> str:
-            is_flag = it[1].startswith("-") or it[2].strip(f" {_WORDS}")
+    def map_text(text: str, *, is_command: bool = False) -> str:
+        def map_match(item: re.Match[str]) -> str:
+            is_flag = item[1].startswith("-") or item[2].strip(f" {_ARG_SEPARATOR}")
             if is_command and not is_flag:  # `batch.py 7000`: no word says what the number is
-                return it[0]
-            number = it[3].replace("_", "")
-            return it[0] if (new := plain(it[1], number)) == number else it[1] + it[2] + new
+                return item[0]
+            number = item[3].replace("_", "")
+            return (
+                item[0]
+                if (new := map_scalar(item[1], number)) == number
+                else item[1] + item[2] + new
+            )
 
-        return _NAMED.sub(named, whole)
+        return _NAMED_NUMBER.sub(map_match, text)
 
-    def service(called: str, given: Any) -> Any:
-        spec, prefix = {given: {}} if isinstance(given, str) else given, setting_prefix(called)
+    def map_service(service_name: str, service: Any) -> Any:
+        spec, prefix = (
+            {service: {}} if isinstance(service, str) else service,
+            setting_prefix(service_name),
+        )
         if "command" in spec:
-            return _changed(PROGRAM, spec, defaults, change, prefix)
+            return _map_settings(PROGRAM, spec, defaults, transform, prefix)
         changed = {
-            key: _changed(key, value or {}, defaults, change, prefix) if defaults(key) else value
+            key: _map_settings(key, value or {}, defaults, transform, prefix)
+            if defaults(key)
+            else value
             for key, value in spec.items()
         }
         if type(spec.get(REPLICAS)) is int:
-            changed[REPLICAS] = change(prefix + REPLICAS, spec[REPLICAS])
+            changed[REPLICAS] = transform(prefix + REPLICAS, spec[REPLICAS])
         return changed
 
-    def option(key: str, value: Any) -> Any:
-        if name == PROGRAM and key == "command" and isinstance(value, list | tuple):
-            words = (str(word) if type(word) is int else word for word in value)
-            return text(_WORDS.join(words), is_command=True).split(_WORDS)
-        if name == PROGRAM and key == "files":
-            return {f: it if PurePath(f).suffix in SCRIPTS else text(it) for f, it in value.items()}
+    def map_option(key: str, value: Any) -> Any:
+        if system == PROGRAM and key == "command" and isinstance(value, list | tuple):
+            args = (str(arg) if type(arg) is int else arg for arg in value)
+            return map_text(_ARG_SEPARATOR.join(args), is_command=True).split(_ARG_SEPARATOR)
+        if system == PROGRAM and key == "files":
+            return {
+                f: item if PurePath(f).suffix in SCRIPT_SUFFIXES else map_text(item)
+                for f, item in value.items()
+            }
         if key == "services":
-            return {called: service(called, given) for called, given in value.items()}
+            return {
+                service_name: map_service(service_name, service)
+                for service_name, service in value.items()
+            }
         if key in ("environment", "settings"):
-            return {inner: plain(inner, it) for inner, it in value.items()}
+            return {inner_key: map_scalar(inner_key, item) for inner_key, item in value.items()}
         if key in _SHADOWED_OPTIONS and key in program_setting_names(options):
             return value
-        new = plain(key, value)
+        new = map_scalar(key, value)
         is_seconds = isinstance(new, str) and new != value and value.endswith("s")
-        return _value(new) if is_seconds else new  # as a plan has it: `timeout: 2`
+        return _parse_value(new) if is_seconds else new  # as a plan has it: `timeout: 2`
 
     changed = dict(options)
-    for key, value in {**defaults(name), **options}.items():
+    for key, value in {**defaults(system), **options}.items():
         with suppress(AttributeError, TypeError):  # of a wrong kind: whoever builds it says so
-            if (new := option(key, value)) != value:
+            if (new := map_option(key, value)) != value:
                 changed[key] = new
     return changed
 
 
-def _words(name: str) -> str:
+def _normalize_name(name: str) -> str:
     """The words of a setting's own name."""
-    own = re.sub("(?<=[a-z])(?=[A-Z])", " ", own_name(name))
-    return " ".join(re.findall("[a-z]+", own.lower()))
+    spaced = re.sub("(?<=[a-z])(?=[A-Z])", " ", strip_service_prefix(name))
+    return " ".join(re.findall("[a-z]+", spaced.lower()))
 
 
-def _value(text: str) -> Value:
+def _parse_value(text: str) -> SettingValue:
     return text if text.endswith("s") else float(text) if "." in text else int(text)

@@ -13,25 +13,25 @@ from msgspec import Struct
 from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionCode, OptionPath, describe_value, format_path
-from weaklink.harness.contracts.system import name_of
+from weaklink.harness.contracts.system import plugin_import_path
 
 if TYPE_CHECKING:
     import yaml
 
 _VARIABLE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::-((?:\{[^{}]*\}|[^}])*))?\}")
-SHORTEST = 6  # Characters of a secret. A shorter value also occurs where it is not meant.
-LONGEST = 1_000_000  # characters of a plan: no more are read
-MOST_VALUES = 100_000  # in a plan, aliases counted as often as they are named
-LARGEST, BEYOND = 1e300, "expected an ordinary number"
-DEEPEST = 50  # mappings and lists inside one another
-TOO_DEEP = f"lists and mappings are nested more than {DEEPEST} deep"
-_HALF = re.compile("[\ud800-\udfff]")  # of a pair that only UTF-16 has
-_TIMESTAMP = "tag:yaml.org,2002:timestamp"
-_NUMBERS = ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float")
-_ODD_NUMBER = re.compile(r".*:|[-+]?0\d")  # to YAML 1.1 1:30 is 90, and 010 is 8
+MIN_SECRET_LENGTH = 6  # Characters of a secret. A shorter value also occurs where it is not meant.
+MAX_PLAN_LENGTH = 1_000_000  # characters of a plan: no more are read
+MAX_VALUES = 100_000  # in a plan, aliases counted as often as they are named
+MAX_NUMBER, OUT_OF_RANGE_MESSAGE = 1e300, "expected an ordinary number"
+MAX_DEPTH = 50  # mappings and lists inside one another
+TOO_DEEP_MESSAGE = f"lists and mappings are nested more than {MAX_DEPTH} deep"
+_SURROGATE = re.compile("[\ud800-\udfff]")  # of a pair that only UTF-16 has
+_TIMESTAMP_TAG = "tag:yaml.org,2002:timestamp"
+_NUMBER_TAGS = ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float")
+_SEXAGESIMAL_OR_OCTAL = re.compile(r".*:|[-+]?0\d")  # to YAML 1.1 1:30 is 90, and 010 is 8
 
 
-class AsWritten(Mapping[str, str]):
+class UnexpandedEnviron(Mapping[str, str]):
     """The environment of a plan that is read and not run: `${NAME}` becomes `$NAME`, which has no
     braces that a program's texts would have filled in."""
 
@@ -45,33 +45,35 @@ class AsWritten(Mapping[str, str]):
         return 0
 
 
-class Tree(Struct):
+class PlanNode(Struct):
     """A YAML node and its source location.
 
     Attributes:
         value: A scalar, a list of nodes or a dict of nodes.
-        place: Where the node was written. An entry of a mapping has the location of its key.
-        written: The text of a scalar before its variables were expanded. Empty if it has none.
+        location: Where the node was written. An entry of a mapping has the location of its key.
+        source_text: The text of a scalar before its variables were expanded. Empty if it has none.
         path: The path at which the user wrote the node. It does not change when keys are renamed.
             None for a node that a rename rule created.
         is_implicit: Whether this is a mapping that `--set a.b=1` created only to hold `b`.
     """
 
     value: Any
-    place: SourceLocation
-    written: str = ""
+    location: SourceLocation
+    source_text: str = ""
     path: OptionPath | None = None
     is_implicit: bool = False
 
-    def children(self) -> list[tuple[str | int, Tree]]:
+    def children(self) -> list[tuple[str | int, PlanNode]]:
         """Return the entries of a mapping or a list, each with its key or index."""
         if isinstance(self.value, dict):
             return list(self.value.items())
         return list(enumerate(self.value)) if isinstance(self.value, list) else []
 
-    def child(self, key: str | int) -> Tree | None:
+    def child(self, key: str | int) -> PlanNode | None:
         """Return the entry with this key or index, if there is one."""
-        return next((node for it, node in self.children() if str(it) == str(key)), None)
+        return next(
+            (node for child_key, node in self.children() if str(child_key) == str(key)), None
+        )
 
     def record_paths(self, path: OptionPath = ()) -> None:
         """Set `path` on this node and on all nodes below it."""
@@ -79,7 +81,7 @@ class Tree(Struct):
         for key, node in self.children():
             node.record_paths((*path, key))
 
-    def issue(self, path: OptionPath, message: str, code: OptionCode) -> ValidationIssue:
+    def locate_issue(self, path: OptionPath, message: str, code: OptionCode) -> ValidationIssue:
         """Locate a problem, given by its path in current key names, in what the user wrote."""
         node, written_path = self, path
         for depth, key in enumerate(path, 1):
@@ -93,85 +95,93 @@ class Tree(Struct):
             if node.path is not None:
                 written_path = (*node.path, *path[depth:])
         # A message may also quote other values. Short ones are replaced only in their own field.
-        others = {it: text for it, text in self.variables().items() if len(it[1]) >= SHORTEST}
-        message = as_written(message, node.variables() | others)
-        return ValidationIssue(node.place, format_path(written_path), message, code)
+        others = {
+            variable: text
+            for variable, text in self.collect_variables().items()
+            if len(variable[1]) >= MIN_SECRET_LENGTH
+        }
+        message = unexpand_variables(message, node.collect_variables() | others)
+        return ValidationIssue(node.location, format_path(written_path), message, code)
 
-    def plain(self) -> Any:
+    def to_builtins(self) -> Any:
         """The value without the places of its parts."""
         if isinstance(self.value, dict):
-            return {key: child.plain() for key, child in self.value.items()}
+            return {key: child.to_builtins() for key, child in self.value.items()}
         if isinstance(self.value, list):
-            return [child.plain() for child in self.value]
+            return [child.to_builtins() for child in self.value]
         return self.value
 
-    def variables(self, field: str = "") -> dict[tuple[str, str], str]:
+    def collect_variables(self, field: str = "") -> dict[tuple[str, str], str]:
         """How the values in here were written that have variables of the environment, by field and
         value: since that may be a secret, what was written is shown and saved."""
-        if self.written:
-            return {(field, str(self.value)): self.written}
-        inner = self.value if isinstance(self.value, dict) else {}
+        if self.source_text:
+            return {(field, str(self.value)): self.source_text}
+        children = self.value if isinstance(self.value, dict) else {}
         if isinstance(self.value, list):
-            inner = dict(enumerate(self.value))
+            children = dict(enumerate(self.value))
         texts: dict[tuple[str, str], str] = {}
-        for key, child in inner.items():
-            texts |= child.variables(f"{field}.{key}")
+        for key, child in children.items():
+            texts |= child.collect_variables(f"{field}.{key}")
         return texts
 
 
-def _implied_keys(node: Tree) -> tuple[str | int, ...]:
+def _implied_keys(node: PlanNode) -> tuple[str | int, ...]:
     if isinstance(node.value, str):
         return 0, "name", "fault"
     return () if isinstance(node.value, list) else (0,)
 
 
-def names(written: Iterable[str]) -> list[str]:
+def find_variable_names(source_texts: Iterable[str]) -> list[str]:
     """The variables in these texts, each once.
 
-    >>> names(["--bug=${BUG:-}", "${USER}:${PASSWORD}", "$${BUG}", "${BUG}"])
+    >>> find_variable_names(["--bug=${BUG:-}", "${USER}:${PASSWORD}", "$${BUG}", "${BUG}"])
     ['BUG', 'USER', 'PASSWORD']
     """
-    found = (match[2] for text in written for match in _VARIABLE.finditer(text))
+    found = (match[2] for text in source_texts for match in _VARIABLE.finditer(text))
     return list(dict.fromkeys(filter(None, found)))
 
 
-def values_in(text: str, written: str) -> list[tuple[str, str]]:
+def extract_variable_values(expanded: str, source_text: str) -> list[tuple[str, str]]:
     """The variables of what was written, each with the value that it has in the text.
 
-    >>> values_in("--login=me:s3cret", "--login=${USER}:${PASSWORD:-}")
+    >>> extract_variable_values("--login=me:s3cret", "--login=${USER}:${PASSWORD:-}")
     [('USER', 'me'), ('PASSWORD', 's3cret')]
     """
-    variables = [match[2] for match in _VARIABLE.finditer(written) if match[2]]
-    marked = _VARIABLE.sub(lambda match: match[1] or "\0", written)
-    found = re.fullmatch("(.*?)".join(map(re.escape, marked.split("\0"))), text, re.DOTALL)
-    return list(zip(variables, found.groups() if found else [text], strict=False))
+    variables = [match[2] for match in _VARIABLE.finditer(source_text) if match[2]]
+    marked = _VARIABLE.sub(lambda match: match[1] or "\0", source_text)
+    found = re.fullmatch("(.*?)".join(map(re.escape, marked.split("\0"))), expanded, re.DOTALL)
+    return list(zip(variables, found.groups() if found else [expanded], strict=False))
 
 
-def expand_in_template(written: str, environ: Mapping[str, str]) -> str:
+def expand_in_template(source_text: str, environ: Mapping[str, str]) -> str:
     """Expand variables so that their values stay literal. Defaults are part of the template."""
 
-    def value(match: re.Match[str]) -> str:
+    def substitute(match: re.Match[str]) -> str:
         if match[1]:
             return "${"
         return protect_braces(environ[match[2]]) if match[2] in environ else match[3] or ""
 
-    return _VARIABLE.sub(value, written)
+    return _VARIABLE.sub(substitute, source_text)
 
 
-def as_written(text: str, variables: Mapping[tuple[str, str], str]) -> str:
+def unexpand_variables(text: str, variables: Mapping[tuple[str, str], str]) -> str:
     """Replace the values of variables in a message with what was written; see `Tree.variables`.
 
     A short value such as `true` or `1` may also be a word of the message itself, so it is replaced
     only where the message quotes it. A value that the plan spells out as a default is no secret.
     """
-    for (_, value), written in variables.items():
-        if value not in written:
-            before = r"(?<!\w)" if len(value) >= SHORTEST else r"(?:(?<=['\"])|(?<=got ))"
-            text = re.sub(rf"{before}{re.escape(value)}(?!\w)", written.replace("\\", r"\\"), text)
+    for (_, value), source_text in variables.items():
+        if value not in source_text:
+            lookbehind = (
+                r"(?<!\w)" if len(value) >= MIN_SECRET_LENGTH else r"(?:(?<=['\"])|(?<=got ))"
+            )
+            text = re.sub(
+                rf"{lookbehind}{re.escape(value)}(?!\w)", source_text.replace("\\", r"\\"), text
+            )
     return text
 
 
-class Override(Struct, frozen=True):
+class FieldOverride(Struct, frozen=True):
     """`field` (dotted) is to be `text`, a YAML value; `flag` is what the user wrote."""
 
     flag: str
@@ -181,10 +191,14 @@ class Override(Struct, frozen=True):
 
 def sort_issues(issues: Iterable[ValidationIssue]) -> list[ValidationIssue]:
     """Order issues by line, with flags last, and drop repetitions."""
-    return sorted(dict.fromkeys(issues), key=lambda it: (it.location.line == 0, it.location.line))
+    return sorted(
+        dict.fromkeys(issues), key=lambda issue: (issue.location.line == 0, issue.location.line)
+    )
 
 
-def parse(path: Path, environ: Mapping[str, str], issues: list[ValidationIssue]) -> Tree:
+def parse_yaml_file(
+    path: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
+) -> PlanNode:
     """The file as a tree whose top is a mapping; adds to `issues` what is wrong inside.
 
     `${NAME}` in a value becomes that variable, `${NAME:-word}` has a default, and `$${` is a plain
@@ -192,158 +206,185 @@ def parse(path: Path, environ: Mapping[str, str], issues: list[ValidationIssue])
     """
     import yaml
 
-    loader = yaml.SafeLoader(_text(path))
+    loader = yaml.SafeLoader(_read_text(path))
     try:
         node = loader.get_single_node()
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, path) from None
     except RecursionError:
-        raise PlanError.at(SourceLocation(str(path)), TOO_DEEP, OptionCode.INVALID_YAML) from None
+        raise PlanError.from_location(
+            SourceLocation(str(path)), TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML
+        ) from None
     if node is None:
         message = "the file is empty; a plan has at least `system` and `workload`"
-        raise PlanError.at(SourceLocation(str(path)), message, OptionCode.MISSING_KEY)
-    tree = _Builder(loader, str(path), environ, issues).tree(node)
+        raise PlanError.from_location(SourceLocation(str(path)), message, OptionCode.MISSING_KEY)
+    tree = _TreeBuilder(loader, str(path), environ, issues).build(node)
     if not isinstance(tree.value, dict):
         message = f"expected a mapping (key: value), got {describe_value(tree.value)}"
-        raise PlanError.at(tree.place, message, OptionCode.WRONG_TYPE)
-    return Tree(tree.value, SourceLocation(str(path), 1))
+        raise PlanError.from_location(tree.location, message, OptionCode.WRONG_TYPE)
+    return PlanNode(tree.value, SourceLocation(str(path), 1))
 
 
-def given(value: Any, field: str = "", depth: int = 0) -> Tree:
+def build_tree(value: Any, field: str = "", depth: int = 0) -> PlanNode:
     """A tree of what a program gives as a plan: mappings, lists and plain values, and a class or
     function of its own where a plan has a name. Raises PlanError."""
-    place = SourceLocation("the plan")
-    if depth > DEEPEST:
-        raise PlanError.at(place, TOO_DEEP, OptionCode.INVALID_YAML)
+    location = SourceLocation("the plan")
+    if depth > MAX_DEPTH:
+        raise PlanError.from_location(location, TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML)
     if isinstance(value, Mapping):
-        inner = {str(k): given(v, f"{field}.{k}", depth + 1) for k, v in value.items()}
-        return Tree(inner, place)
+        children = {str(k): build_tree(v, f"{field}.{k}", depth + 1) for k, v in value.items()}
+        return PlanNode(children, location)
     if isinstance(value, (list, tuple)):
-        return Tree([given(v, f"{field}.{i}", depth + 1) for i, v in enumerate(value)], place)
-    if is_beyond(value):
-        raise PlanError([ValidationIssue(place, field[1:], BEYOND, OptionCode.OUT_OF_RANGE)])
+        return PlanNode(
+            [build_tree(v, f"{field}.{i}", depth + 1) for i, v in enumerate(value)], location
+        )
+    if is_out_of_range(value):
+        raise PlanError(
+            [ValidationIssue(location, field[1:], OUT_OF_RANGE_MESSAGE, OptionCode.OUT_OF_RANGE)]
+        )
     if isinstance(value, (str, int, float, bool, NoneType)):
-        return Tree(value, place)
+        return PlanNode(value, location)
     try:
-        return Tree(name_of(value), place)
+        return PlanNode(plugin_import_path(value), location)
     except ValueError as error:
-        issue = ValidationIssue(place, field[1:], str(error), OptionCode.WRONG_TYPE)
+        issue = ValidationIssue(location, field[1:], str(error), OptionCode.WRONG_TYPE)
         raise PlanError([issue]) from None
 
 
-def is_beyond(value: Any) -> bool:
+def is_out_of_range(value: Any) -> bool:
     """Whether this is a number that nothing can be set to."""
-    return isinstance(value, (int, float)) and not abs(value) < LARGEST  # nor is .nan
+    return isinstance(value, (int, float)) and not abs(value) < MAX_NUMBER  # nor is .nan
 
 
-def override(
-    tree: Tree, change: Override, environ: Mapping[str, str], issues: list[ValidationIssue]
+def apply_override(
+    tree: PlanNode,
+    override: FieldOverride,
+    environ: Mapping[str, str],
+    issues: list[ValidationIssue],
 ) -> None:
     """Put one override into the tree, adding mappings on the way where they are missing. Variables
     are replaced from `environ`, as in the file."""
     import yaml
 
-    place = SourceLocation(change.flag)
+    location = SourceLocation(override.flag)
     try:
-        loader = yaml.SafeLoader(change.text)
+        loader = yaml.SafeLoader(override.text)
         node = loader.get_single_node()
-        value = _Builder(loader, change.flag, environ, issues, place).tree(node) if node else None
+        value = (
+            _TreeBuilder(loader, override.flag, environ, issues, location).build(node)
+            if node
+            else None
+        )
     except (yaml.YAMLError, RecursionError) as error:
-        what = getattr(error, "problem", None) or str(error)
+        detail = getattr(error, "problem", None) or str(error)
         issues.append(
             ValidationIssue(
-                place, change.field, f"not a YAML value: {what}", OptionCode.INVALID_YAML
+                location, override.field, f"not a YAML value: {detail}", OptionCode.INVALID_YAML
             )
         )
         return
-    new = Tree(None, place) if value is None else Tree(value.value, place, value.written)
-    new.record_paths(tuple(change.field.split(".")))
-    problem = _put(tree, change.field.split("."), new, place)
+    new = (
+        PlanNode(None, location)
+        if value is None
+        else PlanNode(value.value, location, value.source_text)
+    )
+    new.record_paths(tuple(override.field.split(".")))
+    problem = _set_at_path(tree, override.field.split("."), new, location)
     if problem:
-        issues.append(ValidationIssue(place, change.field, problem, OptionCode.UNKNOWN_KEY))
+        issues.append(ValidationIssue(location, override.field, problem, OptionCode.UNKNOWN_KEY))
 
 
-def _put(tree: Tree, parts: list[str], new: Tree, place: SourceLocation) -> str | None:
+def _set_at_path(
+    tree: PlanNode, parts: list[str], new: PlanNode, location: SourceLocation
+) -> str | None:
     """Walk down to the last part and set it; says what is wrong where that cannot be done."""
-    here = tree
+    node = tree
     for i, part in enumerate(parts):
-        _open_up(here, parts[:i])
-        last = i == len(parts) - 1
-        if isinstance(here.value, list):
-            if not part.isdecimal() or int(part) >= len(here.value):
-                around = ".".join(parts[:i])
-                return f"no entry {part!r} in {around}, which has {len(here.value)} (from 0)"
-            if last:
-                here.value[int(part)] = new
-            here = here.value[int(part)]
-        elif isinstance(here.value, dict):
-            if last:
-                here.value[part] = new
-            implicit = Tree(None, place, path=tuple(parts[: i + 1]), is_implicit=True)
-            here = here.value.setdefault(part, implicit)
+        _expand_shorthand(node, parts[:i])
+        is_last = i == len(parts) - 1
+        if isinstance(node.value, list):
+            if not part.isdecimal() or int(part) >= len(node.value):
+                parent_path = ".".join(parts[:i])
+                return f"no entry {part!r} in {parent_path}, which has {len(node.value)} (from 0)"
+            if is_last:
+                node.value[int(part)] = new
+            node = node.value[int(part)]
+        elif isinstance(node.value, dict):
+            if is_last:
+                node.value[part] = new
+            implicit = PlanNode(None, location, path=tuple(parts[: i + 1]), is_implicit=True)
+            node = node.value.setdefault(part, implicit)
         else:
             return (
-                f"{'.'.join(parts[:i])} is {describe_value(here.value)}, which has nothing inside"
+                f"{'.'.join(parts[:i])} is {describe_value(node.value)}, which has nothing inside"
             )
     return None
 
 
-def _open_up(here: Tree, path: list[str]) -> None:
+def _expand_shorthand(node: PlanNode, path: list[str]) -> None:
     """`system: zookeeper` is short for {name: zookeeper}; what is not there yet is a mapping, but
     the nemesis is a list."""
-    if here.value is None:
-        here.value = [] if path == ["nemesis"] else {}
-    elif isinstance(here.value, str) and path in (["system"], ["workload"]):
-        here.value = {"name": Tree(here.value, here.place, path=here.path)}
-    elif isinstance(here.value, str) and len(path) == 2 and path[0] == "nemesis":
-        here.value = {"fault": Tree(here.value, here.place, path=here.path)}
+    if node.value is None:
+        node.value = [] if path == ["nemesis"] else {}
+    elif isinstance(node.value, str) and path in (["system"], ["workload"]):
+        node.value = {"name": PlanNode(node.value, node.location, path=node.path)}
+    elif isinstance(node.value, str) and len(path) == 2 and path[0] == "nemesis":
+        node.value = {"fault": PlanNode(node.value, node.location, path=node.path)}
 
 
-def _unreadable(path: Path, message: str) -> PlanError:
-    return PlanError.at(SourceLocation(str(path)), message, OptionCode.UNREADABLE_FILE)
+def _unreadable_error(path: Path, message: str) -> PlanError:
+    return PlanError.from_location(SourceLocation(str(path)), message, OptionCode.UNREADABLE_FILE)
 
 
-def _text(path: Path) -> str:
+def _read_text(path: Path) -> str:
     try:
         if path.is_char_device():  # some never end
-            raise _unreadable(path, "is a device, not a plan")
+            raise _unreadable_error(path, "is a device, not a plan")
         with path.open(encoding="utf-8") as file:
-            text = file.read(LONGEST + 1)
-        if len(text) > LONGEST:
-            raise _unreadable(path, f"too long for a plan: over {LONGEST:,} characters")
+            text = file.read(MAX_PLAN_LENGTH + 1)
+        if len(text) > MAX_PLAN_LENGTH:
+            raise _unreadable_error(
+                path, f"too long for a plan: over {MAX_PLAN_LENGTH:,} characters"
+            )
     except FileNotFoundError:
-        raise _unreadable(path, "no such file") from None
+        raise _unreadable_error(path, "no such file") from None
     except IsADirectoryError:
-        raise _unreadable(path, "is a folder, not a plan") from None
+        raise _unreadable_error(path, "is a folder, not a plan") from None
     except OSError as error:
-        raise _unreadable(path, f"cannot be read: {error.strerror}") from None
+        raise _unreadable_error(path, f"cannot be read: {error.strerror}") from None
     except UnicodeDecodeError as error:
-        raise _unreadable(path, f"not UTF-8 text (byte {error.start})") from None
+        raise _unreadable_error(path, f"not UTF-8 text (byte {error.start})") from None
     for number, line in enumerate(text.splitlines(), 1):
         bad = next((c for c in line if not (c.isprintable() or c in "\t\ufeff")), None)
         if bad is not None:
             message = f"not a YAML file: it has the character {bad!r}"
-            raise PlanError.at(SourceLocation(str(path), number), message, OptionCode.INVALID_YAML)
+            raise PlanError.from_location(
+                SourceLocation(str(path), number), message, OptionCode.INVALID_YAML
+            )
     return text
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, path: Path) -> PlanError:
     mark = error.problem_mark or error.context_mark
-    place = SourceLocation(str(path), mark.line + 1 if mark else 0)
+    location = SourceLocation(str(path), mark.line + 1 if mark else 0)
     if error.context == "expected a single document in the stream":
-        return PlanError.at(
-            place, "a second document begins here; a plan is one document", OptionCode.INVALID_YAML
+        return PlanError.from_location(
+            location,
+            "a second document begins here; a plan is one document",
+            OptionCode.INVALID_YAML,
         )
     problem = error.problem or "it cannot be read"
     if "'\\t'" in problem:
-        return PlanError.at(
-            place, "not YAML: found a tab; YAML is indented by spaces", OptionCode.INVALID_YAML
+        return PlanError.from_location(
+            location, "not YAML: found a tab; YAML is indented by spaces", OptionCode.INVALID_YAML
         )
     context = f" ({error.context})" if error.context else ""
-    return PlanError.at(place, f"not YAML: {problem}{context}", OptionCode.INVALID_YAML)
+    return PlanError.from_location(
+        location, f"not YAML: {problem}{context}", OptionCode.INVALID_YAML
+    )
 
 
-class _Builder:
+class _TreeBuilder:
     """Turns YAML nodes into Trees, noting issues on the way."""
 
     def __init__(
@@ -352,75 +393,80 @@ class _Builder:
         source: str,
         environ: Mapping[str, str],
         issues: list[ValidationIssue],
-        place: SourceLocation | None = None,
+        location: SourceLocation | None = None,
     ) -> None:
         self.loader = loader
         self.source = source
         self.environ = environ
         self.issues = issues
-        self.fixed = place
-        self.count = 0  # values so far
-        self.around: list[int] = []  # the nodes we are inside of, since an alias may name them
+        self.fixed_location = location
+        self.value_count = 0  # values so far
+        # the nodes we are inside of, since an alias may name them
+        self.ancestor_ids: list[int] = []
 
-    def tree(self, node: yaml.Node, field: str = "", place: SourceLocation | None = None) -> Tree:
+    def build(
+        self, node: yaml.Node, field: str = "", location: SourceLocation | None = None
+    ) -> PlanNode:
         import yaml
 
-        place = place or self.place(node)
-        if id(node) in self.around:
-            return self.wrong(place, field, "refers to itself")
-        self.enter(node, place)
+        location = location or self.locate(node)
+        if id(node) in self.ancestor_ids:
+            return self.report_issue(location, field, "refers to itself")
+        self.enter(node, location)
         if isinstance(node, yaml.MappingNode):
-            result = self.mapping(node, field, place)
+            result = self.build_mapping(node, field, location)
         elif isinstance(node, yaml.SequenceNode):
-            result = self.sequence(node, field, place)
+            result = self.build_sequence(node, field, location)
         else:
             assert isinstance(node, yaml.ScalarNode)
-            result = self.scalar(node, field, place)
-        self.around.pop()
+            result = self.build_scalar(node, field, location)
+        self.ancestor_ids.pop()
         return result
 
-    def enter(self, node: yaml.Node, place: SourceLocation) -> None:
-        if len(self.around) == DEEPEST:
-            raise PlanError.at(place, TOO_DEEP, OptionCode.INVALID_YAML)
-        self.count += 1
-        if self.count > MOST_VALUES:
-            message = f"a plan of more than {MOST_VALUES:,} values (aliases?)"
-            raise PlanError.at(place, message, OptionCode.INVALID_YAML)
-        self.around.append(id(node))
+    def enter(self, node: yaml.Node, location: SourceLocation) -> None:
+        if len(self.ancestor_ids) == MAX_DEPTH:
+            raise PlanError.from_location(location, TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML)
+        self.value_count += 1
+        if self.value_count > MAX_VALUES:
+            message = f"a plan of more than {MAX_VALUES:,} values (aliases?)"
+            raise PlanError.from_location(location, message, OptionCode.INVALID_YAML)
+        self.ancestor_ids.append(id(node))
 
-    def place(self, node: yaml.Node) -> SourceLocation:
-        return self.fixed or SourceLocation(self.source, node.start_mark.line + 1)
+    def locate(self, node: yaml.Node) -> SourceLocation:
+        return self.fixed_location or SourceLocation(self.source, node.start_mark.line + 1)
 
-    def wrong(
+    def report_issue(
         self,
-        place: SourceLocation,
+        location: SourceLocation,
         field: str,
         message: str,
         code: OptionCode = OptionCode.INVALID_YAML,
-    ) -> Tree:
-        self.issues.append(ValidationIssue(place, field, message, code))
-        return Tree(None, place)
+    ) -> PlanNode:
+        self.issues.append(ValidationIssue(location, field, message, code))
+        return PlanNode(None, location)
 
-    def mapping(self, node: yaml.MappingNode, field: str, place: SourceLocation) -> Tree:
+    def build_mapping(
+        self, node: yaml.MappingNode, field: str, location: SourceLocation
+    ) -> PlanNode:
         import yaml
 
-        children: dict[str, Tree] = {}
-        for key_node, value_node in self.entries(node, field, place):
-            where = self.place(key_node)
+        children: dict[str, PlanNode] = {}
+        for key_node, value_node in self.resolve_entries(node, field, location):
+            key_location = self.locate(key_node)
             if not isinstance(key_node, yaml.ScalarNode):
-                self.wrong(where, field, "a key must be a word")
+                self.report_issue(key_location, field, "a key must be a word")
                 continue
             key = key_node.value
-            inner = f"{field}.{key}" if field else key
+            child_field = f"{field}.{key}" if field else key
             if key in children:
-                message = f"given twice, first at {children[key].place}"
-                self.wrong(where, inner, message, OptionCode.DUPLICATE_KEY)
+                message = f"given twice, first at {children[key].location}"
+                self.report_issue(key_location, child_field, message, OptionCode.DUPLICATE_KEY)
                 continue
-            children[key] = self.tree(value_node, inner, where)
-        return Tree(children, place)
+            children[key] = self.build(value_node, child_field, key_location)
+        return PlanNode(children, location)
 
-    def entries(
-        self, node: yaml.MappingNode, field: str, place: SourceLocation
+    def resolve_entries(
+        self, node: yaml.MappingNode, field: str, location: SourceLocation
     ) -> list[tuple[yaml.Node, yaml.Node]]:
         """The entries of a mapping, with those that `<<` merges in unless the mapping has its
         own."""
@@ -434,57 +480,61 @@ class _Builder:
                 continue
             sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
             for source in sources:
-                if not isinstance(source, yaml.MappingNode) or id(source) in self.around:
-                    self.wrong(place, field, "`<<` takes another mapping")
+                if not isinstance(source, yaml.MappingNode) or id(source) in self.ancestor_ids:
+                    self.report_issue(location, field, "`<<` takes another mapping")
                 else:
-                    self.enter(source, place)  # it may merge others in itself
-                    merged += self.entries(source, field, place)
-                    self.around.pop()
+                    self.enter(source, location)  # it may merge others in itself
+                    merged += self.resolve_entries(source, field, location)
+                    self.ancestor_ids.pop()
         names = {key.value for key, _ in own if isinstance(key, yaml.ScalarNode)}
         return own + [(key, value) for key, value in merged if key.value not in names]
 
-    def sequence(self, node: yaml.SequenceNode, field: str, place: SourceLocation) -> Tree:
-        children = [self.tree(child, f"{field}.{i}") for i, child in enumerate(node.value)]
-        return Tree(children, place)
+    def build_sequence(
+        self, node: yaml.SequenceNode, field: str, location: SourceLocation
+    ) -> PlanNode:
+        children = [self.build(child, f"{field}.{i}") for i, child in enumerate(node.value)]
+        return PlanNode(children, location)
 
-    def scalar(self, node: yaml.ScalarNode, field: str, place: SourceLocation) -> Tree:
+    def build_scalar(self, node: yaml.ScalarNode, field: str, location: SourceLocation) -> PlanNode:
         import yaml
 
-        text = self.expand(node.value, field, place)
-        if half := _HALF.search(text):
-            return self.wrong(place, field, f"{half[0]!r} is no character by itself")
+        text = self.expand_variables(node.value, field, location)
+        if surrogate := _SURROGATE.search(text):
+            return self.report_issue(location, field, f"{surrogate[0]!r} is no character by itself")
         has_variables = any(match[2] for match in _VARIABLE.finditer(node.value))
-        written = node.value if has_variables else ""
+        source_text = node.value if has_variables else ""
         tag = node.tag
         if text != node.value and node.style is None:
             resolve: Callable[..., str] = self.loader.resolve
             tag = resolve(yaml.ScalarNode, text, (True, False))
-        if tag == _TIMESTAMP or (tag in _NUMBERS and _ODD_NUMBER.match(text)):
-            return Tree(text, place, written)
+        if tag == _TIMESTAMP_TAG or (tag in _NUMBER_TAGS and _SEXAGESIMAL_OR_OCTAL.match(text)):
+            return PlanNode(text, location, source_text)
         try:
             value = self.loader.construct_object(yaml.ScalarNode(tag, text, node.start_mark))
         except (yaml.YAMLError, ValueError) as error:
-            return self.wrong(place, field, getattr(error, "problem", None) or str(error))
-        if is_beyond(value):
-            return self.wrong(place, field, f"{BEYOND}, got {text[:20]}", OptionCode.OUT_OF_RANGE)
-        return Tree(value, place, written)
+            return self.report_issue(location, field, getattr(error, "problem", None) or str(error))
+        if is_out_of_range(value):
+            return self.report_issue(
+                location, field, f"{OUT_OF_RANGE_MESSAGE}, got {text[:20]}", OptionCode.OUT_OF_RANGE
+            )
+        return PlanNode(value, location, source_text)
 
-    def expand(self, text: str, field: str, place: SourceLocation) -> str:
-        def value(match: re.Match[str]) -> str:
+    def expand_variables(self, text: str, field: str, location: SourceLocation) -> str:
+        def substitute(match: re.Match[str]) -> str:
             if match[1]:
                 return "${"
             name, default = match[2], match[3]
             if name not in self.environ and default is None:
                 message = f"the environment has no variable {name!r}"
-                self.wrong(place, field, message, OptionCode.UNSET_VARIABLE)
+                self.report_issue(location, field, message, OptionCode.UNSET_VARIABLE)
             if self.environ.get(name) == "...":  # as in the commands that we print
-                what = f"put its value in place of the dots in {name}=..., or leave that word out"
-                self.wrong(
-                    place,
+                hint = f"put its value in place of the dots in {name}=..., or leave that word out"
+                self.report_issue(
+                    location,
                     field,
-                    f"{what} if the variable is set already",
+                    f"{hint} if the variable is set already",
                     OptionCode.UNSET_VARIABLE,
                 )
             return self.environ.get(name, default or "")
 
-        return _VARIABLE.sub(value, text)
+        return _VARIABLE.sub(substitute, text)

@@ -8,30 +8,30 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.store.run_directory import first_picture
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.store.run_directory import find_first_plot
 
 if TYPE_CHECKING:
     from weaklink.harness.analysis.fault_intervals import FaultInterval
-    from weaklink.harness.contracts.checker import Result
+    from weaklink.harness.contracts.checker import CheckResult
     from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
-    from weaklink.harness.store.run_result import Judged
+    from weaklink.harness.store.run_result import CheckOutcome
 
 
-def draw(
-    folder: Path,
+def write_report(
+    run_dir: Path,
     plan: Plan,
     history: History,
-    results: Mapping[str, Result],
+    results: Mapping[str, CheckResult],
     *,
     system: SystemInfo,
-    judged: Mapping[str, Judged],
-    duration: float,
+    outcomes: Mapping[str, CheckOutcome],
+    duration_s: float,
     command: str,
     warning: str = "",
-    told: Sequence[RunNote] = (),
+    run_notes: Sequence[RunNote] = (),
     error: ErrorInfo | None = None,
 ) -> list[RunNote]:
     """Write report.html, timeline.svg, latency.svg, rate.svg and, for what is invalid,
@@ -39,68 +39,88 @@ def draw(
     first error's picture also as .png, with messages.svg where the run kept its messages. A run
     that did not come out as expected, or that ended in an `error`, also gets its brief.
 
-    `duration` is in seconds; `command` runs it again; `warning` is said below the verdict, and
-    `told`, what else is to be known of the run, at the end. Returns a note for each picture that
+    `duration_s` is in seconds; `command` runs it again; `warning` is said below the verdict, and
+    `run_notes`, what else is to be known of the run, at the end. Returns a note for each picture that
     could not be drawn: that never raises, and never changes a verdict.
     """
     from weaklink.harness.report import failure_report
     from weaklink.harness.report.html import anomaly_index, run_page
     from weaklink.harness.report.plots import latency, panels, rate, timeline
-    from weaklink.harness.report.warnings import Notes
-    from weaklink.harness.store.run_result import decisive
+    from weaklink.harness.report.warnings import RenderErrorLog
+    from weaklink.harness.store.run_result import primary_failures
 
-    results = {name: results[name] for name in (*decisive(judged), *results) if name in results}
-    notes = Notes()
+    results = {
+        name: results[name] for name in (*primary_failures(outcomes), *results) if name in results
+    }
+    render_errors = RenderErrorLog()
     faults: list[FaultInterval] = []
-    notes.try_("the faults", lambda: faults.extend(panels.background(history)))
-    errors = [anomaly for result in results.values() for anomaly in result.anomalies]
-    shown: list[run_page.Drawn] = []
-    draw_anomalies = partial(anomaly_index.draw, folder, history, results, faults, notes)
-    notes.try_("the anomalies", lambda: shown.extend(draw_anomalies()))
-    tell = partial(failure_report.write, folder, plan, history, results, judged, command=command)
-    notes.try_(
-        failure_report.MARKDOWN,
+    render_errors.try_render(
+        "the faults", lambda: faults.extend(panels.list_background_bands(history))
+    )
+    anomalies = [anomaly for result in results.values() for anomaly in result.anomalies]
+    rendered_anomalies: list[run_page.RenderedAnomaly] = []
+    render_anomalies = partial(
+        anomaly_index.write_anomalies, run_dir, history, results, faults, render_errors
+    )
+    render_errors.try_render("the anomalies", lambda: rendered_anomalies.extend(render_anomalies()))
+    write_failure = partial(
+        failure_report.write_failure_report,
+        run_dir,
+        plan,
+        history,
+        results,
+        outcomes,
+        command=command,
+    )
+    render_errors.try_render(
+        failure_report.MARKDOWN_FILE,
         partial(
-            tell,
+            write_failure,
             system=system,
-            picture=first_picture(folder),
-            notes=told,
+            picture=find_first_plot(run_dir),
+            notes=run_notes,
             warning=warning,
             error=error,
         ),
     )
     threads = plan.concurrency
-    pictures: dict[str, Callable[[Path], None]] = {
-        "timeline": lambda to: timeline.draw(to, history, faults, errors, concurrency=threads),
-        "latency": lambda to: latency.draw(to, history, faults),
-        "rate": lambda to: rate.draw(to, history, faults),
+    plotters: dict[str, Callable[[Path], None]] = {
+        "timeline": lambda svg_path: timeline.plot_timeline(
+            svg_path, history, faults, anomalies, concurrency=threads
+        ),
+        "latency": lambda svg_path: latency.plot_latency(svg_path, history, faults),
+        "rate": lambda svg_path: rate.plot_rate(svg_path, history, faults),
     }
-    drawn = []
-    for name, make in pictures.items():
-        path = folder / f"{name}.svg"
-        if notes.try_(path.name, partial(make, path)):
-            drawn.append((name, path))
-    text = partial(
-        run_page.write,
-        folder,
+    plot_files = []
+    for name, plot in plotters.items():
+        path = run_dir / f"{name}.svg"
+        if render_errors.try_render(path.name, partial(plot, path)):
+            plot_files.append((name, path))
+    write_page = partial(
+        run_page.write_run_page,
+        run_dir,
         plan,
         history,
         system=system,
-        judged=judged,
-        anomalies=shown,
-        figures=drawn,
-        facts=(("seed", str(plan.seed)), ("driver", system.driver), ("took", f"{duration:.1f} s")),
+        outcomes=outcomes,
+        anomalies=rendered_anomalies,
+        plots=plot_files,
+        facts=(
+            ("seed", str(plan.seed)),
+            ("driver", system.driver),
+            ("took", f"{duration_s:.1f} s"),
+        ),
         command=command,
         warning=warning,
-        notes=[*map(str, filter(None, [error, *told])), *notes.lines],
+        notes=[*map(str, filter(None, [error, *run_notes])), *render_errors.messages],
     )
-    notes.try_("report.html", text)
-    return [RunNote(NoteCode.REPORT_FAILED, line) for line in notes.lines]
+    render_errors.try_render("report.html", write_page)
+    return [RunNote(NoteCode.REPORT_FAILED, line) for line in render_errors.messages]
 
 
-def index(results: Path, program: str = "weaklink") -> Path:
+def write_results_index(results_dir: Path, executable: str = "weaklink") -> Path:
     """Write results/index.html and runs.html; returns the path of the first. The commands on it
-    begin with `program`."""
+    begin with `executable`."""
     from weaklink.harness.report.html import index_page
 
-    return index_page.write(results, program)
+    return index_page.write_index_pages(results_dir, executable)

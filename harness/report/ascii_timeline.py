@@ -8,190 +8,215 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct
 
-from weaklink.harness.contracts.checker import OTHER_VALUE, Anomaly, Fold
-from weaklink.harness.history.formatting import bare, clean, describe, listed, route, within
+from weaklink.harness.contracts.checker import OTHER_VALUE, Anomaly, FoldedChain
+from weaklink.harness.history.formatting import (
+    format_call_interval,
+    format_call_label,
+    format_route,
+    format_unquoted,
+    join_with_conjunction,
+    sanitize_line,
+)
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import INFO, OK
-from weaklink.harness.report.plots.dependency_graph import KINDS, OF_VALUES
-from weaklink.harness.report.plots.swimlanes import end_of
+from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES, VALUE_LABELED_KINDS
+from weaklink.harness.report.plots.swimlanes import get_return_time
 
-MOST = 20  # operations; of more, those that were called last
-MOST_STARTS = 6  # states that a core may begin in, which are named
+MAX_TIMELINE_OPS = 20  # operations; of more, those that were called last
+MAX_START_STATES = 6  # states that a core may begin in, which are named
 
-EARLY = "may already have taken effect"  # of an operation that overlaps the beginning of a core
-MOST_IN_TIME = 12  # edges of real time that are listed; the bars show them all
-LONGEST = 2_000  # bytes of a value in JSON
-_STEP = 4  # columns from one event to the next
-_WIDEST = 64  # columns for all of them
-_SIGNS = (("✓", "ok"), ("→", "->"), ("✗", "refused"), ("…", "..."), ("±", "+-"))
+# of an operation that overlaps the beginning of a core
+EARLY_EFFECT_NOTE = "may already have taken effect"
+MAX_REAL_TIME_EDGES = 12  # edges of real time that are listed; the bars show them all
+MAX_VALUE_BYTES = 2_000  # bytes of a value in JSON
+_COLUMNS_PER_EVENT = 4  # columns from one event to the next
+_MAX_BAR_COLUMNS = 64  # columns for all of them
+_ASCII_REPLACEMENTS = (("✓", "ok"), ("→", "->"), ("✗", "refused"), ("…", "..."), ("±", "+-"))
 
 
-class Row(Struct, frozen=True):
+class AsciiTimelineRow(Struct, frozen=True):
     """One operation: its number, who did it, what it was, and its bar."""
 
     number: int
-    who: str
-    what: str
+    client: str
+    description: str
     bar: str
     remark: str
 
 
-def lines(anomaly: Anomaly, calls: Mapping[int, Call], *, timed: bool = True) -> list[str]:
+def format_timeline(
+    anomaly: Anomaly, calls: Mapping[int, Call], *, timed: bool = True
+) -> list[str]:
     """The core as lines of text, in letters that every terminal has: a row an operation, in the
     order of their calls, with bars that show which had returned before which was called, and below
     them what forces the contradiction. No lines where none of the core is known."""
-    core = [i for i in sorted({*anomaly.core, anomaly.at}) if i in calls][-MOST:]
-    if not core:
+    op_indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls][
+        -MAX_TIMELINE_OPS:
+    ]
+    if not op_indices:
         return []
-    rows = _rows(anomaly, core, calls, timed)
-    whos = max(len(row.who) for row in rows)
-    whats = max(len(row.what) for row in rows)
-    bars = max(len(row.bar) for row in rows)
-    shown = [
-        f"{row.number:>2}  {row.who:<{whos}}  {row.what:<{whats}}  {row.bar:<{bars}}  {row.remark}"
+    rows = _build_rows(anomaly, op_indices, calls, timed)
+    client_width = max(len(row.client) for row in rows)
+    description_width = max(len(row.description) for row in rows)
+    bar_width = max(len(row.bar) for row in rows)
+    table = [
+        f"{row.number:>2}  {row.client:<{client_width}}  {row.description:<{description_width}}  {row.bar:<{bar_width}}  {row.remark}"
         for row in rows
     ]
-    numbers = {i: n for n, i in enumerate(core, 1)}
-    below = [*why_in_order(anomaly, numbers), *(_plain(note) for note in anomaly.notes)]
-    return [_head(anomaly, len(core)), *(line.rstrip() for line in shown), *below]
+    row_numbers = {i: n for n, i in enumerate(op_indices, 1)}
+    footer = [*describe_edges(anomaly, row_numbers), *(_to_ascii(note) for note in anomaly.notes)]
+    return [_format_heading(anomaly, len(op_indices)), *(line.rstrip() for line in table), *footer]
 
 
-def _head(anomaly: Anomaly, count: int) -> str:
-    several = "one operation" if count == 1 else f"{count} operations"
-    hidden = len({*anomaly.core, anomaly.at}) - count + anomaly.more
-    if hidden:
-        several = f"the last {count} of {count + hidden:,} operations"
-    folded = sum(len(fold.ops) for fold in anomaly.folded)
-    more = f" and {folded} compare-and-sets between them" if folded else ""
+def _format_heading(anomaly: Anomaly, count: int) -> str:
+    subject = "one operation" if count == 1 else f"{count} operations"
+    omitted = (
+        len({*anomaly.counterexample, anomaly.violating_op}) - count + anomaly.omitted_op_count
+    )
+    if omitted:
+        subject = f"the last {count} of {count + omitted:,} operations"
+    folded_count = sum(len(fold.ops) for fold in anomaly.folded_chains)
+    folded_text = f" and {folded_count} compare-and-sets between them" if folded_count else ""
     if anomaly.verified:
-        before = beginning(anomaly.starts)
-        itself = "by itself" if count == 1 and not folded else "by themselves"
-        how = "" if anomaly.notes else f" (judged {itself})"  # else the notes say how
-        return f"{several}{more} that no order allows{before}{how}:"
-    return f"{several}{more} that {'bears' if count == 1 and not hidden else 'bear'} on it:"
+        start_text = describe_start_states(anomaly.start_states)
+        pronoun = "by itself" if count == 1 and not folded_count else "by themselves"
+        qualifier = "" if anomaly.notes else f" (judged {pronoun})"  # else the notes say how
+        return f"{subject}{folded_text} that no order allows{start_text}{qualifier}:"
+    return f"{subject}{folded_text} that {'bears' if count == 1 and not omitted else 'bear'} on it:"
 
 
-def beginning(starts: Sequence[str]) -> str:
+def describe_start_states(start_states: Sequence[str]) -> str:
     """From where a core has no order, if that is not from the very beginning.
 
-    >>> beginning(["4", OTHER_VALUE]), beginning(["[1]"]), beginning(["1", "2", "3", "4"])
+    >>> describe_start_states(["4", OTHER_VALUE]), describe_start_states(["[1]"]), describe_start_states(["1", "2", "3", "4"])
     (', whatever there was before', ', beginning with [1]', ', beginning with 1, 2, 3 or 4')
     """
-    if not starts:
+    if not start_states:
         return ""
-    if OTHER_VALUE in starts or len(starts) > MOST_STARTS:
+    if OTHER_VALUE in start_states or len(start_states) > MAX_START_STATES:
         return ", whatever there was before"
-    return f", beginning with {listed(starts, 'or')}"
+    return f", beginning with {join_with_conjunction(start_states, 'or')}"
 
 
-def _rows(anomaly: Anomaly, core: list[int], calls: Mapping[int, Call], timed: bool) -> list[Row]:
-    ends = {i: end_of(calls[i]) for i in core}
+def _build_rows(
+    anomaly: Anomaly, op_indices: list[int], calls: Mapping[int, Call], timed: bool
+) -> list[AsciiTimelineRow]:
+    ends = {i: get_return_time(calls[i]) for i in op_indices}
     events = sorted(
-        [(calls[i].invoke.time, 0, i) for i in core]
+        [(calls[i].invoke.time, 0, i) for i in op_indices]
         + [(end, 1, i) for i, end in ends.items() if end is not None]
     )
-    step = max(1, min(_STEP, _WIDEST // max(len(events), 1)))
-    column = {(i, is_end): place * step for place, (_, is_end, i) in enumerate(events)}
-    last = len(events) * step
-    has_keys = len({repr(calls[i].invoke.key) for i in core}) > 1
+    step = max(1, min(_COLUMNS_PER_EVENT, _MAX_BAR_COLUMNS // max(len(events), 1)))
+    column = {(i, is_end): position * step for position, (_, is_end, i) in enumerate(events)}
+    last_column = len(events) * step
+    has_multiple_keys = len({repr(calls[i].invoke.key) for i in op_indices}) > 1
     rows = []
-    for number, i in enumerate(core, 1):
-        start, end = column[i, 0], column.get((i, 1), last)
-        line = "=" if i == anomaly.at else "-"
+    for number, i in enumerate(op_indices, 1):
+        start, end = column[i, 0], column.get((i, 1), last_column)
+        fill = "=" if i == anomaly.violating_op else "-"
         tip = "|" if ends[i] is not None else ">"
-        bar = " " * start + "|" + line * max(end - start - 1, 1) + tip
+        bar = " " * start + "|" + fill * max(end - start - 1, 1) + tip
         key = calls[i].invoke.key
-        of = f"key {bare(key)}: " if has_keys and key is not UNSET else ""
-        operation = _plain(of + describe(calls[i]))
-        remark = _remark(anomaly, i, calls[i], timed)
-        rows.append(Row(number, _plain(route(calls[i])), operation, bar, remark))
+        key_prefix = (
+            f"key {format_unquoted(key)}: " if has_multiple_keys and key is not UNSET else ""
+        )
+        operation = _to_ascii(key_prefix + format_call_label(calls[i]))
+        remark = _format_remark(anomaly, i, calls[i], timed)
+        rows.append(
+            AsciiTimelineRow(number, _to_ascii(format_route(calls[i])), operation, bar, remark)
+        )
     return rows
 
 
-def _remark(anomaly: Anomaly, i: int, call: Call, timed: bool) -> str:
+def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str:
     """When an operation was open, and why it is marked."""
-    marks = [within(call)] if timed else []
-    if i == anomaly.at:
-        marks.append(clean(anomaly.name) or "cannot be placed")
-    elif i in anomaly.forgotten:
-        marks.append(EARLY if anomaly.starts else "its answer does not matter")
-    return "; ".join(filter(None, marks))
+    remarks = [format_call_interval(call)] if timed else []
+    if index == anomaly.violating_op:
+        remarks.append(sanitize_line(anomaly.violation_label) or "cannot be placed")
+    elif index in anomaly.optional_ops:
+        remarks.append(EARLY_EFFECT_NOTE if anomaly.start_states else "its answer does not matter")
+    return "; ".join(filter(None, remarks))
 
 
-def why_in_order(anomaly: Anomaly, numbers: Mapping[int, int]) -> list[str]:
+def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str]:
     """The edges of the graph, one a line, between operations that have these numbers."""
-    folds = {(fold.source, fold.target): fold for fold in anomaly.folded}
+    folds = {(fold.source, fold.target): fold for fold in anomaly.folded_chains}
     lines: dict[str, None] = {}
-    in_time = sum(edge.kind == "rt" for edge in anomaly.edges)
+    real_time_count = sum(edge.kind == "rt" for edge in anomaly.edges)
     for edge in anomaly.edges:
-        if edge.kind == "rt" and in_time > MOST_IN_TIME:
+        if edge.kind == "rt" and real_time_count > MAX_REAL_TIME_EDGES:
             continue
-        if edge.source not in numbers or edge.target not in numbers:
+        if edge.source not in row_numbers or edge.target not in row_numbers:
             continue
-        words, meaning = KINDS.get(edge.kind, ("", edge.kind, ""))[1:]
-        label = edge.label if edge.kind not in OF_VALUES else ""
-        why = label or meaning or words
+        kind_name, meaning = EDGE_STYLES.get(edge.kind, ("", edge.kind, ""))[1:]
+        label = edge.label if edge.kind not in VALUE_LABELED_KINDS else ""
+        reason = label or meaning or kind_name
         fold = folds.get((edge.source, edge.target))
-        pair = f"{numbers[edge.source]:>2} before {numbers[edge.target]}"
-        lines[f"{pair} ({words}): {_plain(_chain(fold) if fold else why)}"] = None
-    if in_time > MOST_IN_TIME:
+        pair = f"{row_numbers[edge.source]:>2} before {row_numbers[edge.target]}"
+        lines[
+            f"{pair} ({kind_name}): {_to_ascii(_describe_cas_chain(fold) if fold else reason)}"
+        ] = None
+    if real_time_count > MAX_REAL_TIME_EDGES:
         lines["real time: the bars show which had returned before which was called"] = None
     return list(lines)
 
 
-def _chain(fold: Fold) -> str:
+def _describe_cas_chain(fold: FoldedChain) -> str:
     return f"a chain of {len(fold.ops)} compare-and-sets leads from one to the other"
 
 
-def _plain(text: str) -> str:
-    for sign, word in _SIGNS:
-        text = text.replace(sign, word)
-    return clean(text)
+def _to_ascii(text: str) -> str:
+    for symbol, replacement in _ASCII_REPLACEMENTS:
+        text = text.replace(symbol, replacement)
+    return sanitize_line(text)
 
 
-def summary(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, object]:
+def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, object]:
     """The anomaly as plain data, its operations in words: what `--json` prints."""
-    core = [i for i in sorted({*anomaly.core, anomaly.at}) if i in calls]
+    op_indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls]
     return {
-        "sentence": anomaly.sentence,
+        "sentence": anomaly.description,
         "kind": anomaly.kind,
         "key": anomaly.key,
-        "at": anomaly.at,
+        "at": anomaly.violating_op,
         "verified": anomaly.verified,
-        "core": [_operation(anomaly, i, calls[i]) for i in core],
+        "core": [_call_to_dict(anomaly, i, calls[i]) for i in op_indices],
         "edges": [
             {"source": e.source, "target": e.target, "kind": e.kind, "label": e.label}
             for e in anomaly.edges
         ],
         "folded": [
-            {"source": f.source, "target": f.target, "ops": list(f.ops)} for f in anomaly.folded
+            {"source": f.source, "target": f.target, "ops": list(f.ops)}
+            for f in anomaly.folded_chains
         ],
-        "starts": list(anomaly.starts),
+        "starts": list(anomaly.start_states),
         "window": list(anomaly.window),
     }
 
 
-def _operation(anomaly: Anomaly, i: int, call: Call) -> dict[str, object]:
-    done = call.completion
+def _call_to_dict(anomaly: Anomaly, index: int, call: Call) -> dict[str, object]:
+    completion = call.completion
     return {
-        "index": i,
+        "index": index,
         "process": call.invoke.process,
         "f": call.invoke.f,
-        "said": describe(call),
-        "value": _whole(call.invoke.value),
-        "type": done.type if done is not None else INFO,
-        "answer": _whole(done.value) if done is not None and done.type == OK else None,
+        "said": format_call_label(call),
+        "value": _to_json_value(call.invoke.value),
+        "type": completion.type if completion is not None else INFO,
+        "answer": _to_json_value(completion.value)
+        if completion is not None and completion.type == OK
+        else None,
         "call": call.invoke.time,
-        "return": end_of(call),
-        "forgotten": i in anomaly.forgotten,
+        "return": get_return_time(call),
+        "forgotten": index in anomaly.optional_ops,
     }
 
 
-def _whole(value: Any) -> Any:
+def _to_json_value(value: Any) -> Any:
     """The value as the history has it, or in words where that is no JSON or too long to be read."""
     try:
-        if len(msgspec.json.encode(value)) <= LONGEST:
+        if len(msgspec.json.encode(value)) <= MAX_VALUE_BYTES:
             return value
     except (TypeError, ValueError):
         pass
-    return bare(value, 200)
+    return format_unquoted(value, 200)

@@ -12,18 +12,22 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import events
+from weaklink.harness.analysis.fault_intervals import nemesis_events
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import Anomaly, Verdict
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.contracts.nemesis import kind_of
-from weaklink.harness.history.formatting import several
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
-from weaklink.harness.report.warnings import INVARIANTS, SAID, one_sided
-from weaklink.harness.store.causal_trace import Trail
-from weaklink.harness.store.run_result import OF_THE_END, Judged
+from weaklink.harness.report.warnings import (
+    INVARIANTS_CHECK,
+    NODE_REPORT_CHECKS,
+    warn_uniform_failures,
+)
+from weaklink.harness.store.causal_trace import CausalTrace
+from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, CheckOutcome
 
 SYSTEM, PLAN, HARNESS, MACHINE = "system", "plan", "harness", "machine"
 
@@ -45,7 +49,7 @@ _EXHAUSTION_IN_OUTPUT = re.compile(
     re.IGNORECASE,
 )
 # Faults that many correct systems do not promise to survive.
-_HARSH = {
+_SEVERE_FAULTS = {
     "bump-clock": "moves clocks",
     "strobe-clock": "moves clocks",
     "corrupt": "damages files",
@@ -54,7 +58,7 @@ _HARSH = {
 }
 
 
-class Blame(Struct, frozen=True):
+class FailureAttribution(Struct, frozen=True):
     """`who` is system, plan, harness or machine. It is a judgement by a few rules, not a proof."""
 
     who: str
@@ -74,140 +78,187 @@ def _is_resource_exhaustion(code: str, fields: Mapping[str, Any]) -> bool:
     )
 
 
-def _lacked_resources(judged: Judged) -> bool:
-    return any(_is_resource_exhaustion(f.code, f.identity | f.details) for f in judged.findings)
+def _has_resource_exhaustion(outcome: CheckOutcome) -> bool:
+    return any(_is_resource_exhaustion(f.code, f.identity | f.details) for f in outcome.findings)
 
 
-def for_error(error: ErrorInfo) -> Blame:
+def attribute_error(error: ErrorInfo) -> FailureAttribution:
     """Attribute an error that prevented a run from finishing."""
     if _is_resource_exhaustion(error.code, error.fields):
-        return Blame(MACHINE, "The machine ran out of something that the run needs.")
+        return FailureAttribution(MACHINE, "The machine ran out of something that the run needs.")
     if error.code == ErrorCode.UNCLASSIFIED:
-        return Blame(HARNESS, "An earlier version saved this error without a code. Replay the run.")
+        return FailureAttribution(
+            HARNESS, "An earlier version saved this error without a code. Replay the run."
+        )
     if error.code == ErrorCode.USER_CODE_ERROR:
-        return Blame(SYSTEM, "Your own code raised an error. The traceback is in weaklink.log.")
+        return FailureAttribution(
+            SYSTEM, "Your own code raised an error. The traceback is in weaklink.log."
+        )
     if error.code == ErrorCode.INVALID_RETURN_VALUE:
-        return Blame(SYSTEM, "A method of your adapter returned a value of the wrong type.")
+        return FailureAttribution(
+            SYSTEM, "A method of your adapter returned a value of the wrong type."
+        )
     if error.code == ErrorCode.INTERNAL_ERROR:
-        return Blame(HARNESS, "Weaklink raised an error. Please report it, with weaklink.log.")
-    return Blame(
+        return FailureAttribution(
+            HARNESS, "Weaklink raised an error. Please report it, with weaklink.log."
+        )
+    return FailureAttribution(
         PLAN,
         "The nodes did not start, or did not answer as the plan says they do. Check its commands, "
         "ports and requests. If they are right, look at the system's logs.",
     )
 
 
-def for_verdict(
-    name: str, judged: Judged, anomaly: Anomaly | None, history: History, notes: Sequence[RunNote]
-) -> Blame:
-    """Attribute the unexpected verdict of the check `name`."""
-    if judged.verdict == Verdict.VALID:
-        return Blame(
+def attribute_verdict(
+    check_name: str,
+    outcome: CheckOutcome,
+    anomaly: Anomaly | None,
+    history: History,
+    notes: Sequence[RunNote],
+) -> FailureAttribution:
+    """Attribute the unexpected verdict of the check `check_name`."""
+    if outcome.verdict == Verdict.VALID:
+        return FailureAttribution(
             PLAN,
             "The plan expects a failure that did not happen. Either the bug is fixed, or this run "
             "did not provoke it. Try more seeds, or take `expect` out of the plan.",
         )
-    if judged.verdict == Verdict.UNKNOWN:
-        return _for_unknown(name, judged)
+    if outcome.verdict == Verdict.UNKNOWN:
+        return _attribute_unknown(check_name, outcome)
     note_codes = {note.code for note in notes}
     if NoteCode.UNCONFIRMED_VIOLATION in note_codes or (
         anomaly is not None and anomaly.verified is False
     ):
-        return Blame(HARNESS, "Two of Weaklink's own checks disagree. Please report it.")
-    kinds = {event.f for event in events(history) if event.state == "installed"}
-    if name == "node-crashes" and _lacked_resources(judged) and "fill-disk" not in kinds:
-        return Blame(MACHINE, "A node lacked something that no fault had taken away.")
-    if name in OF_THE_END and NoteCode.CONTROLLER_STALLED in note_codes:
-        return Blame(MACHINE, "This check depends on timing, and the machine stalled in the run.")
-    odd = [note for note in one_sided(history) if note.code != NoteCode.NODE_ALWAYS_FAILED]
-    if odd and name not in (INVARIANTS, "node-crashes") and not kinds:
-        return Blame(PLAN, f"Clients may be asking the wrong way, even without faults: {odd[0]}")
-    why = _against_system(name, judged, anomaly)
-    if harsh := sorted({_HARSH[f] for f in kinds if f in _HARSH}):
-        why += f" The plan {' and '.join(harsh)}: check that the system promises to survive that."
-    return Blame(SYSTEM, why)
+        return FailureAttribution(
+            HARNESS, "Two of Weaklink's own checks disagree. Please report it."
+        )
+    applied_faults = {event.f for event in nemesis_events(history) if event.state == "installed"}
+    if (
+        check_name == "node-crashes"
+        and _has_resource_exhaustion(outcome)
+        and "fill-disk" not in applied_faults
+    ):
+        return FailureAttribution(MACHINE, "A node lacked something that no fault had taken away.")
+    if check_name in END_OF_RUN_CHECKS and NoteCode.CONTROLLER_STALLED in note_codes:
+        return FailureAttribution(
+            MACHINE, "This check depends on timing, and the machine stalled in the run."
+        )
+    misuse_notes = [
+        note for note in warn_uniform_failures(history) if note.code != NoteCode.NODE_ALWAYS_FAILED
+    ]
+    if misuse_notes and check_name not in (INVARIANTS_CHECK, "node-crashes") and not applied_faults:
+        return FailureAttribution(
+            PLAN, f"Clients may be asking the wrong way, even without faults: {misuse_notes[0]}"
+        )
+    reason = _explain_system_failure(check_name, outcome, anomaly)
+    if severe_faults := sorted({_SEVERE_FAULTS[f] for f in applied_faults if f in _SEVERE_FAULTS}):
+        reason += f" The plan {' and '.join(severe_faults)}: check that the system promises to survive that."
+    return FailureAttribution(SYSTEM, reason)
 
 
-def _for_unknown(name: str, judged: Judged) -> Blame:
-    if judged.has_code(Code.CHECKER_CRASHED):
-        return Blame(HARNESS, "A checker crashed. Please report it, unless it is your own.")
-    peers_down = any(finding.details.get("peers_down") for finding in judged.findings)
-    if _lacked_resources(judged) or (name == "node-crashes" and not peers_down):
-        return Blame(MACHINE, "Something outside the system disturbed the run. Run it again.")
-    if judged.has_code(Code.TIME_LIMIT, Code.MEMORY_LIMIT):
-        return Blame(
+def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribution:
+    if outcome.has_code(FindingCode.CHECKER_CRASHED):
+        return FailureAttribution(
+            HARNESS, "A checker crashed. Please report it, unless it is your own."
+        )
+    peers_down = any(finding.details.get("peers_down") for finding in outcome.findings)
+    if _has_resource_exhaustion(outcome) or (check_name == "node-crashes" and not peers_down):
+        return FailureAttribution(
+            MACHINE, "Something outside the system disturbed the run. Run it again."
+        )
+    if outcome.has_code(FindingCode.TIME_LIMIT, FindingCode.MEMORY_LIMIT):
+        return FailureAttribution(
             MACHINE,
             "The check ran out of time or memory. Give `weaklink check` a longer `--time-limit`, "
             "or use fewer clients for each key.",
         )
-    if name == "faults-applied":
-        return Blame(PLAN, "A fault had no effect, so the run did not test what the plan says.")
-    if name == "convergence":
-        return Blame(PLAN, "The nodes may only need more time at the end: raise `recovery_time`.")
-    return Blame(PLAN, "The run saw too little for a verdict. Nothing wrong was found.")
+    if check_name == "faults-applied":
+        return FailureAttribution(
+            PLAN, "A fault had no effect, so the run did not test what the plan says."
+        )
+    if check_name == "convergence":
+        return FailureAttribution(
+            PLAN, "The nodes may only need more time at the end: raise `recovery_time`."
+        )
+    return FailureAttribution(
+        PLAN, "The run saw too little for a verdict. Nothing wrong was found."
+    )
 
 
-def _against_system(name: str, judged: Judged, anomaly: Anomaly | None) -> str:
-    if name == INVARIANTS:
+def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Anomaly | None) -> str:
+    if check_name == INVARIANTS_CHECK:
         return "This was seen inside the nodes, so it does not depend on what clients saw."
-    if name == "node-crashes":
+    if check_name == "node-crashes":
         return "A node failed by itself. No fault accounts for it."
-    if name == "availability":
+    if check_name == "availability":
         return "Clients were not served when the plan says that they must be."
-    if name == "convergence":
+    if check_name == "convergence":
         return "The faults were over, and nodes still held different data."
-    if judged.is_property:
+    if outcome.is_property:
         return "The system's answers break the promise, unless the plan asks the wrong question."
     if anomaly is not None:
         return "The answers that clients got contradict each other. No fault excuses that."
-    if name in SAID:
+    if check_name in NODE_REPORT_CHECKS:
         return "The nodes said so themselves."
-    return f'The check "{name}" judges what the system itself did.'
+    return f'The check "{check_name}" judges what the system itself did.'
 
 
-def ruled_out(
-    judged: Mapping[str, Judged],
+def find_ruled_out_causes(
+    outcomes: Mapping[str, CheckOutcome],
     anomaly: Anomaly | None,
     history: History,
-    trail: Trail | None,
+    trace: CausalTrace | None,
     notes: Sequence[RunNote],
     *,
     is_simulated: bool,
 ) -> Iterator[str]:
     """Other explanations that this run has evidence against, each with that evidence."""
-    verdicts = {name: one.verdict for name, one in judged.items()}
-    begun = [e for e in events(history) if (kind := kind_of(e.f)) and e.f in kind.starts]
-    if not begun:
-        yield from ["A fault: none was injected."] if judged else []
-    elif anomaly is not None and anomaly.verified and anomaly.window[1] < begun[0].asked:
+    verdicts = {name: outcome.verdict for name, outcome in outcomes.items()}
+    fault_starts = [
+        e
+        for e in nemesis_events(history)
+        if (kind := find_fault_kind(e.f)) and e.f in kind.start_ops
+    ]
+    if not fault_starts:
+        yield from ["A fault: none was injected."] if outcomes else []
+    elif (
+        anomaly is not None and anomaly.verified and anomaly.window[1] < fault_starts[0].invoked_at
+    ):
         yield "A fault: none had begun yet."
     elif verdicts.get("faults-applied") == Verdict.VALID and all(
-        e.state == "installed" for e in begun
+        e.state == "installed" for e in fault_starts
     ):
-        yield f"Faults that did not happen: all were confirmed ({several(len(begun), 'fault')})."
-    if anomaly is not None and history.timed and history.in_order:
+        yield f"Faults that did not happen: all were confirmed ({pluralize(len(fault_starts), 'fault')})."
+    if anomaly is not None and history.is_timed and history.is_time_ordered:
         yield "Clients' clocks: one clock timed all operations, and no fault moves that clock."
     if anomaly is not None and anomaly.verified:
         yield "A mistake of the search: checked again on their own, these operations still fail."
     if verdicts.get("node-crashes") == Verdict.VALID:
         yield "A crash: no node ended by itself."
-    is_sound = not any(one.has_code(Code.CHECKER_CRASHED) for one in judged.values())
-    is_sound = (
-        is_sound
+    is_harness_healthy = not any(
+        outcome.has_code(FindingCode.CHECKER_CRASHED) for outcome in outcomes.values()
+    )
+    is_harness_healthy = (
+        is_harness_healthy
         and verdicts.get("node-crashes") != Verdict.UNKNOWN
         and Verdict.INVALID in verdicts.values()
     )
-    doubts = (NoteCode.CONTROLLER_STALLED, NoteCode.UNCONFIRMED_VIOLATION)
-    if is_sound and not any(note.code in doubts for note in notes):
+    suspicious_codes = (NoteCode.CONTROLLER_STALLED, NoteCode.UNCONFIRMED_VIOLATION)
+    if is_harness_healthy and not any(note.code in suspicious_codes for note in notes):
         stall = "time was simulated" if is_simulated else "the controller never stalled"
         yield f"Trouble in the harness: no checker crashed, and {stall}."
-    if trail is not None:
+    if trace is not None:
         yield "Chance: a second run with the same seed did the same, up to the failure."
-    held = [
-        n
-        for n, v in verdicts.items()
-        if v == Verdict.VALID and n not in ("faults-applied", "node-crashes", "stats")
+    passed_checks = [
+        check_name
+        for check_name, verdict in verdicts.items()
+        if verdict == Verdict.VALID
+        and check_name not in ("faults-applied", "node-crashes", "stats")
     ]
-    if held:
-        until = " until the run was stopped" if verdicts.get(INVARIANTS) == Verdict.INVALID else ""
-        yield f"Other failures: these checks passed{until}: {', '.join(held)}."
+    if passed_checks:
+        until = (
+            " until the run was stopped"
+            if verdicts.get(INVARIANTS_CHECK) == Verdict.INVALID
+            else ""
+        )
+        yield f"Other failures: these checks passed{until}: {', '.join(passed_checks)}."

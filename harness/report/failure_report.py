@@ -1,6 +1,6 @@
 """A failure's brief: all that it takes to mend it, in one short file.
 
-One `Brief` is written three times: brief.json for programs, brief.md for people, issues and
+One `FailureReport` is written three times: brief.json for programs, brief.md for people, issues and
 language models, and brief.html, which is that Markdown as a page.
 """
 
@@ -17,58 +17,74 @@ from msgspec import UNSET, Meta, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.fault_intervals import (
-    OUT,
-    Event,
+    NODE_STATUS_BY_FAULT,
     FaultInterval,
-    events,
-    intervals,
-    taken_out,
+    NemesisEvent,
+    find_fault_intervals,
+    nemesis_events,
+    unavailable_nodes,
 )
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.notes import RunNote
-from weaklink.harness.contracts.checker import Anomaly, Result, Verdict, quoted
+from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict, format_log_excerpts
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.contracts.nemesis import kind_of
+from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import (
-    at_time,
-    bare,
-    clean,
-    describe,
-    several,
-    show_error,
-    visible,
-    within,
+    format_call_interval,
+    format_call_label,
+    format_op_error,
+    format_time,
+    format_unquoted,
+    pluralize,
+    sanitize_line,
+    strip_control_chars,
 )
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK, WATCH
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report import attribution as blame
-from weaklink.harness.report.ascii_timeline import why_in_order
-from weaklink.harness.report.attribution import Blame
-from weaklink.harness.report.html.run_page import environment, proof, style
-from weaklink.harness.report.markdown import as_block, as_code, as_text
-from weaklink.harness.report.plots.swimlanes import core_of, index_calls, seen_in
-from weaklink.harness.report.warnings import INVARIANTS, planted
-from weaklink.harness.store.causal_trace import Step, load_trail
-from weaklink.harness.store.node_logs import LogLine, log_lines
-from weaklink.harness.store.run_directory import BRIEF, SHRUNK, decoded, write_json, write_whole
-from weaklink.harness.store.run_result import Judged, decisive, headline, unfinished
+from weaklink.harness.report.ascii_timeline import describe_edges
+from weaklink.harness.report.attribution import FailureAttribution
+from weaklink.harness.report.html.run_page import create_jinja_env, format_evidence, read_stylesheet
+from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
+from weaklink.harness.report.plots.swimlanes import (
+    find_related_observations,
+    index_calls,
+    select_counterexample_ops,
+)
+from weaklink.harness.report.warnings import INVARIANTS_CHECK, describe_seeded_bugs
+from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
+from weaklink.harness.store.node_logs import LogLine, read_all_logs
+from weaklink.harness.store.run_directory import (
+    FAILURE_REPORT_FILE,
+    SHRUNK_PLAN_FILE,
+    safe_read_json,
+    write_atomic,
+    write_json,
+)
+from weaklink.harness.store.run_result import (
+    CheckOutcome,
+    format_error_headline,
+    format_headline,
+    primary_failures,
+)
 
 if TYPE_CHECKING:
     from jinja2 import Template
 
-MARKDOWN, JSON, PAGE = BRIEF, "brief.json", "brief.html"
-SHRINKING = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
+MARKDOWN_FILE, JSON_FILE, HTML_FILE = FAILURE_REPORT_FILE, "brief.json", "brief.html"
+SHRINK_SUMMARY_FILE = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
 
-OPERATIONS, FAULTS, ERRORS, NOTES = 12, 8, 6, 8  # at most, of each
-BEFORE, AFTER, EACH = 18, 6, 8  # log lines around the failure, and of one node before it
-WIDE, LONG = 240, 3_000  # characters of a log line or value, and of a cause
+MAX_OPERATIONS, MAX_FAULTS, MAX_ERRORS, MAX_NOTES = 12, 8, 6, 8  # at most, of each
+# log lines around the failure, and of one node before it
+MAX_LOG_LINES_BEFORE, MAX_LOG_LINES_AFTER, MAX_LOG_LINES_PER_NODE = (18, 6, 8)
+MAX_LINE_CHARS, MAX_DETAILS_CHARS = 240, 3_000  # characters of a log line or value, and of a cause
 
 
-class NodeState(Struct, frozen=True):
+class ReportedNodeState(Struct, frozen=True):
     """What a node last said it is ("" and None if nothing), and the faults that hit it."""
 
     node: str
@@ -77,15 +93,15 @@ class NodeState(Struct, frozen=True):
     faults: tuple[str, ...]
 
 
-class Moment(Struct, frozen=True):
+class ReportedClusterState(Struct, frozen=True):
     """All nodes at a time (ns), and the faults in force then."""
 
     time: Nanos
-    nodes: tuple[NodeState, ...]
+    nodes: tuple[ReportedNodeState, ...]
     faults: tuple[str, ...]
 
 
-class Operation(Struct, frozen=True):
+class ReportedOperation(Struct, frozen=True):
     """One of the contradicting operations. `index` is its place in history.jsonl, `position` where
     the system put it in its own order. `wrong` says what is wrong with it, of the one that cannot
     be placed. `moment` is that of its answer."""
@@ -99,10 +115,10 @@ class Operation(Struct, frozen=True):
     when: str
     position: str
     wrong: str
-    moment: Moment
+    moment: ReportedClusterState
 
 
-class Fault(Struct, frozen=True):
+class ReportedFault(Struct, frozen=True):
     """A fault from `start` to `end` (ns; None if it lasted), with what the driver counted."""
 
     what: str
@@ -111,7 +127,7 @@ class Fault(Struct, frozen=True):
     proof: str
 
 
-class Shrinking(Struct, frozen=True):
+class ShrinkSummary(Struct, frozen=True):
     """How a run's plan was made smaller: the `gain` in a sentence, what was `removed`, and the
     names of the `first` run's folder and of the `smallest` plan's, which lie side by side."""
 
@@ -121,7 +137,7 @@ class Shrinking(Struct, frozen=True):
     smallest: Annotated[str, Meta(pattern=r"^[\w.+-]*$")]
 
 
-class Brief(Struct, frozen=True):
+class FailureReport(Struct, frozen=True):
     """What failed and why. docs/reference/brief.md describes the fields."""
 
     headline: str
@@ -129,130 +145,145 @@ class Brief(Struct, frozen=True):
     details: str
     run: str
     driver: DriverKind
-    blame: Blame
+    blame: FailureAttribution
     command: str
     plan: str
-    shrinking: Shrinking | None = None
+    shrinking: ShrinkSummary | None = None
     picture: str = ""
     also: tuple[str, ...] = ()
-    operations: tuple[Operation, ...] = ()
+    operations: tuple[ReportedOperation, ...] = ()
     contradiction: tuple[str, ...] = ()
-    moment: Moment | None = None
+    moment: ReportedClusterState | None = None
     errors: tuple[str, ...] = ()
-    faults: tuple[Fault, ...] = ()
+    faults: tuple[ReportedFault, ...] = ()
     earlier_faults: int = 0
-    steps: tuple[Step, ...] = ()
+    steps: tuple[TraceStep, ...] = ()
     logs: tuple[LogLine, ...] = ()
     ruled_out: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     error: ErrorInfo | None = None
 
 
-def write(
-    folder: Path,
+def write_failure_report(
+    run_dir: Path,
     plan: Plan,
     history: History,
-    results: Mapping[str, Result],
-    judged: Mapping[str, Judged],
+    results: Mapping[str, CheckResult],
+    outcomes: Mapping[str, CheckOutcome],
     *,
     system: SystemInfo,
     command: str,
-    picture: Path | None = None,
+    plot_path: Path | None = None,
     notes: Sequence[RunNote] = (),
     warning: str = "",
     error: ErrorInfo | None = None,
 ) -> None:
     """Write the brief of a run that did not come out as expected, or that ended in an
-    `error`; remove an old one otherwise. `picture` is the SVG of its first error."""
-    wrong = {} if error else decisive(judged)
-    if not wrong and not error:
-        for name in (MARKDOWN, JSON, PAGE):
-            (folder / name).unlink(missing_ok=True)
+    `error`; remove an old one otherwise. `plot_path` is the SVG of its first error."""
+    failures = {} if error else primary_failures(outcomes)
+    if not failures and not error:
+        for name in (MARKDOWN_FILE, JSON_FILE, HTML_FILE):
+            (run_dir / name).unlink(missing_ok=True)
         return
-    check = next(iter(wrong), "")
-    found = results[check].anomalies if check in results else ()
-    anomaly = found[0] if found and wrong[check].verdict == Verdict.INVALID else None
-    details = str(error) if error else (anomaly.sentence if anomaly else wrong[check].cause or "")
-    quotes = wrong[check].quotes if wrong else ()
-    findings = wrong[check].findings if wrong else ()
-    details = "\n".join([details, *quoted(quotes, details)])
-    calls = index_calls(history, {*anomaly.core, anomaly.at}) if anomaly else {}
-    time = quotes[0].time if quotes else _time_of(anomaly, calls, findings, history)
-    faults, trail = intervals(history), load_trail(folder)
-    before, done = [fault for fault in faults if fault.start <= time], events(history)
-    facts = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
+    check = next(iter(failures), "")
+    anomalies = results[check].anomalies if check in results else ()
+    anomaly = anomalies[0] if anomalies and failures[check].verdict == Verdict.INVALID else None
+    details = (
+        str(error) if error else (anomaly.description if anomaly else failures[check].cause or "")
+    )
+    excerpts = failures[check].quotes if failures else ()
+    findings = failures[check].findings if failures else ()
+    details = "\n".join([details, *format_log_excerpts(excerpts, details)])
+    calls = index_calls(history, {*anomaly.counterexample, anomaly.violating_op}) if anomaly else {}
+    failure_time = (
+        excerpts[0].time if excerpts else _find_failure_time(anomaly, calls, findings, history)
+    )
+    faults, trace = find_fault_intervals(history), load_causal_trace(run_dir)
+    prior_faults, fault_events = (
+        [fault for fault in faults if fault.start <= failure_time],
+        nemesis_events(history),
+    )
+    run_description = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
     remarks = [*filter(None, [warning]), *map(str, notes)]
-    brief = Brief(
-        headline=unfinished(error) if error else headline(judged),
+    report = FailureReport(
+        headline=format_error_headline(error) if error else format_headline(outcomes),
         check=check,
-        details=visible(details[:LONG]),
-        run=f"{facts}, {len(history.calls):,} operations",
+        details=strip_control_chars(details[:MAX_DETAILS_CHARS]),
+        run=f"{run_description}, {len(history.calls):,} operations",
         driver=system.driver,
-        blame=blame.for_error(error)
+        blame=blame.attribute_error(error)
         if error
-        else blame.for_verdict(check, wrong[check], anomaly, history, notes),
-        command=command or shlex.join(["weaklink", "replay", str(folder)]),
-        plan=dump_plan(plan, is_short=True),
-        picture=picture.with_suffix(".png").relative_to(folder).as_posix() if picture else "",
-        also=_also(check, wrong),
-        operations=_operations(anomaly, calls, history, faults) if anomaly else (),
-        contradiction=_contradiction(anomaly, calls, history) if anomaly else (),
-        moment=None if anomaly else _moment(history, faults, time, time),
-        errors=() if anomaly or check == INVARIANTS else _errors(history),
-        faults=tuple(_fault(fault, done) for fault in before[-FAULTS:]),
-        earlier_faults=max(len(before) - FAULTS, 0),
-        steps=trail.steps if trail and (anomaly or check == INVARIANTS) else (),
-        logs=_around(log_lines(folder), time),
+        else blame.attribute_verdict(check, failures[check], anomaly, history, notes),
+        command=command or shlex.join(["weaklink", "replay", str(run_dir)]),
+        plan=dump_plan(plan, compact=True),
+        picture=plot_path.with_suffix(".png").relative_to(run_dir).as_posix() if plot_path else "",
+        also=_describe_other_failures(check, failures),
+        operations=_describe_operations(anomaly, calls, history, faults) if anomaly else (),
+        contradiction=_describe_conflict(anomaly, calls, history) if anomaly else (),
+        moment=None
+        if anomaly
+        else _build_cluster_state(history, faults, failure_time, failure_time),
+        errors=() if anomaly or check == INVARIANTS_CHECK else _summarize_errors(history),
+        faults=tuple(_describe_fault(fault, fault_events) for fault in prior_faults[-MAX_FAULTS:]),
+        earlier_faults=max(len(prior_faults) - MAX_FAULTS, 0),
+        steps=trace.steps if trace and (anomaly or check == INVARIANTS_CHECK) else (),
+        logs=_select_log_lines(read_all_logs(run_dir), failure_time),
         ruled_out=tuple(
-            blame.ruled_out(
-                judged if wrong else {},
+            blame.find_ruled_out_causes(
+                outcomes if failures else {},
                 anomaly,
                 history,
-                trail,
+                trace,
                 notes,
                 is_simulated=plan.driver.deterministic,
             )
         ),
         notes=(
-            *planted(plan, system, judged),
-            *(clean(line)[:LONG] for line in remarks[:NOTES]),
+            *describe_seeded_bugs(plan, system, outcomes),
+            *(sanitize_line(line)[:MAX_DETAILS_CHARS] for line in remarks[:MAX_NOTES]),
         ),
         error=error,
     )
-    _save(folder, brief)
+    _save_report(run_dir, report)
 
 
-def tell_shrinking(folder: Path, shrinking: Shrinking) -> None:
+def save_shrink_summary(run_dir: Path, shrink_summary: ShrinkSummary) -> None:
     """Keep what shrinking did in a run's folder, and add it to the brief there, if there is one.
     Raises UserError and OSError."""
-    write_json(folder / SHRINKING, shrinking)
-    if (folder / JSON).exists():
-        _save(folder, decoded(folder / JSON, Brief))
+    write_json(run_dir / SHRINK_SUMMARY_FILE, shrink_summary)
+    if (run_dir / JSON_FILE).exists():
+        _save_report(run_dir, safe_read_json(run_dir / JSON_FILE, FailureReport))
 
 
-def standing_alone(folder: Path) -> str:
+def render_standalone_markdown(run_dir: Path) -> str:
     """A run's brief as Markdown that links to no file, as an issue needs it. Raises UserError."""
-    return _markdown(folder, replace(decoded(folder / JSON, Brief), picture=""), "")
+    return _render_markdown(
+        run_dir, replace(safe_read_json(run_dir / JSON_FILE, FailureReport), picture=""), ""
+    )
 
 
-def _save(folder: Path, brief: Brief) -> None:
+def _save_report(run_dir: Path, report: FailureReport) -> None:
     from markdown_it import MarkdownIt
     from markupsafe import Markup
 
-    if (folder / SHRINKING).exists():
-        brief = replace(brief, shrinking=decoded(folder / SHRINKING, Shrinking))
-    write_json(folder / JSON, brief)
-    write_whole(folder / MARKDOWN, _markdown(folder, brief, MARKDOWN))
-    body = MarkdownIt("commonmark", {"html": False}).render(_markdown(folder, brief, PAGE))
-    page = environment().get_template("failure.html.j2")
-    text = page.render(title=brief.headline, style=Markup(style()), body=Markup(body))
-    write_whole(folder / PAGE, text)
+    if (run_dir / SHRINK_SUMMARY_FILE).exists():
+        report = replace(
+            report, shrinking=safe_read_json(run_dir / SHRINK_SUMMARY_FILE, ShrinkSummary)
+        )
+    write_json(run_dir / JSON_FILE, report)
+    write_atomic(run_dir / MARKDOWN_FILE, _render_markdown(run_dir, report, MARKDOWN_FILE))
+    body = MarkdownIt("commonmark", {"html": False}).render(
+        _render_markdown(run_dir, report, HTML_FILE)
+    )
+    page = create_jinja_env().get_template("failure.html.j2")
+    text = page.render(title=report.headline, style=Markup(read_stylesheet()), body=Markup(body))
+    write_atomic(run_dir / HTML_FILE, text)
 
 
 # What is in it
 
 
-def _time_of(
+def _find_failure_time(
     anomaly: Anomaly | None,
     calls: Mapping[int, Call],
     findings: Sequence[Finding],
@@ -260,77 +291,102 @@ def _time_of(
 ) -> Nanos:
     """Return when the failure became visible, or the end of the history if that is not known."""
     times = [
-        time for first in findings[:1] if isinstance(time := first.details.get("time_ns"), int)
+        time for finding in findings[:1] if isinstance(time := finding.details.get("time_ns"), int)
     ]
-    if anomaly is not None and anomaly.at in calls:
-        times += [calls[anomaly.at].end, anomaly.until or 0]
-    return max(times, default=history.end)
+    if anomaly is not None and anomaly.violating_op in calls:
+        times += [calls[anomaly.violating_op].end_time, anomaly.plot_until or 0]
+    return max(times, default=history.end_time)
 
 
-def _also(check: str, wrong: Mapping[str, Judged]) -> tuple[str, ...]:
+def _describe_other_failures(check: str, failures: Mapping[str, CheckOutcome]) -> tuple[str, ...]:
     """What else went wrong."""
-    also = [
-        f"{name}: {clean(one.cause or one.verdict)[: 2 * WIDE]}"
-        for name, one in wrong.items()
+    lines = [
+        f"{name}: {sanitize_line(outcome.cause or outcome.verdict)[: 2 * MAX_LINE_CHARS]}"
+        for name, outcome in failures.items()
         if name != check
     ]
-    more = wrong[check].anomalies[1:] if wrong else ()
-    if more:
-        also.insert(0, f"{check}: {len(more):,} more. The next: {clean(more[0])[: 2 * WIDE]}")
-    return tuple(also)
+    other_anomalies = failures[check].anomalies[1:] if failures else ()
+    if other_anomalies:
+        lines.insert(
+            0,
+            f"{check}: {len(other_anomalies):,} more. The next: {sanitize_line(other_anomalies[0])[: 2 * MAX_LINE_CHARS]}",
+        )
+    return tuple(lines)
 
 
-def _operations(
+def _describe_operations(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History, faults: Sequence[FaultInterval]
-) -> tuple[Operation, ...]:
-    places, told = dict(anomaly.places), []
-    wrong = clean(anomaly.name) or "cannot be placed"
-    for i in core_of(anomaly, calls, OPERATIONS):
+) -> tuple[ReportedOperation, ...]:
+    positions, operations = dict(anomaly.position_labels), []
+    violation = sanitize_line(anomaly.violation_label) or "cannot be placed"
+    for i in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
         call = calls[i]
         position = call.completion.position if call.completion else UNSET
-        told.append(
-            Operation(
+        operations.append(
+            ReportedOperation(
                 index=i,
                 process=call.invoke.process,
                 node=call.served_by,
-                key="" if call.invoke.key is UNSET else bare(call.invoke.key),
-                what=_in_full(call),
+                key="" if call.invoke.key is UNSET else format_unquoted(call.invoke.key),
+                what=_describe_call_in_full(call),
                 outcome=call.outcome,
-                when=within(call),
-                position=places.get(i) or ("" if position in (UNSET, None) else _at(position)),
-                wrong=wrong if i in (anomaly.at, *anomaly.alike) else "",
-                moment=_moment(history, faults, call.invoke.time, call.end),
+                when=format_call_interval(call),
+                position=positions.get(i)
+                or ("" if position in (UNSET, None) else _format_position(position)),
+                wrong=violation if i in (anomaly.violating_op, *anomaly.similar_ops) else "",
+                moment=_build_cluster_state(history, faults, call.invoke.time, call.end_time),
             )
         )
-    return tuple(told)
+    return tuple(operations)
 
 
-def _at(position: Any) -> str:
-    return f"position {bare(position)}"
+def _format_position(position: Any) -> str:
+    return f"position {format_unquoted(position)}"
 
 
-def _in_full(call: Call) -> str:
+def _describe_call_in_full(call: Call) -> str:
     """An operation with room for its values; with its whole error, too, if its label is cut."""
-    full = describe(call, WIDE // 2, OPERATIONS)
-    has_more = call.last.error is not UNSET and (full != describe(call) or full.endswith("..."))
-    return f"{full} {bare(call.last.error, WIDE)}" if has_more else full
+    description = format_call_label(call, MAX_LINE_CHARS // 2, MAX_OPERATIONS)
+    needs_error = call.last_op.error is not UNSET and (
+        description != format_call_label(call) or description.endswith("...")
+    )
+    return (
+        f"{description} {format_unquoted(call.last_op.error, MAX_LINE_CHARS)}"
+        if needs_error
+        else description
+    )
 
 
-def _contradiction(
+def _describe_conflict(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History
 ) -> tuple[str, ...]:
     """Why the operations have no order, by their numbers in the brief, and what else bears on
     it."""
-    core = core_of(anomaly, calls, OPERATIONS)
-    lines = [line.strip() for line in why_in_order(anomaly, {i: n for n, i in enumerate(core, 1)})]
-    if left := len({*anomaly.core, anomaly.at}) - len(core) + anomaly.more:
-        lines.append(f"{left:,} more operations are part of the contradiction")
-    seen = seen_in(anomaly, history)
-    lines += [f"a client saw {op.f} {bare(op.value, WIDE)} at {at_time(op.time)}" for op in seen]
-    return (*lines, *(clean(note)[: 2 * WIDE] for note in anomaly.notes[:NOTES]))
+    op_indices = select_counterexample_ops(anomaly, calls, MAX_OPERATIONS)
+    lines = [
+        line.strip()
+        for line in describe_edges(anomaly, {i: n for n, i in enumerate(op_indices, 1)})
+    ]
+    if (
+        omitted := len({*anomaly.counterexample, anomaly.violating_op})
+        - len(op_indices)
+        + anomaly.omitted_op_count
+    ):
+        lines.append(f"{omitted:,} more operations are part of the contradiction")
+    observations = find_related_observations(anomaly, history)
+    lines += [
+        f"a client saw {op.f} {format_unquoted(op.value, MAX_LINE_CHARS)} at {format_time(op.time)}"
+        for op in observations
+    ]
+    return (
+        *lines,
+        *(sanitize_line(note)[: 2 * MAX_LINE_CHARS] for note in anomaly.notes[:MAX_NOTES]),
+    )
 
 
-def _moment(history: History, faults: Sequence[FaultInterval], start: Nanos, end: Nanos) -> Moment:
+def _build_cluster_state(
+    history: History, faults: Sequence[FaultInterval], start: Nanos, end: Nanos
+) -> ReportedClusterState:
     """The nodes at `end`, with the faults that were in force since `start`. A node that is down has
     no role."""
     roles: dict[str, Sequence[Any]] = {}
@@ -340,106 +396,162 @@ def _moment(history: History, faults: Sequence[FaultInterval], start: Nanos, end
             nodes.add(op.node)
             if op.process == WATCH and op.f == "role" and op.time <= end:
                 roles[op.node] = op.value if isinstance(op.value, list) else [op.value]
-    during = [f for f in faults if f.start <= end and (f.end > start or not f.ended)]
-    during = [fault for fault in during if not _is_killed(fault, faults, start)]
+    active_faults = [f for f in faults if f.start <= end and (f.end > start or not f.ended)]
+    active_faults = [
+        fault for fault in active_faults if not _is_pause_ended_by_kill(fault, faults, start)
+    ]
     names = sorted(nodes, key=lambda node: (node.rstrip("0123456789"), len(node), node))
     states = []
     for node in names:
-        downs = [f for f in during if OUT.get(f.f) == "down" and (f.end > end or not f.ended)]
-        is_down = any(node in fault.nodes for fault in downs)
+        down_faults = [
+            f
+            for f in active_faults
+            if NODE_STATUS_BY_FAULT.get(f.f) == "down" and (f.end > end or not f.ended)
+        ]
+        is_down = any(node in fault.nodes for fault in down_faults)
         role, term, *_ = [*(() if is_down else roles.get(node, ())), None, None]
         peers = [n for n in names if n.rstrip("0123456789") == node.rstrip("0123456789")]
-        hits = tuple(OUT.get(f.f, f.name) for f in during if node in taken_out(f, peers))
+        node_faults = tuple(
+            NODE_STATUS_BY_FAULT.get(f.f, f.name)
+            for f in active_faults
+            if node in unavailable_nodes(f, peers)
+        )
         has_term = isinstance(term, int) and term > 0
-        states.append(NodeState(node, clean(str(role or "")), term if has_term else None, hits))
-    return Moment(end, tuple(states), tuple(clean(fault.label) for fault in during))
+        states.append(
+            ReportedNodeState(
+                node, sanitize_line(str(role or "")), term if has_term else None, node_faults
+            )
+        )
+    return ReportedClusterState(
+        end, tuple(states), tuple(sanitize_line(fault.label) for fault in active_faults)
+    )
 
 
-def _is_killed(pause: FaultInterval, faults: Sequence[FaultInterval], time: Nanos) -> bool:
+def _is_pause_ended_by_kill(
+    pause: FaultInterval, faults: Sequence[FaultInterval], time: Nanos
+) -> bool:
     """Whether this is a pause whose nodes have all been killed since, which ends it."""
-    kills = (f for f in faults if OUT.get(f.f) == "down" and pause.start < f.start <= time)
+    kills = (
+        f
+        for f in faults
+        if NODE_STATUS_BY_FAULT.get(f.f) == "down" and pause.start < f.start <= time
+    )
     killed = {node for kill in kills for node in kill.nodes}
     return pause.f == "pause" and bool(pause.nodes) and killed.issuperset(pause.nodes)
 
 
-def _errors(history: History) -> tuple[str, ...]:
+def _summarize_errors(history: History) -> tuple[str, ...]:
     """The commonest ways in which operations failed or stayed unknown, each with when."""
     times: dict[str, list[Nanos]] = {}
     for call in history.calls:
-        done = call.completion
-        if done is not None and done.type != OK:
-            through = f" through {call.served_by}" if call.served_by else ""
-            why = "no reason" if done.error is UNSET else show_error(done.code, 80)
-            times.setdefault(f"{clean(done.f)}{through}: {why}", []).append(done.time)
+        completion = call.completion
+        if completion is not None and completion.type != OK:
+            via = f" through {call.served_by}" if call.served_by else ""
+            reason = (
+                "no reason" if completion.error is UNSET else format_op_error(completion.code, 80)
+            )
+            times.setdefault(f"{sanitize_line(completion.f)}{via}: {reason}", []).append(
+                completion.time
+            )
     return tuple(
-        f"{what} ({several(len(at), 'operation')}, {at_time(min(at))} to {at_time(max(at))})"
-        for what, at in sorted(times.items(), key=lambda item: -len(item[1]))[:ERRORS]
+        f"{description} ({pluralize(len(error_times), 'operation')}, {format_time(min(error_times))} to {format_time(max(error_times))})"
+        for description, error_times in sorted(times.items(), key=lambda item: -len(item[1]))[
+            :MAX_ERRORS
+        ]
     )
 
 
-def _fault(fault: FaultInterval, done: Sequence[Event]) -> Fault:
+def _describe_fault(fault: FaultInterval, fault_events: Sequence[NemesisEvent]) -> ReportedFault:
     """A fault with what was counted when it began and when it ended."""
-    counts: dict[str, Any] = {}
+    evidence: dict[str, Any] = {}
     label = fault.label
-    for event in done:
-        is_own = event.package == fault.package and kind_of(event.f) is kind_of(fault.f)
-        if is_own and event.done in (fault.start, fault.end):
-            counts |= event.proof
-            label += f", when {event.moment}" if event.moment else ""
-    return Fault(clean(label), fault.start, fault.end if fault.ended else None, proof(counts))
+    for event in fault_events:
+        is_same_fault = event.package == fault.package and find_fault_kind(
+            event.f
+        ) is find_fault_kind(fault.f)
+        if is_same_fault and event.completed_at in (fault.start, fault.end):
+            evidence |= event.evidence
+            label += f", when {event.trigger}" if event.trigger else ""
+    return ReportedFault(
+        sanitize_line(label),
+        fault.start,
+        fault.end if fault.ended else None,
+        format_evidence(evidence),
+    )
 
 
-def _around(lines: Sequence[LogLine], time: Nanos) -> tuple[LogLine, ...]:
+def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[LogLine, ...]:
     """The last lines before the failure and the first ones after it. No node's chatter crowds out
     the others."""
     counts: dict[str, int] = {}
     before: list[LogLine] = []
     for line in reversed(lines):
-        if line.time <= time and line.text.strip() and len(before) < BEFORE:
+        if line.time <= failure_time and line.text.strip() and len(before) < MAX_LOG_LINES_BEFORE:
             counts[line.node] = counts.get(line.node, 0) + 1
-            before += [line] if counts[line.node] <= EACH else []
-    after = [line for line in lines if time < line.time <= time + SECOND][:AFTER]
-    shown = {(one.node, one.time, one.text): one for one in (*reversed(before), *after)}.values()
-    return tuple(replace(line, text=visible(line.text[:WIDE])) for line in shown)
+            before += [line] if counts[line.node] <= MAX_LOG_LINES_PER_NODE else []
+    after = [line for line in lines if failure_time < line.time <= failure_time + SECOND][
+        :MAX_LOG_LINES_AFTER
+    ]
+    selected = {
+        (entry.node, entry.time, entry.text): entry for entry in (*reversed(before), *after)
+    }.values()
+    return tuple(
+        replace(line, text=strip_control_chars(line.text[:MAX_LINE_CHARS])) for line in selected
+    )
 
 
 # As Markdown
 
 
-def _markdown(folder: Path, brief: Brief, name: str) -> str:
+def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -> str:
     """The brief as Markdown, whose links to other briefs lead to files of this name; without a
     name it has no links."""
-    shrinking, smallest, other = brief.shrinking, "", ""
-    if shrinking is not None:
-        is_first = shrinking.first == folder.resolve().name
-        smallest = shlex.join(["weaklink", "run", str(folder / SHRUNK)]) if is_first else ""
-        other = f"../{shrinking.smallest if is_first else shrinking.first}/{name}"
-    text = _template().render(
-        brief=brief,
-        smallest=smallest,
-        has_links=bool(name),
-        other=other if other and (folder / other).is_file() else "",
-        logs="\n".join(f"{at_time(one.time):>9} {one.node}: {one.text}" for one in brief.logs),
+    shrink_summary, shrunk_command, other_link = report.shrinking, "", ""
+    if shrink_summary is not None:
+        is_original_run = shrink_summary.first == run_dir.resolve().name
+        shrunk_command = (
+            shlex.join(["weaklink", "run", str(run_dir / SHRUNK_PLAN_FILE)])
+            if is_original_run
+            else ""
+        )
+        other_link = f"../{shrink_summary.smallest if is_original_run else shrink_summary.first}/{link_filename}"
+    text = _load_markdown_template().render(
+        brief=report,
+        smallest=shrunk_command,
+        has_links=bool(link_filename),
+        other=other_link if other_link and (run_dir / other_link).is_file() else "",
+        logs="\n".join(
+            f"{format_time(line.time):>9} {line.node}: {line.text}" for line in report.logs
+        ),
     )
     return text.rstrip() + "\n"
 
 
 @cache
-def _template() -> Template:
-    templates = environment().overlay(autoescape=False, finalize=None)
-    templates.filters |= {"text": as_text, "code": as_code, "block": as_block, "at": at_time}
-    templates.filters |= {"nodes": _nodes, "link": quote}
+def _load_markdown_template() -> Template:
+    templates = create_jinja_env().overlay(autoescape=False, finalize=None)
+    templates.filters |= {
+        "text": escape_markdown,
+        "code": format_inline_code,
+        "block": format_code_block,
+        "at": format_time,
+    }
+    templates.filters |= {"nodes": _format_cluster_state, "link": quote}
     return templates.get_template("failure.md.j2")
 
 
-def _nodes(moment: Moment) -> str:
+def _format_cluster_state(state: ReportedClusterState) -> str:
     """A moment in words: "n1 leader, term 2, cut off; n2, n3 follower, term 3"."""
-    alike: dict[str, list[str]] = {}
-    for one in moment.nodes:
-        term = f"term {one.term}" if one.term else ""
-        alike.setdefault(", ".join(filter(None, [one.role, term, *one.faults])), []).append(
-            one.node
-        )
-    said = "; ".join(f"{' '.join(nodes)}: {what}" for what, nodes in alike.items() if what)
-    faults = f"In force: {'; '.join(moment.faults)}." if moment.faults else "No fault is in force."
-    return f"{said}. {faults}" if said else faults
+    nodes_by_status: dict[str, list[str]] = {}
+    for node_state in state.nodes:
+        term = f"term {node_state.term}" if node_state.term else ""
+        nodes_by_status.setdefault(
+            ", ".join(filter(None, [node_state.role, term, *node_state.faults])), []
+        ).append(node_state.node)
+    node_text = "; ".join(
+        f"{' '.join(nodes)}: {status}" for status, nodes in nodes_by_status.items() if status
+    )
+    fault_text = (
+        f"In force: {'; '.join(state.faults)}." if state.faults else "No fault is in force."
+    )
+    return f"{node_text}. {fault_text}" if node_text else fault_text

@@ -14,137 +14,148 @@ from urllib.parse import quote, urlencode
 from msgspec import Struct
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_WRONG
+from weaklink.harness.base.exit_codes import EXIT_FAILED
 from weaklink.harness.report import failure_report
-from weaklink.harness.report.html.index_page import title
-from weaklink.harness.report.markdown import as_block, as_text
-from weaklink.harness.store.triage import BACK, NEW, STILL, Cause, Morning, day
+from weaklink.harness.report.html.index_page import format_triage_title
+from weaklink.harness.report.markdown import escape_markdown, format_code_block
+from weaklink.harness.store.triage import (
+    NEW,
+    ONGOING,
+    REGRESSED,
+    FailureGroup,
+    TriageReport,
+    format_day_and_time,
+)
 
-SEEN = (NEW, BACK, STILL)  # in the last night
-IN_FULL, IN_A_LINE, NIGHTS = 10, 30, 7  # at most: a summary of more than 1 MB is not shown
-TITLE, BODY = 200, 60_000  # characters of an issue; GitHub takes 256 and 65,536
+ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # in the last night
+# at most: a summary of more than 1 MB is not shown
+MAX_DETAILED_GROUPS, MAX_LISTED_GROUPS, MAX_SESSIONS = (10, 30, 7)
+MAX_TITLE_CHARS, MAX_BODY_CHARS = 200, 60_000  # characters of an issue; GitHub takes 256 and 65,536
 
-_MARK = re.compile(r"<!-- weaklink [0-9a-f]{16} -->")
-_ADDRESS = re.compile(r"https?://[^\s<>()]+")
-
-
-class Links(Struct, frozen=True):
-    """Addresses on GitHub, or "": of the `repository`, of this `run` of the workflow, and of the
-    `pictures` by the names of their causes."""
-
-    repository: str = ""
-    run: str = ""
-    pictures: Mapping[str, str] = {}
+_MARKER_PATTERN = re.compile(r"<!-- weaklink [0-9a-f]{16} -->")
+_URL_PATTERN = re.compile(r"https?://[^\s<>()]+")
 
 
-class Issue(Struct, frozen=True):
+class GitHubLinks(Struct, frozen=True):
+    """Addresses on GitHub, or "": of the `repository_url`, of this `run_url` of the workflow, and of the
+    `image_urls` by the names of their causes."""
+
+    repository_url: str = ""
+    run_url: str = ""
+    image_urls: Mapping[str, str] = {}
+
+
+class IssueDraft(Struct, frozen=True):
     """An issue that can be filed as it is."""
 
     title: str
     body: str
 
 
-def seen(morning: Morning) -> list[Cause]:
+def select_active_groups(triage: TriageReport) -> list[FailureGroup]:
     """The causes that the last night saw, new ones first."""
-    return [cause for cause in morning.causes if cause.state in SEEN]
+    return [group for group in triage.groups if group.state in ACTIVE_STATES]
 
 
-def summary(morning: Morning, links: Links, notes: list[str]) -> str:
+def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str]) -> str:
     """The job's summary in Markdown: the causes, then the nights. There must be a night."""
-    parts = [f"## {title(morning)}", *(f"> {as_text(n)}" for n in notes)]
-    shown = seen(morning)[:IN_FULL]
-    for cause in shown:
-        parts += _in_full(cause, links)
-    if others := morning.causes[len(shown) :]:
+    parts = [f"## {format_triage_title(triage)}", *(f"> {escape_markdown(note)}" for note in notes)]
+    detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
+    for group in detailed:
+        parts += _format_group_details(group, links)
+    if others := triage.groups[len(detailed) :]:
         lines = [
-            f"- **{cause.state.capitalize()}:** {as_text(cause.headline)}. {as_text(cause.story)}"
-            + _link(cause, " [Its issue]({})")
-            for cause in others[:IN_A_LINE]
+            f"- **{group.state.capitalize()}:** {escape_markdown(group.headline)}. {escape_markdown(group.explanation)}"
+            + _format_issue_link(group, " [Its issue]({})")
+            for group in others[:MAX_LISTED_GROUPS]
         ]
-        more = [f"- {len(others) - IN_A_LINE:,} more"] * (len(others) > IN_A_LINE)
-        parts += ["### Other causes" if shown else "### Earlier causes", "\n".join(lines + more)]
+        more = [f"- {len(others) - MAX_LISTED_GROUPS:,} more"] * (len(others) > MAX_LISTED_GROUPS)
+        parts += ["### Other causes" if detailed else "### Earlier causes", "\n".join(lines + more)]
     rows = [
-        f"| {day(night.began)} | {night.runs:,} | {night.passed:,} | {night.failed:,} "
-        f"| {night.unknown:,} | {night.broken:,} |"
-        for night in morning.nights[::-1][:NIGHTS]
+        f"| {format_day_and_time(session.start_time)} | {session.runs:,} | {session.passed:,} | {session.failed:,} "
+        f"| {session.unknown:,} | {session.errored:,} |"
+        for session in triage.sessions[::-1][:MAX_SESSIONS]
     ]
-    head = [
+    header = [
         "| night | runs | passed | failed | unknown | not finished |",
         "|:--" + "|--:" * 5 + "|",
     ]
-    parts += ["### The last nights", "\n".join(head + rows)]
-    if links.run:
+    parts += ["### The last nights", "\n".join(header + rows)]
+    if links.run_url:
         parts.append(
-            f"For all of it, [download the results]({links.run}#artifacts) and open `index.html`."
+            f"For all of it, [download the results]({links.run_url}#artifacts) and open `index.html`."
         )
     return "\n\n".join(parts) + "\n"
 
 
-def _in_full(cause: Cause, links: Links) -> list[str]:
+def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
     parts = [
-        f"### {cause.state.capitalize()}: {as_text(cause.headline)}",
-        as_text(cause.story) + _link(cause, " [Its issue]({})"),
-        *_picture(cause, links),
-        *([as_block(cause.command, "sh")] if cause.command else []),
+        f"### {group.state.capitalize()}: {escape_markdown(group.headline)}",
+        escape_markdown(group.explanation) + _format_issue_link(group, " [Its issue]({})"),
+        *_format_image(group, links),
+        *([format_code_block(group.command, "sh")] if group.command else []),
     ]
-    if not cause.link:
-        text = issue(cause, links)
-        how = "Copy this text"
-        if links.repository:
-            new = (
-                f"{links.repository}/issues/new?{urlencode({'title': text.title}, quote_via=quote)}"
-            )
-            how = f"[Open an issue]({new}) and paste this text"
+    if not group.link:
+        draft = draft_issue(group, links)
+        instruction = "Copy this text"
+        if links.repository_url:
+            new_issue_url = f"{links.repository_url}/issues/new?{urlencode({'title': draft.title}, quote_via=quote)}"
+            instruction = f"[Open an issue]({new_issue_url}) and paste this text"
         parts += [
             "<details><summary>The text of an issue</summary>",
-            f"{how}:",
-            as_block(text.body, "markdown"),
+            f"{instruction}:",
+            format_code_block(draft.body, "markdown"),
             "</details>",
         ]
     return parts
 
 
-def _link(cause: Cause, form: str) -> str:
-    return form.format(cause.link) if _ADDRESS.fullmatch(cause.link) else ""
+def _format_issue_link(group: FailureGroup, template: str) -> str:
+    return template.format(group.link) if _URL_PATTERN.fullmatch(group.link) else ""
 
 
-def _picture(cause: Cause, links: Links) -> list[str]:
-    address = links.pictures.get(cause.name)
-    return [f"![A picture of the failure]({address})"] if address else []
+def _format_image(group: FailureGroup, links: GitHubLinks) -> list[str]:
+    url = links.image_urls.get(group.signature)
+    return [f"![A picture of the failure]({url})"] if url else []
 
 
-def annotation(cause: Cause) -> str:
+def format_annotation(group: FailureGroup) -> str:
     """The line that has a runner show a cause: an error, or a warning where there is no verdict."""
-    kind = "error" if cause.exit == EXIT_WRONG else "warning"
-    title = _escaped(f"{cause.state.capitalize()}: {cause.headline}"[:TITLE], "%\r\n:,")
-    return f"::{kind} title={title}::" + _escaped(f"{cause.story}\n{cause.command}", "%\r\n")
+    level = "error" if group.exit_code == EXIT_FAILED else "warning"
+    title = _percent_encode(
+        f"{group.state.capitalize()}: {group.headline}"[:MAX_TITLE_CHARS], "%\r\n:,"
+    )
+    return f"::{level} title={title}::" + _percent_encode(
+        f"{group.explanation}\n{group.command}", "%\r\n"
+    )
 
 
-def _escaped(text: str, signs: str) -> str:
-    return "".join(f"%{ord(sign):02X}" if sign in signs else sign for sign in text)
+def _percent_encode(text: str, special_chars: str) -> str:
+    return "".join(f"%{ord(char):02X}" if char in special_chars else char for char in text)
 
 
-def issue(cause: Cause, links: Links) -> Issue:
+def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
     """The issue of a cause: how often it was seen, its picture, and its brief."""
-    told = as_block(cause.command, "sh")
-    if cause.folder is not None:
+    details = format_code_block(group.command, "sh")
+    if group.run_dir is not None:
         with suppress(UserError, OverflowError):  # it may be damaged
-            told = failure_report.standing_alone(cause.folder).partition("\n\n")[
-                2
-            ]  # without its title
-    found = f"[A nightly run of Weaklink]({links.run})" if links.run else "Weaklink"
-    files = " Its artifact has the files that are named below." if links.run else ""
-    before = _link(cause, " It was [reported before]({}).")
-    head = f"{found} found this.{files} {as_text(cause.story)}{before}"
-    body = "\n\n".join([mark(cause.name), head, *_picture(cause, links), told])
-    return Issue(cause.headline[:TITLE], body[:BODY])
+            # without its title
+            details = failure_report.render_standalone_markdown(group.run_dir).partition("\n\n")[2]
+    reporter = f"[A nightly run of Weaklink]({links.run_url})" if links.run_url else "Weaklink"
+    artifact_note = " Its artifact has the files that are named below." if links.run_url else ""
+    previous_issue = _format_issue_link(group, " It was [reported before]({}).")
+    intro = f"{reporter} found this.{artifact_note} {escape_markdown(group.explanation)}{previous_issue}"
+    body = "\n\n".join(
+        [format_issue_marker(group.signature), intro, *_format_image(group, links), details]
+    )
+    return IssueDraft(group.headline[:MAX_TITLE_CHARS], body[:MAX_BODY_CHARS])
 
 
-def mark(signature: str) -> str:
+def format_issue_marker(signature: str) -> str:
     """Return the hidden comment that identifies the issue for a failure signature."""
     return f"<!-- weaklink {hashlib.sha256(signature.encode()).hexdigest()[:16]} -->"
 
 
-def marks_in(body: str) -> list[str]:
+def find_issue_markers(body: str) -> list[str]:
     """The marks of causes in the text of an issue."""
-    return _MARK.findall(body)
+    return _MARKER_PATTERN.findall(body)

@@ -5,29 +5,31 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from weaklink.harness.history.formatting import clean, visible
+from weaklink.harness.history.formatting import sanitize_line, strip_control_chars
 
-_MARKUP = re.compile(
+_MARKUP_PATTERN = re.compile(
     r"(?P<code>(?<!`)`[^`\\]+`(?!`))|[\\`*<~$]|&(?=\w+;|#)|(?<=\])[(:]|(?<!\w)_|_(?!\w)|^[#>+=-]"
 )
 
 
-def as_text(value: Any) -> str:
+def escape_markdown(value: Any) -> str:
     """Text on one line, in which nothing is markup but `code`.
 
-    >>> print(as_text("read_all <b> [1, 2] [a](b) *x*"))
+    >>> print(escape_markdown("read_all <b> [1, 2] [a](b) *x*"))
     read_all \\<b> [1, 2] [a]\\(b) \\*x\\*
     """
-    text = _MARKUP.sub(lambda found: found["code"] or f"\\{found[0]}", clean(str(value)))
+    text = _MARKUP_PATTERN.sub(
+        lambda match: match["code"] or f"\\{match[0]}", sanitize_line(str(value))
+    )
     return re.sub(r"(?<!\w)@(?=\w)", "@\N{ZERO WIDTH SPACE}", text)  # or GitHub would call them
 
 
-def as_code(value: Any) -> str:
+def format_inline_code(value: Any) -> str:
     """Text on one line, as code."""
-    return f"`{clean(str(value)).replace('`', chr(39))}`"
+    return f"`{sanitize_line(str(value)).replace('`', chr(39))}`"
 
 
-def as_block(text: str, language: str = "") -> str:
+def format_code_block(text: str, language: str = "") -> str:
     """Lines as code, in a fence that none of them can close."""
     fence = "`" * max([3, *(len(run) + 1 for run in re.findall("`+", text))])
-    return f"{fence}{language}\n{visible(text).rstrip()}\n{fence}"
+    return f"{fence}{language}\n{strip_control_chars(text).rstrip()}\n{fence}"

@@ -1,6 +1,6 @@
 """Load and validate plans, and assemble the test that runs one.
 
-`load_plan` and `validate` never import user code, so they are safe for untrusted plans. The
+`load_plan` and `find_plan_errors` never import user code, so they are safe for untrusted plans. The
 functions that build a plan import the `module:factory` components that it names.
 """
 
@@ -20,44 +20,44 @@ from weaklink.harness.base.errors import (
     ValidationIssue,
 )
 from weaklink.harness.base.options import OptionCode, OptionError, format_path
-from weaklink.harness.contracts.checker import Checker, Online
-from weaklink.harness.contracts.driver import Driver, Setup
+from weaklink.harness.contracts.checker import Checker, OnlineChecker
+from weaklink.harness.contracts.driver import Driver, DriverConfig
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.properties import QueryProperty
-from weaklink.harness.contracts.system import System, everyone, is_own
-from weaklink.harness.faults.triggers import moments
+from weaklink.harness.contracts.system import System, all_node_ids, is_import_path
+from weaklink.harness.faults.triggers import parse_triggers
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
-from weaklink.harness.plan.schema import Logs, Plan
-from weaklink.harness.plan.yaml_source import Override
+from weaklink.harness.plan.schema import LogRules, Plan
+from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.built_plan import BuiltPlan, PlanBuilder
-from weaklink.harness.runner.components import build_driver, system_spec, upgraded_system
+from weaklink.harness.runner.components import build_driver, build_upgraded_system, system_spec
 from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import log_rules
-from weaklink.nemesis.package import compose
+from weaklink.nemesis.package import compose_packages
 
 
-class Test(Struct, frozen=True):
+class RunnableTest(Struct, frozen=True):
     """Everything that one run needs.
 
     Attributes:
         driver: Executes the run.
-        setup: The system, the nemesis and the options, for the driver.
+        driver_config: The system, the nemesis and the options, for the driver.
         generator: Emits the operations and faults.
         checkers: Check the history, by name.
-        online: Checks during the run and can stop it, if the plan has `stop_on`.
-        logs: What each node must not log.
+        online_checker: Checks during the run and can stop it, if the plan has `stop_on`.
+        log_rules: What each node must not log.
         exports: See `Workload.exports`.
     """
 
     driver: Driver
-    setup: Setup
+    driver_config: DriverConfig
     generator: Any
     checkers: Mapping[str, Checker]
-    online: Online | None = None
-    logs: Mapping[NodeId, Logs] = {}
+    online_checker: OnlineChecker | None = None
+    log_rules: Mapping[NodeId, LogRules] = {}
     exports: Mapping[str, Callable[[History, Path], None]] = {}
 
     @property
@@ -66,7 +66,7 @@ class Test(Struct, frozen=True):
         return self.driver.kind.capabilities
 
 
-def load_plan(source: PlanSource, overrides: Sequence[str | Override] = ()) -> Plan:
+def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> Plan:
     """Read and validate a plan, without importing anything that it names.
 
     Each deprecated key gives a PlanDeprecationWarning.
@@ -81,14 +81,14 @@ def load_plan(source: PlanSource, overrides: Sequence[str | Override] = ()) -> P
     return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=False).plan
 
 
-def load_built_plan(source: PlanSource, overrides: Sequence[str | Override] = ()) -> BuiltPlan:
+def load_built_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
     """Like `load_plan`, but also import and validate user-defined components, for a run."""
-    return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=True).built()
+    return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=True).to_built_plan()
 
 
-def load_saved_plan(path: Path, overrides: Sequence[str | Override] = ()) -> BuiltPlan:
+def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
     """Like `load_built_plan`, but without warnings: the user did not write a saved plan."""
-    return _build_parsed(parse_plan(path, overrides), imports_plugins=True).built()
+    return _build_parsed(parse_plan(path, overrides), imports_plugins=True).to_built_plan()
 
 
 def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
@@ -97,7 +97,7 @@ def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
     return builder
 
 
-def validate(plan: Plan) -> list[OptionError]:
+def find_plan_errors(plan: Plan) -> list[OptionError]:
     """Return the errors of a plan's components, without importing anything that it names."""
     return PlanBuilder(plan, imports_plugins=False).errors
 
@@ -115,18 +115,21 @@ def build_plan(plan: Plan) -> BuiltPlan:
     """
     builder = PlanBuilder(plan, imports_plugins=True)
     _raise_errors(plan, builder.errors)
-    return builder.built()
+    return builder.to_built_plan()
 
 
 def _raise_errors(plan: Plan, errors: Sequence[OptionError]) -> None:
     if errors:
         location = SourceLocation(str(plan.path or plan.name))
         raise PlanError(
-            [ValidationIssue(location, format_path(it.path), it.message, it.code) for it in errors]
+            [
+                ValidationIssue(location, format_path(error.path), error.message, error.code)
+                for error in errors
+            ]
         )
 
 
-def test(runnable: Plan | BuiltPlan) -> Test:
+def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
     """Assemble the test for one run. Raises PlanError if the plan is invalid."""
     from weaklink.harness.runner.checkers import build_checkers, build_online_checker
     from weaklink.harness.runner.generators import build_generator
@@ -134,11 +137,11 @@ def test(runnable: Plan | BuiltPlan) -> Test:
     built = runnable if isinstance(runnable, BuiltPlan) else build_plan(runnable)
     plan, system, workload = built.plan, built.system, built.workload
     spec = system_spec(plan, workload)
-    faults = compose(built.faults)
+    faults = compose_packages(built.faults)
     online = build_online_checker(built)
-    return Test(
+    return RunnableTest(
         driver=build_driver(plan, system),
-        setup=Setup(
+        driver_config=DriverConfig(
             spec=spec,
             system=system,
             nemesis=faults.nemesis,
@@ -146,36 +149,38 @@ def test(runnable: Plan | BuiltPlan) -> Test:
             concurrency=plan.concurrency,
             options=plan.driver_options,
             pipeline=workload.pipeline,
-            costs=plan.service_times,
+            service_times=plan.service_times,
             hosts=plan.hosts,
-            promises=[it for it in built.properties if isinstance(it, QueryProperty)],
-            changed=partial(upgraded_system, spec),
-            moments=[moment for fault in plan.nemesis for moment in moments(fault.options)],
-            wrap_client=workload.for_system(system.supports).wrap,
+            properties=[prop for prop in built.properties if isinstance(prop, QueryProperty)],
+            reconfigure=partial(build_upgraded_system, spec),
+            triggers=[
+                trigger for fault in plan.nemesis for trigger in parse_triggers(fault.options)
+            ],
+            wrap_client=workload.for_system(system.supports).wrap_client,
         ),
         generator=build_generator(built, faults, online),
         checkers=build_checkers(built, reports_state=system.reports_state),
-        online=online,
-        logs=_log_rules_by_node(plan, system),
+        online_checker=online,
+        log_rules=_log_rules_by_node(plan, system),
         exports=workload.exports,
     )
 
 
-def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, Logs]:
+def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, LogRules]:
     """Return what each node must not log, including one-shot services."""
     external = system if isinstance(system, ExternalSystem) else None
     started = [name for stage in external.startup_stages() for name in stage] if external else []
     service_of = {node: name for name, nodes in system.services.items() for node in nodes}
-    logs, by_node = log_rules(plan), {}
-    for node in dict.fromkeys((*everyone(system), *started)):
-        rules = logs + logs.services.get(service_of.get(node, node), Logs())
+    plan_rules, by_node = log_rules(plan), {}
+    for node in dict.fromkeys((*all_node_ids(system), *started)):
+        rules = plan_rules + plan_rules.services.get(service_of.get(node, node), LogRules())
         if external and rules.builtin_patterns:
-            rules += Logs(external.service_of(node).node_settings.fatal_log_patterns)
+            rules += LogRules(external.service_of(node).node_settings.fatal_log_patterns)
         by_node[node] = rules
     return by_node
 
 
-def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
+def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
     """Return the checkers for a saved run, without importing user code.
 
     Seeded bugs are left out, because checkers must not know about them.
@@ -185,12 +190,12 @@ def checkers_again(plan: Plan, history: History) -> dict[str, Checker]:
     """
     from weaklink.harness.runner.checkers import build_checkers
 
-    if plugins := [name for name in (plan.workload.name, *plan.checkers) if is_own(name)]:
+    if plugins := [name for name in (plan.workload.name, *plan.checkers) if is_import_path(name)]:
         message = f"{plugins[0]!r} is user code, which only a run imports"
         _raise_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
     system, workload = without_bug(plan.system), without_bug(plan.workload)
     plan = replace(plan, driver_options={}, system=system, workload=workload)
     builder = PlanBuilder(plan, imports_plugins=False)
     _raise_errors(plan, builder.errors)
-    reports_state = builder.system.reports_state if builder.system else bool(history.dumps)
-    return build_checkers(builder.checkable(), reports_state=reports_state)
+    reports_state = builder.system.reports_state if builder.system else bool(history.node_states)
+    return build_checkers(builder.to_checkable_plan(), reports_state=reports_state)

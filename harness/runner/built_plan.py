@@ -24,15 +24,15 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.op_templates import custom_operations
+from weaklink.harness.contracts.op_templates import parse_custom_operations
 from weaklink.harness.contracts.properties import Property, PythonProperty, parse_properties
-from weaklink.harness.contracts.system import System, is_own, node_names
+from weaklink.harness.contracts.system import System, is_import_path, node_names
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import Named, Plan, package_names
-from weaklink.harness.plan.tunables import own_name
+from weaklink.harness.plan.schema import ComponentSpec, Plan, list_package_names
+from weaklink.harness.plan.tunables import strip_service_prefix
 from weaklink.harness.runner import components, validation
-from weaklink.harness.runner.plan_info import settings_of
+from weaklink.harness.runner.plan_info import tunable_settings
 from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import (
     effective_system,
@@ -40,8 +40,8 @@ from weaklink.harness.runner.system_config import (
     log_rules,
     path_in_plan,
 )
-from weaklink.nemesis.package import Package
-from weaklink.nemesis.target import first_node, spelled_out
+from weaklink.nemesis.package import NemesisPackage
+from weaklink.nemesis.target import expand_services, find_first_node
 
 T = TypeVar("T")
 _SystemBuilder = Callable[[SystemSpec], System]
@@ -71,7 +71,7 @@ class BuiltPlan(CheckablePlan, frozen=True):
     """A valid plan with all its components. They have state, so they serve one run only."""
 
     system: System
-    faults: Sequence[Package]
+    faults: Sequence[NemesisPackage]
 
 
 def as_plan(runnable: Plan | BuiltPlan) -> Plan:
@@ -95,18 +95,19 @@ class PlanBuilder:
         self._errors: list[OptionError] = []
         self._workload: Workload | None = None
         self._nodes: tuple[NodeId, ...] = ()
-        self._faults: list[Package] = []
+        self._faults: list[NemesisPackage] = []
         self._properties: Sequence[Property] = ()
         self._property_functions: dict[str, Any] = {}
         self._checkers: dict[str, Checker] = {}
-        self._usable = plan  # The plan without the parts that keep its system from being built.
+        # The plan without the parts that keep its system from being built.
+        self._buildable_plan = plan
         self._build()
         self.errors = [
             OptionError(path_in_plan(plan, error.path), error.message, error.code)
             for error in self._errors
         ]
 
-    def checkable(self) -> CheckablePlan:
+    def to_checkable_plan(self) -> CheckablePlan:
         """Return the components for checking. Requires a valid plan and a built workload."""
         assert not self.errors and self._workload is not None
         return CheckablePlan(
@@ -118,27 +119,29 @@ class PlanBuilder:
             self._checkers,
         )
 
-    def built(self) -> BuiltPlan:
+    def to_built_plan(self) -> BuiltPlan:
         """Return all components. Requires a valid plan and `imports_plugins`."""
         assert self._imports_plugins and self.system is not None
-        return BuiltPlan(**asdict(self.checkable()), system=self.system, faults=self._faults)
+        return BuiltPlan(
+            **asdict(self.to_checkable_plan()), system=self.system, faults=self._faults
+        )
 
     def _may_build(self, name: str) -> bool:
-        return self._imports_plugins or not is_own(name)
+        return self._imports_plugins or not is_import_path(name)
 
-    def _try(self, path: OptionPath, build: Callable[..., T], *args: Any) -> T | None:
+    def _try_build(self, path: OptionPath, build: Callable[..., T], *args: Any) -> T | None:
         """Return `build(*args)`, or record its errors under `path` and return None."""
         try:
             return build(*args)
         except OptionErrors as error:
-            self._errors += error.under(*path).errors
+            self._errors += error.with_path_prefix(*path).errors
         except WeaklinkError as error:
             self._errors.append(OptionError(path, str(error)))
         return None
 
     def _build(self) -> None:
         plan = self.plan
-        self._try(("system",), log_rules, plan)
+        self._try_build(("system",), log_rules, plan)
         if effective_traits(plan).has_services:
             unbound = self._build_services()
         else:
@@ -152,8 +155,8 @@ class PlanBuilder:
         self._build_faults(unbound)
         self._build_properties(unbound)
         for index, name in enumerate(plan.checkers):
-            if is_own(name) and self._imports_plugins:
-                if checker := self._try(("checkers", index), components.build_checker, name):
+            if is_import_path(name) and self._imports_plugins:
+                if checker := self._try_build(("checkers", index), components.build_checker, name):
                     self._checkers[name] = checker
         self._errors += validation.check_driver(plan, self.system)
         self._errors += validation.check_checkers(plan, self._workload, self.system)
@@ -161,19 +164,19 @@ class PlanBuilder:
     def _build_services(self) -> System | None:
         """Build the services first, since they determine the workload's nodes, and return them."""
         services = self._create_system(components.create_system, None)
-        spec = components.system_spec(self._usable)
+        spec = components.system_spec(self._buildable_plan)
         if services:
-            self.system = self._try(("workload",), components.bind_workload, services, spec)
+            self.system = self._try_build(("workload",), components.bind_workload, services, spec)
         self._nodes = self.system.nodes if self.system else node_names(self.plan.nodes)
         self._build_workload()
-        if self.system and components.system_spec(self._usable, self._workload) != spec:
+        if self.system and components.system_spec(self._buildable_plan, self._workload) != spec:
             self._build_system()
         return services
 
     def _build_workload(self) -> None:
         if self._may_build(self.plan.workload.name) and not _workload_awaits_system(self.plan):
             build = components.build_workload
-            self._workload = self._try(("workload",), build, self.plan, self._nodes)
+            self._workload = self._try_build(("workload",), build, self.plan, self._nodes)
 
     def _build_system(self) -> System | None:
         if self._may_build(self.plan.system.name):
@@ -186,45 +189,49 @@ class PlanBuilder:
         If an override, the seeded bug or an option from the workload is the cause, build the
         system without it, so that the rest of the plan can still be checked.
         """
-        plan = self._usable
-        system, errors = _attempt(build, plan, workload)
-        own = effective_system(plan).options
-        passed = workload.system_options.keys() - own.keys() if workload else set[str]()
-        usable, usable_workload, unexplained = plan, workload, []
+        plan = self._buildable_plan
+        system, errors = _try_build_system(build, plan, workload)
+        system_options = effective_system(plan).options
+        forwarded = (
+            workload.system_options.keys() - system_options.keys() if workload else set[str]()
+        )
+        buildable, buildable_workload, unexplained = plan, workload, []
         for error in errors:
             key = error.path[0] if error.path else None
-            if key in passed:
-                self._errors.append(_passed_option_error(plan, error))
-                usable_workload = None
-            elif name := _responsible_override(build, plan, workload, error):
+            if key in forwarded:
+                self._errors.append(_relocate_forwarded_error(plan, error))
+                buildable_workload = None
+            elif name := _find_responsible_override(build, plan, workload, error):
                 path = path_in_plan(plan, ("system", *error.path))
-                prefix = "" if path[-1] == own_name(name) else f"{format_path(path)}: "
+                prefix = "" if path[-1] == strip_service_prefix(name) else f"{format_path(path)}: "
                 self._errors.append(
                     OptionError(("overrides", name), prefix + error.message, error.code)
                 )
-                usable = _without_override(usable, name)
+                buildable = _without_override(buildable, name)
             elif key == "bug" and "bug" in plan.system.options:
-                self._errors += error.under("system").errors
-                usable = replace(usable, system=without_bug(usable.system))
+                self._errors += error.with_path_prefix("system").errors
+                buildable = replace(buildable, system=without_bug(buildable.system))
             else:
                 unexplained.append(error)
         if errors and not unexplained:
-            self._usable = usable
-            return self._create_system(build, usable_workload)
-        self._errors += OptionErrors(unexplained).under("system").errors
+            self._buildable_plan = buildable
+            return self._create_system(build, buildable_workload)
+        self._errors += OptionErrors(unexplained).with_path_prefix("system").errors
         return system
 
     def _build_faults(self, system: System | None) -> None:
         plan = self.plan
         services = system.services if system else _placeholder_services(plan)
-        for index, (fault, name) in enumerate(zip(plan.nemesis, package_names(plan), strict=True)):
+        for index, (fault, name) in enumerate(
+            zip(plan.nemesis, list_package_names(plan), strict=True)
+        ):
             if not self._may_build(fault.name):
                 continue
             if system:
                 self._errors += validation.check_fault_nodes(("nemesis", index), fault, system)
             if services:
-                fault = replace(fault, options=spelled_out(fault.options, services))
-            package = self._try(
+                fault = replace(fault, options=expand_services(fault.options, services))
+            package = self._try_build(
                 ("nemesis", index), components.build_fault, plan, fault, index, name
             )
             if package is not None and self.system is not None:
@@ -232,15 +239,17 @@ class PlanBuilder:
                 self._check_fault(("nemesis", index), fault, package, self.system)
 
     def _check_fault(
-        self, path: OptionPath, fault: Named, package: Package, system: System
+        self, path: OptionPath, fault: ComponentSpec, package: NemesisPackage, system: System
     ) -> None:
         plan = self.plan
         self._errors += validation.check_fault(path, fault, package.nemesis, system)
-        if (to := fault.options.get("to")) and (node := first_node(fault.options, system)):
-            spec = components.system_spec(self._usable, self._workload)
-            self._try((*path, "to"), components.upgraded_system, spec, node, to)
+        if (upgrade := fault.options.get("to")) and (
+            node := find_first_node(fault.options, system)
+        ):
+            spec = components.system_spec(self._buildable_plan, self._workload)
+            self._try_build((*path, "to"), components.build_upgraded_system, spec, node, upgrade)
         supported = components.build_driver(plan, system).supported_actions
-        if missing := package.nemesis.needs - supported:
+        if missing := package.nemesis.required_actions - supported:
             names = ", ".join(sorted(action.__name__ for action in missing))
             message = f"the {plan.driver} driver cannot do {fault.name} ({names})"
             self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
@@ -248,28 +257,30 @@ class PlanBuilder:
     def _build_properties(self, system: System | None) -> None:
         operations = None
         with suppress(OptionErrors):  # They are reported for the workload.
-            operations = custom_operations(self.plan.workload.options)
+            operations = parse_custom_operations(self.plan.workload.options)
         parse = partial(parse_properties, self.plan.properties, operations)
-        self._properties = self._try(("properties",), parse) or ()
+        self._properties = self._try_build(("properties",), parse) or ()
         if system and operations is not None:
             check = validation.check_queries
-            self._try(("properties",), check, self._properties, operations, system)
-        for index, it in enumerate(self._properties):
-            if isinstance(it, PythonProperty) and self._imports_plugins:
+            self._try_build(("properties",), check, self._properties, operations, system)
+        for index, prop in enumerate(self._properties):
+            if isinstance(prop, PythonProperty) and self._imports_plugins:
                 path = ("properties", index, "python")
-                function = self._try(path, components.import_plugin, it.function)
-                self._property_functions[it.name] = function
+                function = self._try_build(path, components.import_plugin, prop.function)
+                self._property_functions[prop.name] = function
 
     def _check_overrides(self) -> None:
         """Check the names and types in `overrides`. Requires a valid system."""
         plan = self.plan
         if plan.overrides and self._workload:
-            errors = [*validation.check_overrides(plan, settings_of(plan, self._workload))]
+            errors = [*validation.check_overrides(plan, tunable_settings(plan, self._workload))]
             paths = {error.path for error in errors}  # The system may have rejected them too.
-            self._errors = [it for it in self._errors if it.path not in paths] + errors
+            self._errors = [
+                earlier for earlier in self._errors if earlier.path not in paths
+            ] + errors
 
 
-def _attempt(
+def _try_build_system(
     build: _SystemBuilder, plan: Plan, workload: Workload | None
 ) -> tuple[System | None, Sequence[OptionError]]:
     """Return the plan's system, or its errors with paths relative to the system."""
@@ -284,28 +295,32 @@ def _attempt(
 def _workload_awaits_system(plan: Plan) -> bool:
     """Return whether the system is unknown, and only particular systems have the workload."""
     system, workload = plan.system.name, plan.workload.name
-    if is_own(system) or system in systems.REGISTRY or system in systems.DATABASES:
+    if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
         return False
-    is_specific = any(workload in factories for factories in workloads.OWN.values())
+    is_specific = any(workload in factories for factories in workloads.WORKLOADS_BY_SYSTEM.values())
     return is_specific and workload not in workloads.REGISTRY
 
 
 def _without_override(plan: Plan, name: str) -> Plan:
-    return replace(plan, overrides={key: it for key, it in plan.overrides.items() if key != name})
+    return replace(
+        plan, overrides={key: value for key, value in plan.overrides.items() if key != name}
+    )
 
 
-def _responsible_override(
+def _find_responsible_override(
     build: _SystemBuilder, plan: Plan, workload: Workload | None, error: OptionError
 ) -> str | None:
     """Return an override without which the error disappears, preferring the option's own."""
-    for name in sorted(plan.overrides, key=lambda name: own_name(name) not in error.path):
-        _, remaining = _attempt(build, _without_override(plan, name), workload)
+    for name in sorted(
+        plan.overrides, key=lambda name: strip_service_prefix(name) not in error.path
+    ):
+        _, remaining = _try_build_system(build, _without_override(plan, name), workload)
         if str(error) not in map(str, remaining):
             return name
     return None
 
 
-def _passed_option_error(plan: Plan, error: OptionError) -> OptionError:
+def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:
     """Move the system's error about an option that the workload passes on to the workload."""
     key, system = error.path[0], plan.system.name
     path = ("workload", *error.path) if key in plan.workload.options else ("workload",)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import UserError, nearest, raised_at
+from weaklink.harness.base.errors import UserError, format_user_code_location, suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -28,8 +28,8 @@ from weaklink.harness.base.options import (
     options_type,
     raise_errors,
 )
-from weaklink.harness.base.plugins import own
-from weaklink.harness.base.rng import stream
+from weaklink.harness.base.plugins import import_object
+from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -39,20 +39,20 @@ from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import (
     StateMachineSystem,
     System,
-    is_marked,
-    is_own,
+    is_import_path,
+    is_plugin,
     node_names,
 )
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.schema import DEFAULT_SERVICE, Named, Plan
-from weaklink.harness.plan.tunables import tuned
+from weaklink.harness.plan.schema import DEFAULT_SERVICE, ComponentSpec, Plan
+from weaklink.harness.plan.tunables import override_settings
 from weaklink.harness.runner.seeded_bugs import inject_workload_bug, select_bug, system_bugs
 from weaklink.harness.runner.system_config import effective_system, effective_traits
-from weaklink.systems import BUGS, DATABASES, REGISTRY
+from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SEEDED_BUG_MODULES
 
 if TYPE_CHECKING:
-    from weaklink.nemesis.package import Package
+    from weaklink.nemesis.package import NemesisPackage
 
 
 def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
@@ -62,10 +62,10 @@ def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
     reference `is_trusted`.
     """
     try:
-        factory = own(reference)
+        factory = import_object(reference)
     except UserError as error:
         raise _plugin_error(reference, str(error)) from error
-    if not (is_trusted or is_marked(factory)):
+    if not (is_trusted or is_plugin(factory)):
         module, _, name = reference.partition(":")
         file = getattr(import_module(module), "__file__", None) or module
         problem = f"{file}: {name} is not made for plans: put @for_plans (of weaklink) before it"
@@ -85,16 +85,16 @@ def _factory_errors(name: str) -> Iterator[None]:
     except OptionErrors:
         raise
     except Exception as error:
-        if is_own(name):
-            problem = f"{type(error).__name__}: {error}{raised_at(error)}"
+        if is_import_path(name):
+            problem = f"{type(error).__name__}: {error}{format_user_code_location(error)}"
             raise _plugin_error(name, problem) from error
         if isinstance(error, ValueError):
             raise OptionError((), str(error)) from error
         raise
 
 
-def _unknown_name(kind: str, name: str, known: Collection[str]) -> OptionError:
-    message = f"unknown {kind} {name!r}: {nearest(name, set(known))}"
+def _unknown_name_error(kind: str, name: str, known_names: Collection[str]) -> OptionError:
+    message = f"unknown {kind} {name!r}: {suggest_spelling(name, set(known_names))}"
     return OptionError(("fault" if kind == "fault" else "name",), message, OptionCode.UNKNOWN_NAME)
 
 
@@ -108,26 +108,26 @@ def _factory_arguments(
     if cls := options_type(factory):
         return {"options": convert_options(cls, options)}
     parameters = signature(factory).parameters
-    if all(it.kind is not Parameter.VAR_KEYWORD for it in parameters.values()):
-        known = parameters.keys() - supplied
+    if all(param.kind is not Parameter.VAR_KEYWORD for param in parameters.values()):
+        known_keys = parameters.keys() - supplied
         raise_errors(
             OptionError(
                 (key,),
-                f"unknown key: {nearest(key, known) if known else 'no keys are allowed here'}",
+                f"unknown key: {suggest_spelling(key, known_keys) if known_keys else 'no keys are allowed here'}",
                 OptionCode.UNKNOWN_KEY,
             )
             for key in options
-            if key not in known
+            if key not in known_keys
         )
     return options
 
 
 def system_factory(name: str, *, is_trusted: bool = False) -> Callable[..., Any]:
     """Return the factory of a registered system or of a "module:factory" reference."""
-    known = REGISTRY | DATABASES
-    if not is_own(name) and name not in known:
-        raise _unknown_name("system", name, known)
-    factory: Callable[..., Any] = import_plugin(known.get(name, name), is_trusted=is_trusted)
+    registry = REGISTRY | EXTERNAL_SYSTEMS
+    if not is_import_path(name) and name not in registry:
+        raise _unknown_name_error("system", name, registry)
+    factory: Callable[..., Any] = import_plugin(registry.get(name, name), is_trusted=is_trusted)
     return factory
 
 
@@ -146,15 +146,15 @@ def bind_workload(system: System, spec: SystemSpec) -> System:
 def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
     """Construct a system with its seeded bug, but without binding the workload to it."""
     factory = system_factory(spec.name, is_trusted=is_trusted)
-    has_bug = "bug" in spec.options and spec.name in BUGS
+    has_bug = "bug" in spec.options and spec.name in SEEDED_BUG_MODULES
     options = {k: v for k, v in spec.options.items() if not (has_bug and k == "bug")}
     arguments = _factory_arguments(factory, options, ("nodes",))
     with _factory_errors(spec.name):
         system: System = factory(nodes=spec.nodes, **arguments)
-    if is_own(spec.name) and (problem := next(_contract_violations(system), None)):
+    if is_import_path(spec.name) and (problem := next(_contract_violations(system), None)):
         raise _plugin_error(spec.name, problem)
     if has_bug:
-        system = select_bug(spec.options["bug"], system_bugs(spec.name)).make(system)
+        system = select_bug(spec.options["bug"], system_bugs(spec.name)).apply(system)
     return system
 
 
@@ -186,14 +186,18 @@ def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
     system = effective_system(plan)
     options = {**(workload.system_options if workload else {}), **system.options}
     if plan.overrides:
-        options = {**tuned(system.name, options, partial(system_defaults, plan), plan.overrides)}
+        options = {
+            **override_settings(
+                system.name, options, partial(system_defaults, plan), plan.overrides
+            )
+        }
     workload_options = plan.workload.options if effective_traits(plan).has_services else {}
     return SystemSpec(system.name, plan.nodes, options, workload_options)
 
 
 def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
     """Return the default options of the plan's system, or of the built-in system `name`."""
-    if is_own(name) and name != plan.system.name:
+    if is_import_path(name) and name != plan.system.name:
         return {}
     try:
         factory = system_factory(name)
@@ -201,42 +205,45 @@ def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
         return {}
     if cls := options_type(factory):
         return default_options(cls)
-    return {key: it.default for key, it in signature(factory).parameters.items() if key != "nodes"}
+    return {
+        key: param.default for key, param in signature(factory).parameters.items() if key != "nodes"
+    }
 
 
-def upgraded_system(spec: SystemSpec, node: NodeId, to: Mapping[str, Any]) -> System:
-    """Construct the system with the options `to` applied to it, or to the service of `node`."""
+def build_upgraded_system(spec: SystemSpec, node: NodeId, changes: Mapping[str, Any]) -> System:
+    """Construct the system with the options `changes` applied to it, or to the service of `node`."""
     service = next(
         (name for name, nodes in build_system(spec).services.items() if node in nodes), ""
     )
     if not service:
-        return build_system(replace(spec, options=_merge(spec.options, to)))
+        return build_system(replace(spec, options=_merge_options(spec.options, changes)))
     services = spec.options["services"]
     current = services[service]
     current = {current: {}} if isinstance(current, str) else current  # A database by name alone.
-    databases = current.keys() & DATABASES.keys()
+    databases = current.keys() & EXTERNAL_SYSTEMS.keys()
     prefix = ["services", service]
-    if service == DEFAULT_SERVICE and databases and to.keys().isdisjoint(databases):
-        to = dict.fromkeys(databases, to)  # The plan has a single database, not a service.
+    if service == DEFAULT_SERVICE and databases and changes.keys().isdisjoint(databases):
+        # The plan has a single database, not a service.
+        changes = dict.fromkeys(databases, changes)
         prefix += databases
-    options = {**spec.options, "services": {**services, service: _merge(current, to)}}
+    options = {**spec.options, "services": {**services, service: _merge_options(current, changes)}}
     try:
         return build_system(replace(spec, options=options))
     except OptionErrors as error:  # Make the paths relative to `to`.
         raise OptionErrors(
-            OptionError(it.path[len(prefix) :], it.message, it.code)
-            if list(it.path[: len(prefix)]) == prefix
-            else OptionError((), str(it), it.code)
-            for it in error.errors
+            OptionError(inner.path[len(prefix) :], inner.message, inner.code)
+            if list(inner.path[: len(prefix)]) == prefix
+            else OptionError((), str(inner), inner.code)
+            for inner in error.errors
         ) from error
 
 
-def _merge(options: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
+def _merge_options(options: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
     """Merge options recursively, so a mapping such as `environment` keeps the keys of both."""
     merged = dict(options)
     for key, value in changes.items():
         are_mappings = isinstance(value, Mapping) and isinstance(merged.get(key), Mapping)
-        merged[key] = _merge(merged[key], value) if are_mappings else value
+        merged[key] = _merge_options(merged[key], value) if are_mappings else value
     return merged
 
 
@@ -244,23 +251,23 @@ def workload_factories(system_name: str) -> Mapping[str, Callable[..., Workload]
     """Return the bundled workloads that are available for a system."""
     from weaklink import workloads
 
-    return workloads.OWN.get(system_name, workloads.REGISTRY)
+    return workloads.WORKLOADS_BY_SYSTEM.get(system_name, workloads.REGISTRY)
 
 
 def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     """Construct the plan's workload with its seeded bug. Pass `nodes` if they are already known."""
     name, options = plan.workload.name, plan.workload.options
-    known = workload_factories(effective_system(plan).name)
-    if not is_own(name) and name not in known:
-        raise _unknown_name("workload", name, known)
-    factory = import_plugin(name) if is_own(name) else known[name]
+    factories = workload_factories(effective_system(plan).name)
+    if not is_import_path(name) and name not in factories:
+        raise _unknown_name_error("workload", name, factories)
+    factory = import_plugin(name) if is_import_path(name) else factories[name]
     arguments = _factory_arguments(factory, options, ("nodes", "rng"))
     nodes = nodes or client_nodes(plan)
     with _factory_errors(name):
-        workload = factory(nodes=nodes, rng=stream(plan.seed, "workload"), **arguments)
+        workload = factory(nodes=nodes, rng=random_stream(plan.seed, "workload"), **arguments)
     if not isinstance(workload, Workload):
         raise _plugin_error(name, f"expected a Workload (of weaklink), got {workload!r}")
-    if not is_own(name) and options.get("bug") is not None:  # Only recipes declare it.
+    if not is_import_path(name) and options.get("bug") is not None:  # Only recipes declare it.
         return inject_workload_bug(workload, name, options["bug"])
     return workload
 
@@ -273,30 +280,30 @@ def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
     return node_names(plan.nodes, first=traits.first_node_number)
 
 
-def build_fault(plan: Plan, fault: Named, index: int, name: str) -> Package:
+def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> NemesisPackage:
     """Construct the fault at this index of the plan's `nemesis`. The history calls it `name`."""
     from weaklink.nemesis import REGISTRY as FAULTS
     from weaklink.nemesis.custom import build_custom_package
     from weaklink.nemesis.package import build_package
 
-    if is_own(fault.name):
+    if is_import_path(fault.name):
         build = partial(build_custom_package, import_plugin(fault.name))
     elif fault.name in FAULTS:
         build = partial(build_package, FAULTS[fault.name])
     else:
-        raise _unknown_name("fault", fault.name, FAULTS)
+        raise _unknown_name_error("fault", fault.name, FAULTS)
     with _factory_errors(fault.name):
-        rng = stream(plan.seed, f"nemesis/{index}")
+        rng = random_stream(plan.seed, f"nemesis/{index}")
         return build(fault.options, rng, plan.nemesis_interval, name)
 
 
-def no_nemesis(disturbs: frozenset[str] = frozenset()) -> Nemesis:
-    """Return a nemesis without faults. `disturbs` are the link faults that a user may request."""
-    from weaklink.nemesis.package import compose
+def build_noop_nemesis(link_faults: frozenset[str] = frozenset()) -> Nemesis:
+    """Return a nemesis without faults. `link_faults` are the link faults that a user may request."""
+    from weaklink.nemesis.package import compose_packages
 
-    empty: Any = compose([]).nemesis
-    empty.disturbs = disturbs
-    return cast(Nemesis, empty)
+    nemesis: Any = compose_packages([]).nemesis
+    nemesis.disturbs = link_faults
+    return cast(Nemesis, nemesis)
 
 
 def build_checker(reference: str) -> Checker:

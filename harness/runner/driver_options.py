@@ -22,14 +22,14 @@ from weaklink.harness.base.options import (
 from weaklink.harness.contracts.driver import select_driver, select_options
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, everyone
+from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
 from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.plan.schema import Plan
 
 
-def _merge(name: str, summary: str, structs: Iterable[type[Options]]) -> type[Options]:
+def _merge_structs(name: str, summary: str, structs: Iterable[type[Options]]) -> type[Options]:
     """Create a struct with the fields of several. It has no defaults, because theirs differ."""
     annotations: dict[str, Any] = {}
     descriptions: list[str] = []
@@ -47,7 +47,7 @@ def _merge(name: str, summary: str, structs: Iterable[type[Options]]) -> type[Op
     return type(name, (Options,), namespace)
 
 
-DriverOptions = _merge(
+DriverOptions = _merge_structs(
     "DriverOptions",
     "Options of the drivers. Each driver ignores those of the others.",
     (ProcessSimOptions, SimOptions, LiveOptions),
@@ -59,26 +59,26 @@ def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionEr
     try:
         convert_options(DriverOptions, plan.driver_options)
     except OptionErrors as errors:
-        yield from errors.under("driver_options").errors
+        yield from errors.with_path_prefix("driver_options").errors
         return
     live = select_options(LiveOptions, plan.driver_options)
     try:
-        live.check_port_range(len(everyone(system)) if system else plan.nodes)
+        live.check_port_range(len(all_node_ids(system)) if system else plan.nodes)
     except OptionError as error:
         yield error
     if system is None:
         return
     if not select_driver(DriverMode.SIM, system).capabilities.controls_schedule:
         for key in sorted(plan.driver_options.keys() & {"schedule_depth", "schedule_choices"}):
-            yield _unsupported(key, "only simulated programs have such a schedule")
+            yield _unsupported_option_error(key, "only simulated programs have such a schedule")
     if live.network_backend is NetworkBackend.PROXY and not system.capabilities.supports_relays:
         message = f"{system.name!r} cannot use proxies: use `nft`, or omit this option"
-        yield _unsupported("network_backend", message)
+        yield _unsupported_option_error("network_backend", message)
     shares_address = plan.hosts == "local" and not isinstance(system, ExternalSystem)
     if live.network_backend is NetworkBackend.NFT and shares_address:
         message = "a packet filter cannot tell nodes on one address apart: set `hosts: namespaces`"
-        yield _unsupported("network_backend", message)
+        yield _unsupported_option_error("network_backend", message)
 
 
-def _unsupported(key: str, message: str) -> OptionError:
+def _unsupported_option_error(key: str, message: str) -> OptionError:
     return OptionError(("driver_options", key), message, OptionCode.UNSUPPORTED)

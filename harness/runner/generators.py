@@ -6,29 +6,30 @@ from functools import partial
 from itertools import chain, count
 from typing import Any
 
-from weaklink.checker.run.availability import PATIENCE
+from weaklink.checker.run.availability import MIN_RECOVERY_TIME
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.checker import Online
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.contracts.checker import OnlineChecker
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.workload import Workload
-from weaklink.harness.mutation.op_semantics import ASKS, asking, asks
+from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.built_plan import BuiltPlan
-from weaklink.nemesis.package import Package
+from weaklink.nemesis.package import NemesisPackage
 
 
-def build_generator(built: BuiltPlan, faults: Package, online: Online | None) -> Any:
+def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChecker | None) -> Any:
     """Run clients and faults until the time limit, heal all faults, wait, and do the final reads.
 
     An alarm from the `online` checker ends the first phase and skips the final reads. If nodes are
     processes, clients continue until the system has recovered, so that there is enough to check.
     """
     plan = built.plan
-    timeout = max(plan.recovery_time, PATIENCE) + 2 * PATIENCE  # Reached only without recovery.
-    ops, reads = _client_generators(plan, built.workload, timeout)
-    final = [] if reads is None else [gen.sleep(plan.recovery_time), gen.clients(reads)]
+    # Reached only without recovery.
+    timeout = max(plan.recovery_time, MIN_RECOVERY_TIME) + 2 * MIN_RECOVERY_TIME
+    ops, final_reads = _client_generators(plan, built.workload, timeout)
+    final = [] if final_reads is None else [gen.sleep(plan.recovery_time), gen.clients(final_reads)]
 
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
@@ -37,7 +38,7 @@ def build_generator(built: BuiltPlan, faults: Package, online: Online | None) ->
         limited = gen.time_limit(plan.time_limit, faults.generator)
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
         nemesis = gen.concat(stoppable(full_length), faults.final_generator)
-        main = [gen.until_served(stoppable(ops), nemesis, timeout)]
+        main = [gen.until_recovered(stoppable(ops), nemesis, timeout)]
     else:
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
         limited = stoppable(gen.time_limit(plan.time_limit, both))
@@ -45,9 +46,12 @@ def build_generator(built: BuiltPlan, faults: Package, online: Online | None) ->
     if plan.pinned_clients:
         first_writer = plan.concurrency - plan.pinned_clients.writers
         first_reader = first_writer - plan.pinned_clients.readers
-        is_read = partial(asks, reads=ASKS | asking(plan.workload.options.get("operations", {})))
+        is_read_op = partial(
+            is_read,
+            read_ops=READ_OPS | find_custom_read_ops(plan.workload.options.get("operations", {})),
+        )
         threads = range(first_reader, first_writer), range(first_writer, plan.concurrency)
-        main[0] = gen.witnessed(main[0], *threads, built.nodes, is_read)
+        main[0] = gen.with_pinned_clients(main[0], *threads, built.nodes, is_read_op)
     return gen.phases(*main, *map(stoppable, final))
 
 
@@ -57,19 +61,21 @@ def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[
     If the plan lists its operations, the final reads end at the first success or after `timeout`.
     """
     rate = plan.rate or workload.rate
-    gap = round(SECOND / rate) if rate else 0
+    interval = round(SECOND / rate) if rate else 0
     if plan.ops is None:
         if not rate:
-            return workload.generator, workload.final
-        paced = gen.stagger(gap, workload.generator, stream(plan.seed, "stagger"))
+            return workload.generator, workload.final_generator
+        paced = gen.stagger(interval, workload.generator, random_stream(plan.seed, "stagger"))
         if plan.burst_on_role_change:
-            return gen.bursts(plan.burst_on_role_change, paced), workload.final
-        return paced, workload.final
-    if not (workload.listable and all(op.f for op in plan.ops)):
-        later = count(plan.time_limit, gap)  # For clients that continue until recovery.
-        times = chain((op.at for op in plan.ops), later)
-        return gen.at_times(times, workload.generator), workload.final
+            return gen.bursts(plan.burst_on_role_change, paced), workload.final_generator
+        return paced, workload.final_generator
+    if not (workload.supports_op_list and all(op.f for op in plan.ops)):
+        later_times = count(plan.time_limit, interval)  # For clients that continue until recovery.
+        times = chain((op.at for op in plan.ops), later_times)
+        return gen.at_times(times, workload.generator), workload.final_generator
     ops = gen.timetable((op.client or 0, op.invocation) for op in plan.ops)
-    if workload.final is None:
+    if workload.final_generator is None:
         return ops, None
-    return ops, gen.time_limit(timeout, gen.until_ok(gen.delay(SECOND, gen.cycle(workload.final))))
+    return ops, gen.time_limit(
+        timeout, gen.until_ok(gen.delay(SECOND, gen.cycle(workload.final_generator)))
+    )

@@ -15,169 +15,201 @@ from pathlib import Path
 from msgspec.structs import asdict
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.base.errors import UserError, shortened
-from weaklink.harness.base.log_patterns import LogPattern, PatternTimeout
-from weaklink.harness.contracts.driver import Command, Steps
-from weaklink.harness.history.assertions import FILES, Assertion, assertion_in
+from weaklink.harness.base.errors import UserError, truncate_middle
+from weaklink.harness.base.log_patterns import LogPattern, PatternTimeoutError
+from weaklink.harness.contracts.driver import DriverCommand, InterpreterPort
+from weaklink.harness.history.antithesis_assertions import (
+    ASSERTION_FILE_GLOB,
+    AssertionReport,
+    parse_assertion_line,
+)
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import ASSERTION, LOGGED, Op, seen
-from weaklink.harness.plan.schema import Logs
-from weaklink.harness.store.node_logs import LOG, Growth, LogLine, log_of
+from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, Op, observation
+from weaklink.harness.plan.schema import LogRules
+from weaklink.harness.store.node_logs import NODE_LOG_FILE, LogGrowthTracker, LogLine, read_node_log
 
-LOOK_EVERY = 5 * MS  # at most; a millisecond for each node where that is longer
-BEFORE, AFTER = 5, 10  # lines around a forbidden one: a stack trace comes after it
-LONGEST = 500  # characters that are kept of a line
-SMALL = 1 << 18  # bytes of a file of assertions that is read from its start whenever it changes
+MIN_POLL_INTERVAL = 5 * MS  # at most; a millisecond for each node where that is longer
+# lines around a forbidden one: a stack trace comes after it
+CONTEXT_LINES_BEFORE, CONTEXT_LINES_AFTER = (5, 10)
+MAX_LINE_LENGTH = 500  # characters that are kept of a line
+# bytes of a file of assertions that is read from its start whenever it changes
+MAX_REREAD_BYTES = 1 << 18
 
 
-class Listener:
-    """A driver's `Steps`, which looks at the nodes' files before it takes a step. So it needs no
+class LogMonitor:
+    """A driver's `InterpreterPort`, which looks at the nodes' files before it takes a step. So it needs no
     clock, and a simulated world does not notice it. `rules` has every node, with what its log must
     not say.
 
-    Only what was written by the last `look` counts. After it nodes are ended one by one, and may
+    Only what was written by the last `poll` counts. After it nodes are ended one by one, and may
     complain of that.
     """
 
-    def __init__(self, steps: Steps, folder: Path, rules: Mapping[NodeId, Logs]) -> None:
-        self._steps, self._folder, self._rules = steps, folder, rules
-        self._growth = Growth(folder, rules)
-        self._asserted = [_Asserted(node, folder / node) for node in rules]
-        self._every = max(LOOK_EVERY, len(rules) * MS)
-        self._now: Nanos | None = None  # of the last look
+    def __init__(
+        self, interpreter: InterpreterPort, run_dir: Path, rules: Mapping[NodeId, LogRules]
+    ) -> None:
+        self._interpreter, self._run_dir, self._rules = interpreter, run_dir, rules
+        self._log_tracker = LogGrowthTracker(run_dir, rules)
+        self._assertion_readers = [_AssertionReader(node, run_dir / node) for node in rules]
+        self._poll_interval = max(MIN_POLL_INTERVAL, len(rules) * MS)
+        self._last_poll: Nanos | None = None  # of the last look
 
-    def start(self, now: Nanos) -> Sequence[Command]:
+    def start(self, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        self._glance(now)
-        return self._steps.start(now)
+        self._poll_if_due(now)
+        return self._interpreter.start(now)
 
-    def completed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        self._glance(now)
-        return self._steps.completed(op, now)
+        self._poll_if_due(now)
+        return self._interpreter.on_completion(op, now)
 
-    def observed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        self._glance(now)
-        return self._steps.observed(op, now)
+        self._poll_if_due(now)
+        return self._interpreter.on_observation(op, now)
 
-    def woken(self, now: Nanos) -> Sequence[Command]:
+    def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        self._glance(now)
-        return self._steps.woken(now)
+        self._poll_if_due(now)
+        return self._interpreter.on_wake(now)
 
-    def _glance(self, now: Nanos) -> None:
-        if self._now is None or now >= self._now + self._every:
-            self.look(now)
+    def _poll_if_due(self, now: Nanos) -> None:
+        if self._last_poll is None or now >= self._last_poll + self._poll_interval:
+            self.poll(now)
 
-    def look(self, now: Nanos) -> None:
+    def poll(self, now: Nanos) -> None:
         """Take in what nodes have written. What is there at the first look has the time 0."""
-        self._now = 0 if self._now is None else max(now, self._now)
-        self._growth.look(self._now)
-        for asserted in self._asserted:
-            asserted.look(self._now)
+        self._last_poll = 0 if self._last_poll is None else max(now, self._last_poll)
+        self._log_tracker.poll(self._last_poll)
+        for reader in self._assertion_readers:
+            reader.poll(self._last_poll)
 
     def close(self) -> list[Op]:
         """Keep the times of the logs; returns the lines for the history."""
-        lines: list[Op] = []
-        for node, count in self._growth.save().items():
-            lines += logged(self._folder, node, self._rules[node], count)
-            if node in self._growth.emptied and self._rules[node].forbid:
-                why = f"{node} emptied its log, so a forbidden line may be lost"
-                how = "in a script, write >&2 instead of > /dev/stderr"
-                lines.append(seen(LOGGED, None, node=node, error=f"{why}: {how}"))
-        told: set[tuple[str, str, bool | None]] = set()
-        for asserted in self._asserted:
-            for one, at in asserted.found.values():
-                key = one.kind, one.message, one.holds
-                if one.has_failed or key not in told:  # of others it does not matter who said it
-                    told.add(key)
-                    lines.append(seen(ASSERTION, {**asdict(one), "at": at}, node=asserted.node))
-            if asserted.unread:
-                lines.append(seen(ASSERTION, None, node=asserted.node, error=asserted.unread))
-        return lines
+        events: list[Op] = []
+        for node, line_count in self._log_tracker.save().items():
+            events += find_forbidden_lines(self._run_dir, node, self._rules[node], line_count)
+            if node in self._log_tracker.truncated_nodes and self._rules[node].forbid:
+                problem = f"{node} emptied its log, so a forbidden line may be lost"
+                hint = "in a script, write >&2 instead of > /dev/stderr"
+                events.append(observation(LOGGED_F, None, node=node, error=f"{problem}: {hint}"))
+        reported: set[tuple[str, str, bool | None]] = set()
+        for reader in self._assertion_readers:
+            for assertion, first_seen in reader.assertions.values():
+                key = assertion.kind, assertion.message, assertion.holds
+                # of others it does not matter who said it
+                if assertion.has_failed or key not in reported:
+                    reported.add(key)
+                    events.append(
+                        observation(
+                            ASSERTION_F, {**asdict(assertion), "at": first_seen}, node=reader.node
+                        )
+                    )
+            if reader.read_error:
+                events.append(
+                    observation(ASSERTION_F, None, node=reader.node, error=reader.read_error)
+                )
+        return events
 
 
-def logged(folder: Path, node: NodeId, rule: Logs, count: int | None = None) -> Iterator[Op]:
+def find_forbidden_lines(
+    run_dir: Path, node: NodeId, rules: LogRules, max_lines: int | None = None
+) -> Iterator[Op]:
     """A line for the history for each forbidden pattern in a node's log, with its first match. Only
-    the first `count` lines are searched, where that is given."""
-    if not rule.forbid or not (folder / node / LOG).exists():
+    the first `max_lines` lines are searched, where that is given."""
+    if not rules.forbid or not (run_dir / node / NODE_LOG_FILE).exists():
         return
     try:
-        log = log_of(folder, node)
+        log = read_node_log(run_dir, node)
     except UserError as error:
-        yield seen(LOGGED, None, node=node, error=str(error))
+        yield observation(LOGGED_F, None, node=node, error=str(error))
         return
-    exceptions = [LogPattern(pattern) for pattern in rule.allow]
-    for pattern in rule.forbid:
+    allowed = [LogPattern(pattern) for pattern in rules.allow]
+    for pattern in rules.forbid:
         search = LogPattern(pattern).search
-        found: list[LogLine] = []
+        matches: list[LogLine] = []
         try:
-            for line in log[:count]:
+            for line in log[:max_lines]:
                 if search(line.text) is None:
                     continue
-                if all(exception.search(line.text) is None for exception in exceptions):
-                    found.append(line)
-        except PatternTimeout as error:
-            yield seen(LOGGED, None, node=node, error=str(error))
-        if found:
-            yield seen(LOGGED, _match(pattern, found, log), node=node)
+                if all(allow.search(line.text) is None for allow in allowed):
+                    matches.append(line)
+        except PatternTimeoutError as error:
+            yield observation(LOGGED_F, None, node=node, error=str(error))
+        if matches:
+            yield observation(LOGGED_F, _describe_match(pattern, matches, log), node=node)
 
 
-def _match(pattern: str, found: Sequence[LogLine], log: Sequence[LogLine]) -> dict[str, object]:
-    first = found[0]
-    place = first.number - 1
+def _describe_match(
+    pattern: str, matches: Sequence[LogLine], log: Sequence[LogLine]
+) -> dict[str, object]:
+    first = matches[0]
+    index = first.number - 1
     return {
         "pattern": pattern,
         "at": first.time,
         "number": first.number,
-        "text": shortened(first.text, LONGEST),
-        "before": [shortened(it.text, LONGEST) for it in log[max(0, place - BEFORE) : place]],
-        "after": [shortened(it.text, LONGEST) for it in log[place + 1 : place + 1 + AFTER]],
-        "count": len(found),
+        "text": truncate_middle(first.text, MAX_LINE_LENGTH),
+        "before": [
+            truncate_middle(line.text, MAX_LINE_LENGTH)
+            for line in log[max(0, index - CONTEXT_LINES_BEFORE) : index]
+        ],
+        "after": [
+            truncate_middle(line.text, MAX_LINE_LENGTH)
+            for line in log[index + 1 : index + 1 + CONTEXT_LINES_AFTER]
+        ],
+        "count": len(matches),
     }
 
 
-class _Asserted:
-    """What one node has said of its assertions: `found` has each outcome of each, with the time at
-    which it was first seen. `unread` says why a failure may be missing."""
+class _AssertionReader:
+    """What one node has said of its assertions: `assertions` has each outcome of each, with the time at
+    which it was first seen. `read_error` says why a failure may be missing."""
 
-    def __init__(self, node: NodeId, folder: Path) -> None:
-        self.node, self._folder = node, folder
-        self.found: dict[tuple[str, str, bool | None], tuple[Assertion, Nanos]] = {}
-        self.unread = ""
-        self._files: dict[str, tuple[int, int, int]] = {}  # size, time of change, bytes taken in
-        self._known: set[bytes] = set()  # lines of small files
+    def __init__(self, node: NodeId, node_dir: Path) -> None:
+        self.node, self._node_dir = node, node_dir
+        self.assertions: dict[tuple[str, str, bool | None], tuple[AssertionReport, Nanos]] = {}
+        self.read_error = ""
+        # size, time of change, bytes taken in
+        self._file_states: dict[str, tuple[int, int, int]] = {}
+        self._seen_lines: set[bytes] = set()  # lines of small files
 
-    def look(self, now: Nanos) -> None:
+    def poll(self, now: Nanos) -> None:
         """Read what is new. A second process of the node may have emptied the file, and written
         over it."""
         with suppress(OSError):  # a node on another machine has no folder here yet
-            for name in sorted(os.listdir(self._folder)):
-                if name.endswith(".jsonl") and fnmatch(name, FILES):
-                    self._read(name, now)
+            for name in sorted(os.listdir(self._node_dir)):
+                if name.endswith(".jsonl") and fnmatch(name, ASSERTION_FILE_GLOB):
+                    self._read_file(name, now)
 
-    def _read(self, name: str, now: Nanos) -> None:
-        status = os.stat(self._folder / name)
-        size, changed, start = self._files.get(name, (0, 0, 0))
-        if (status.st_size, status.st_mtime_ns) == (size, changed) or not status.st_size:
+    def _read_file(self, name: str, now: Nanos) -> None:
+        stat = os.stat(self._node_dir / name)
+        size, mtime_ns, offset = self._file_states.get(name, (0, 0, 0))
+        if (stat.st_size, stat.st_mtime_ns) == (size, mtime_ns) or not stat.st_size:
             return
-        is_small = status.st_size <= SMALL
-        start = 0 if is_small or status.st_size < size else start
-        with (self._folder / name).open("rb") as file:
-            file.seek(start)
-            *lines, rest = file.read(status.st_size - start).split(b"\n")
-        self._files[name] = status.st_size, status.st_mtime_ns, status.st_size - len(rest)
+        is_small = stat.st_size <= MAX_REREAD_BYTES
+        offset = 0 if is_small or stat.st_size < size else offset
+        with (self._node_dir / name).open("rb") as file:
+            file.seek(offset)
+            *lines, partial_line = file.read(stat.st_size - offset).split(b"\n")
+        self._file_states[name] = stat.st_size, stat.st_mtime_ns, stat.st_size - len(partial_line)
         for line in lines:
             try:
-                if line not in self._known:
-                    self._take(line, now)
+                if line not in self._seen_lines:
+                    self._parse_line(line, now)
             except ValueError as error:
-                self.unread = self.unread or f"a line of {self.node}/{name} cannot be read: {error}"
-        self._known.update(lines if is_small else ())
+                self.read_error = (
+                    self.read_error or f"a line of {self.node}/{name} cannot be read: {error}"
+                )
+        self._seen_lines.update(lines if is_small else ())
         with suppress(ValueError):  # it is still being written, or a kill has torn it
-            self._take(rest, now)
+            self._parse_line(partial_line, now)
 
-    def _take(self, line: bytes, now: Nanos) -> None:
-        if b"antithesis_assert" in line and (one := assertion_in(line.decode(errors="replace"))):
-            self.found.setdefault((one.kind, one.message, one.holds), (one, now))
+    def _parse_line(self, line: bytes, now: Nanos) -> None:
+        if b"antithesis_assert" in line and (
+            assertion := parse_assertion_line(line.decode(errors="replace"))
+        ):
+            self.assertions.setdefault(
+                (assertion.kind, assertion.message, assertion.holds), (assertion, now)
+            )

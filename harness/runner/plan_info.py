@@ -9,11 +9,11 @@ from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.system import System, is_own
+from weaklink.harness.contracts.system import System, is_import_path
 from weaklink.harness.contracts.workload import SystemInfo, Workload
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.tunables import Value, own_name, settings
-from weaklink.harness.plan.yaml_source import SHORTEST, values_in
+from weaklink.harness.plan.tunables import SettingValue, find_settings, strip_service_prefix
+from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variable_values
 from weaklink.harness.runner.components import (
     build_system,
     build_workload,
@@ -24,55 +24,60 @@ from weaklink.harness.runner.seeded_bugs import bugs_in_plan
 from weaklink.harness.runner.system_config import effective_system, effective_traits
 
 
-def system_of(plan: Plan) -> System:
+def build_plan_system(plan: Plan) -> System:
     """Construct a plan's system, with the options that its workload requests."""
     return build_system(system_spec(plan, build_workload(plan)))
 
 
-def settings_of(plan: Plan, workload: Workload | None = None) -> dict[str, Value]:
+def tunable_settings(plan: Plan, workload: Workload | None = None) -> dict[str, SettingValue]:
     """Return the numeric settings of a plan's system, before its `overrides` are applied.
 
     Settings that the workload controls are omitted. So are those whose name comes from a variable,
     since it may be part of a secret. This imports a user-defined system.
     """
     system = effective_system(plan)
-    found = settings(system.name, system.options, partial(system_defaults, plan))
+    all_settings = find_settings(system.name, system.options, partial(system_defaults, plan))
     controlled = (workload or build_workload(plan)).system_options
     secrets = [
         value
-        for (_, text), written in plan.variables.items()
-        for _, value in values_in(text, written)
-        if value not in written and not value.isdigit()
+        for (_, text), template in plan.variables.items()
+        for _, value in extract_variable_values(text, template)
+        if value not in template and not value.isdigit()
     ]
 
     def is_secret(name: str) -> bool:
-        return any(name in it or (len(it) >= SHORTEST and it in name) for it in secrets)
+        return any(
+            name in secret or (len(secret) >= MIN_SECRET_LENGTH and secret in name)
+            for secret in secrets
+        )
 
     return {
         name: value
-        for name, value in found.items()
-        if name not in controlled and not is_secret(own_name(name))
+        for name, value in all_settings.items()
+        if name not in controlled and not is_secret(strip_service_prefix(name))
     }
 
 
 def driver_kind(plan: Plan) -> DriverKind:
     """Return the driver that runs a plan. This may have to build the plan's system."""
-    return select_driver(plan.driver, system_of(plan) if plan.driver.deterministic else None)
+    return select_driver(
+        plan.driver, build_plan_system(plan) if plan.driver.deterministic else None
+    )
 
 
 def guess_driver_kind(plan: Plan) -> DriverKind:
     """Like `driver_kind`, but never import user code, and tolerate a plan that no longer builds."""
-    if plan.driver.deterministic and not is_own(plan.system.name):
+    if plan.driver.deterministic and not is_import_path(plan.system.name):
         with suppress(UserError):
             return select_driver(plan.driver, build_system(system_spec(plan)))
     return select_driver(plan.driver, None)
 
 
-def simulates_own_code(plan: Plan, system: System) -> bool:
+def simulates_user_code(plan: Plan, system: System) -> bool:
     """Return whether user code in the controller's process affects a simulated history."""
     names = [component.name for component in (plan.workload, *plan.nemesis)]
     names += [] if isinstance(system, ExternalSystem) else [plan.system.name]
-    return plan.driver.deterministic and any(map(is_own, names))
+    return plan.driver.deterministic and any(map(is_import_path, names))
 
 
 def system_name(plan: Plan) -> str:

@@ -9,45 +9,46 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from weaklink.harness.base.durations import Nanos, typed
+from weaklink.harness.base.durations import Nanos, parse_duration_flag
 from weaklink.harness.base.errors import (
     PlanError,
     SourceLocation,
     UserError,
     ValidationIssue,
-    nearest,
+    suggest_spelling,
 )
 from weaklink.harness.base.options import OptionCode, OptionErrors, Options, convert_fields
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.ssh_target import hidden
-from weaklink.harness.plan.yaml_source import Override
+from weaklink.harness.plan.ssh_target import mask_passwords
+from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.build import load_built_plan, load_plan
 from weaklink.harness.runner.built_plan import BuiltPlan
 
 T = TypeVar("T")
 
-FEW = 20  # plans that a message may name
-PLANS = Path("plans")  # the user's own
-BUNDLED = Path(__file__).resolve().parents[2] / "plans"  # in a checkout and installed alike
-SUFFIXES = (".yaml", ".yml")
+MAX_PLANS_IN_HINT = 20  # plans that a message may name
+USER_PLANS_DIR = Path("plans")  # the user's own
+# in a checkout and installed alike
+BUNDLED_PLANS_DIR = Path(__file__).resolve().parents[2] / "plans"
+PLAN_SUFFIXES = (".yaml", ".yml")
 
 
-class Flags(Struct, frozen=True):
+class PlanOverrides(Struct, frozen=True):
     """The flags of `run` and `chaos` that change a plan, as they were typed; None: not given."""
 
     driver: str | None = None
     seed: int | None = None
     time_limit: str | None = None
     test_count: int | None = None
-    sets: tuple[str, ...] = ()
-    results: Path = Path("results")
+    set_options: tuple[str, ...] = ()
+    results_dir: Path = Path("results")
     hosts: str | None = None
-    explored: tuple[str, ...] = ()  # what `explore` was given: each seed is a plan of its own
+    fuzz_targets: tuple[str, ...] = ()  # what `explore` was given: each seed is a plan of its own
 
-    def overrides(self) -> list[str | Override]:
+    def to_list(self) -> list[str | FieldOverride]:
         """The flags as overrides of a plan; `--set` comes first, so that a flag of its own wins."""
-        named = (
+        flags = (
             ("--driver", "driver", self.driver),
             ("--hosts", "hosts", self.hosts),
             ("--seed", "seed", self.seed),
@@ -55,15 +56,18 @@ class Flags(Struct, frozen=True):
             ("--test-count", "test_count", self.test_count),
         )
         from_flags = [
-            Override(hidden(f"{flag} {value}"), field, str(value))
-            for flag, field, value in named
+            FieldOverride(mask_passwords(f"{flag} {value}"), field, str(value))
+            for flag, field, value in flags
             if value is not None
         ]
-        return [*self.sets, *from_flags]
+        return [*self.set_options, *from_flags]
 
 
 def options_from_flags(
-    sets: Sequence[str], section: str, system: str = "toy", struct: type[Options] | None = None
+    set_options: Sequence[str],
+    section: str,
+    system: str = "toy",
+    struct: type[Options] | None = None,
 ) -> dict[str, Any]:
     """Return the options that `--set` flags give to a command that has no plan.
 
@@ -73,7 +77,7 @@ def options_from_flags(
     {'session_timeout': '5s'}
 
     Args:
-        sets: The arguments of the flags.
+        set_options: The arguments of the flags.
         section: The part of a plan that they may change: "system" or "driver_options".
         system: The name of the system, which determines the old keys that apply.
         struct: If given, each option is validated against it.
@@ -83,110 +87,120 @@ def options_from_flags(
     """
     options: dict[str, Any] = {}
     base = {"system": system, "workload": "register"}
-    for text in sets:
+    for text in set_options:
         parsed = parse_plan(base, [text.replace("${", "$${")]).warn()
         parsed.require_valid()
-        changed = parsed.tree.plain().get(section)
+        changed = parsed.tree.to_builtins().get(section)
         if not isinstance(changed, dict) or not text.partition("=")[0].count("."):
             raise UserError(f"--set {text}: expected {section}.OPTION=VALUE")
         changed.pop("name", None)
         if struct is not None:
             errors = convert_fields(struct, changed)[1]
-            parsed.require_valid(OptionErrors(errors).under(section).errors)
+            parsed.require_valid(OptionErrors(errors).with_path_prefix(section).errors)
         options |= changed
     return options
 
 
-def duration_of(flag: str, text: str) -> Nanos:
+def parse_duration_option(flag: str, text: str) -> Nanos:
     """The time that was typed after this flag. Raises UserError."""
     try:
-        return typed(text)
+        return parse_duration_flag(text)
     except ValueError as error:
         raise UserError(f"{flag}: {error}") from None
 
 
-def load_all(names: Sequence[str], flags: Flags) -> list[Plan]:
+def load_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
     """Load plans by name, file or directory, without importing user code.
 
     Raises:
         PlanError: With the problems of all the plans.
     """
-    return _load_each(names, flags, load_plan)
+    return _load_each(names, overrides, load_plan)
 
 
-def build_all(names: Sequence[str], flags: Flags) -> list[BuiltPlan]:
-    """Like `load_all`, but also import and validate user-defined components, for a run."""
-    return _load_each(names, flags, load_built_plan)
+def build_plans(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPlan]:
+    """Like `load_plans`, but also import and validate user-defined components, for a run."""
+    return _load_each(names, overrides, load_built_plan)
 
 
-def load_runnable(names: Sequence[str], flags: Flags) -> list[Plan]:
-    """Like `build_all`, for callers that change the plans before they run them."""
-    return [built.plan for built in build_all(names, flags)]
+def load_runnable_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
+    """Like `build_plans`, for callers that change the plans before they run them."""
+    return [built.plan for built in build_plans(names, overrides)]
 
 
 def _load_each(
-    names: Sequence[str], flags: Flags, load: Callable[[Path, Sequence[str | Override]], T]
+    names: Sequence[str],
+    overrides: PlanOverrides,
+    load: Callable[[Path, Sequence[str | FieldOverride]], T],
 ) -> list[T]:
     plans: list[T] = []
-    mistakes: dict[ValidationIssue, None] = {}  # a dict, since a bad flag is bad for every plan
+    issues: dict[ValidationIssue, None] = {}  # a dict, since a bad flag is bad for every plan
     for name in names:
         try:
-            paths = find(name)
+            paths = find_plan_files(name)
         except PlanError as error:
-            mistakes |= dict.fromkeys(error.issues)
+            issues |= dict.fromkeys(error.issues)
             continue
         for path in paths:
             try:
-                plans.append(load(path, flags.overrides()))
+                plans.append(load(path, overrides.to_list()))
             except PlanError as error:
-                mistakes |= dict.fromkeys(error.issues)
-    if mistakes:
-        raise PlanError(list(mistakes))
+                issues |= dict.fromkeys(error.issues)
+    if issues:
+        raise PlanError(list(issues))
     return plans
 
 
-def find(name: str) -> list[Path]:
+def find_plan_files(name: str) -> list[Path]:
     """The files that a name stands for: itself, all plans in a folder, one below ./plans or else a
     bundled one, by its bare name ("counter", "recipes/counter"). Raises PlanError for none."""
     path = Path(name)
     if path.is_dir():
-        plans = in_folder(path)
+        plans = list_plans_in(path)
         if not plans:
-            below = ", ".join(str(folder) for folder in folders(path) if in_folder(folder))
-            hint = f"; these subdirectories have plans: {below}" if below else ""
+            subdirectories = ", ".join(
+                str(directory)
+                for directory in list_plan_directories(path)
+                if list_plans_in(directory)
+            )
+            hint = f"; these subdirectories have plans: {subdirectories}" if subdirectories else ""
             message = f"no plans (*.yaml) in this folder{hint}"
-            raise PlanError.at(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
+            raise PlanError.from_location(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
         return plans
     if path.exists():
         return [path]
-    known = set()
-    for root in roots():
-        for plan_file in plans_below(root):
+    known_names = set()
+    for root in plan_search_roots():
+        for plan_file in list_plans_recursively(root):
             if _has_name(plan_file, root, name):
                 return [plan_file]
-            known.add(plan_file.stem)
-    hint = f"; {nearest(path.stem, known)}" if known else ""
-    if len(known) > FEW and not get_close_matches(path.stem, known, n=1):
+            known_names.add(plan_file.stem)
+    hint = f"; {suggest_spelling(path.stem, known_names)}" if known_names else ""
+    if len(known_names) > MAX_PLANS_IN_HINT and not get_close_matches(path.stem, known_names, n=1):
         hint = "; `weaklink list` names those there are"
     message = f"no such file{hint}"
-    raise PlanError.at(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
+    raise PlanError.from_location(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
 
 
-def roots() -> list[Path]:
+def plan_search_roots() -> list[Path]:
     """Where plans are looked for by name: ./plans, if there is one, and the bundled ones."""
-    if not PLANS.is_dir():
-        return [BUNDLED]
-    return [PLANS] if PLANS.resolve() == BUNDLED else [PLANS, BUNDLED]
+    if not USER_PLANS_DIR.is_dir():
+        return [BUNDLED_PLANS_DIR]
+    return (
+        [USER_PLANS_DIR]
+        if USER_PLANS_DIR.resolve() == BUNDLED_PLANS_DIR
+        else [USER_PLANS_DIR, BUNDLED_PLANS_DIR]
+    )
 
 
-def bundled_plan(name: str) -> Path:
+def find_bundled_plan(name: str) -> Path:
     """Return the path of a bundled plan, such as "raft-kv" or "recipes/counter".
 
     Raises:
         UserError: If no bundled plan has this name.
     """
-    for path in plans_below(BUNDLED):
-        if _has_name(path, BUNDLED, name):
+    for path in list_plans_recursively(BUNDLED_PLANS_DIR):
+        if _has_name(path, BUNDLED_PLANS_DIR, name):
             return path
     raise UserError(f"no bundled plan is named {name!r}")
 
@@ -195,58 +209,62 @@ def _has_name(path: Path, root: Path, name: str) -> bool:
     return f"/{path.relative_to(root).with_suffix('')}".endswith(f"/{name}")
 
 
-def of_system(system: str, among: Sequence[Path]) -> list[Path]:
+def find_plans_for_system(system: str, roots: Sequence[Path]) -> list[Path]:
     """Return the plans for a system that are in these directories or their subdirectories."""
-    files = [file for root in among for file in plans_below(root)]
-    likely = [
+    files = [file for root in roots for file in list_plans_recursively(root)]
+    candidates = [
         file for file in files if system in file.read_text(encoding="utf-8", errors="replace")
     ]
-    return [file for file in likely if read_plan(file).system.name == system]
+    return [file for file in candidates if read_plan(file).system.name == system]
 
 
-def plans_below(root: Path) -> list[Path]:
+def list_plans_recursively(root: Path) -> list[Path]:
     """Return all plans in a directory tree, sorted by depth and then by file name."""
-    paths = [path for folder in folders(root) for path in in_folder(folder)]
+    paths = [path for directory in list_plan_directories(root) for path in list_plans_in(directory)]
     return sorted(paths, key=lambda path: (len(path.parts), path.name))
 
 
-def folders(root: Path) -> list[Path]:
+def list_plan_directories(root: Path) -> list[Path]:
     """Return a directory and its subdirectories, two levels deep, sorted by path."""
-    below = (path for pattern in ("*/", "*/*/") for path in root.glob(pattern))
-    return [root, *sorted(path for path in below if path.is_dir())]
+    subdirectories = (path for pattern in ("*/", "*/*/") for path in root.glob(pattern))
+    return [root, *sorted(path for path in subdirectories if path.is_dir())]
 
 
-def in_folder(folder: Path) -> list[Path]:
+def list_plans_in(directory: Path) -> list[Path]:
     """The plans in a folder, by name; none where there is no folder."""
-    return sorted(path for suffix in SUFFIXES for path in folder.glob(f"*{suffix}"))
+    return sorted(path for suffix in PLAN_SUFFIXES for path in directory.glob(f"*{suffix}"))
 
 
-def run_folder(name: str, results: Path = Path("results")) -> Path:
-    """The folder of a run, by its path or by what stands in `results` ("latest",
+def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:
+    """The folder of a run, by its path or by what stands in `results_dir` ("latest",
     "demo-craq/latest"), or by its plan's folder, whose latest it is; where a link leads, since the
     link will move."""
-    places = (Path(name), results / name)
-    for path in (*places, *(place / "latest" for place in places)):
+    candidates = (Path(name), results_dir / name)
+    for path in (*candidates, *(candidate / "latest" for candidate in candidates)):
         if path.is_file() and path.name == "plan.yaml":
-            return near(path.parent)
+            return relative_to_cwd(path.parent)
         if (path / "plan.yaml").is_file():
-            return near(path)
+            return relative_to_cwd(path)
     if Path(name).exists():
         raise UserError(f"{name}: not a run's folder: no plan.yaml in it")
-    raise UserError(f"{name}: no such run, neither here nor in {results}/")
+    raise UserError(f"{name}: no such run, neither here nor in {results_dir}/")
 
 
-def results_of(folder: Path) -> Path:
+def find_results_directory(run_dir: Path) -> Path:
     """The results folder that a run lies in; the usual one where it was copied to elsewhere."""
-    return near(folder.resolve().parent.parent) if is_in_results(folder) else Path("results")
+    return (
+        relative_to_cwd(run_dir.resolve().parent.parent)
+        if is_in_results_directory(run_dir)
+        else Path("results")
+    )
 
 
-def is_in_results(folder: Path) -> bool:
+def is_in_results_directory(run_dir: Path) -> bool:
     """Whether the folder is results/<plan>/<time>/, not a copy elsewhere."""
-    return (folder.resolve().parent.parent / "current").is_symlink()
+    return (run_dir.resolve().parent.parent / "current").is_symlink()
 
 
-def near(path: Path) -> Path:
+def relative_to_cwd(path: Path) -> Path:
     """The real path, from here where it is below."""
-    real, here = path.resolve(), Path.cwd()
-    return real.relative_to(here) if real.is_relative_to(here) else real
+    real, cwd = path.resolve(), Path.cwd()
+    return real.relative_to(cwd) if real.is_relative_to(cwd) else real

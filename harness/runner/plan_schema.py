@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from weaklink import checker, nemesis, systems, workloads
-from weaklink.harness.base.options import Options, options_type, shape_of
+from weaklink.harness.base.options import Options, compile_shape, options_type
 from weaklink.harness.contracts.properties import PropertyOptions
 from weaklink.harness.faults.triggers import ScheduleOptions
 from weaklink.harness.plan.json_schema import VARIABLE, JsonSchema, SchemaBuilder, annotate
@@ -20,7 +20,7 @@ from weaklink.harness.plan.schema import (
     IMPLIED_WORKLOADS,
     OPERATIONS,
     SERVICES,
-    Logs,
+    LogRules,
     PlanDocument,
 )
 from weaklink.harness.runner.components import system_factory
@@ -65,16 +65,18 @@ def plan_json_schema() -> JsonSchema:
         "workload": {},  # It depends on the system; see `_workload_schema`.
         "nemesis": _one_or_many(fault),
         "checkers": _one_or_many(checker_name),
-        "properties": builder.build(shape_of(list[PropertyOptions])),
-        "driver_options": builder.build(shape_of(DriverOptions)),
+        "properties": builder.build(compile_shape(list[PropertyOptions])),
+        "driver_options": builder.build(compile_shape(DriverOptions)),
     }
     for key, schema in typed.items():
         description = root["properties"][key]["description"]
         root["properties"][key] = annotate(schema, {"description": description})
     for key, schema in root["properties"].items():
         if key not in root["required"]:  # An optional key without a value has its default.
-            notes = {it: schema.pop(it, None) for it in ("description", "default")}
-            root["properties"][key] = annotate({"if": {"type": "null"}, "else": schema}, notes)
+            keywords = {
+                keyword: schema.pop(keyword, None) for keyword in ("description", "default")
+            }
+            root["properties"][key] = annotate({"if": {"type": "null"}, "else": schema}, keywords)
     by_system = _workload_schema(builder)
     return {
         "$schema": "http://json-schema.org/draft-07/schema#",
@@ -93,12 +95,12 @@ def _name_schema(names: Mapping[str, object]) -> JsonSchema:
     return {"anyOf": [{"enum": list(names)}, _PLUGIN, VARIABLE]}
 
 
-def _has(key: str, value: JsonSchema) -> JsonSchema:
+def _has_key(key: str, value: JsonSchema) -> JsonSchema:
     """Match a mapping that has `key` with such a value."""
     return {"type": "object", "required": [key], "properties": {key: value}}
 
 
-def _options_of(factory: Callable[..., Any]) -> type[Options]:
+def _require_options_type(factory: Callable[..., Any]) -> type[Options]:
     cls = options_type(factory)
     assert cls is not None, f"{factory} does not declare its options"
     return cls
@@ -128,7 +130,7 @@ def _component_schema(
         schema["properties"] = {key: name_property, **schema["properties"], **common}
         options[name] = builder.define(f"{kind}.{cls.__name__}", schema)
     unnamed = {option: name for option, name in implied.items() if name in structs}
-    cases = [{"if": _has(key, {"const": name}), "then": it} for name, it in options.items()]
+    cases = [{"if": _has_key(key, {"const": name}), "then": item} for name, item in options.items()]
     cases += [
         {"if": {"required": [option], "not": {"required": [key]}}, "then": options[name]}
         for option, name in unnamed.items()
@@ -137,7 +139,7 @@ def _component_schema(
         "if": {"type": "object"},
         "then": {
             "properties": {key: _name_schema(structs)},
-            "anyOf": [{"required": [it]} for it in (key, *unnamed)],
+            "anyOf": [{"required": [item]} for item in (key, *unnamed)],
             "allOf": cases,
         },
         "else": _name_schema(structs),
@@ -145,11 +147,12 @@ def _component_schema(
 
 
 def _system_schema(builder: SchemaBuilder) -> JsonSchema:
-    names = systems.REGISTRY | systems.DATABASES
-    structs = {name: _options_of(system_factory(name)) for name in names}
+    names = systems.REGISTRY | systems.EXTERNAL_SYSTEMS
+    structs = {name: _require_options_type(system_factory(name)) for name in names}
     logs = {
         "logs": annotate(
-            builder.build(shape_of(Logs | None)), {"description": "Added to the plan's `logs`."}
+            builder.build(compile_shape(LogRules | None)),
+            {"description": "Added to the plan's `logs`."},
         )
     }
     return builder.define(
@@ -158,10 +161,10 @@ def _system_schema(builder: SchemaBuilder) -> JsonSchema:
 
 
 def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
-    structs = {name: _options_of(factory) for name, factory in nemesis.REGISTRY.items()}
+    structs = {name: _require_options_type(factory) for name, factory in nemesis.REGISTRY.items()}
     schema = _component_schema(builder, "fault", structs, {}, {})
     schedule = {"properties": builder.build_struct(ScheduleOptions)["properties"]}
-    schema["then"]["allOf"].append({"if": _has("fault", _PLUGIN), "then": schedule})
+    schema["then"]["allOf"].append({"if": _has_key("fault", _PLUGIN), "then": schedule})
     return schema
 
 
@@ -169,29 +172,34 @@ def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
     """Return the conditions that select the available workloads by the plan's system."""
 
     def available(name: str, factories: Mapping[str, Callable[..., Any]]) -> JsonSchema:
-        structs = {workload: _options_of(factory) for workload, factory in factories.items()}
+        structs = {
+            workload: _require_options_type(factory) for workload, factory in factories.items()
+        }
         schema = _component_schema(builder, "workload", structs, IMPLIED_WORKLOADS, {})
         return {"properties": {"workload": builder.define(f"workloads.{name}", schema)}}
 
     def named(name: JsonSchema, *keys: str) -> JsonSchema:
-        implied = [{**_has(key, {}), "not": {"required": ["name"]}} for key in keys]
-        return {"anyOf": [name, _has("name", name), *implied]}
+        implied = [{**_has_key(key, {}), "not": {"required": ["name"]}} for key in keys]
+        return {"anyOf": [name, _has_key("name", name), *implied]}
 
     def system_is(name: str) -> JsonSchema:
         keys = [key for key, implied in IMPLIED_SYSTEMS.items() if implied == name]
-        return _has("system", named({"const": name}, *keys))
+        return _has_key("system", named({"const": name}, *keys))
 
-    tables = {name: available(name, factories) for name, factories in workloads.OWN.items()}
+    tables = {
+        name: available(name, factories)
+        for name, factories in workloads.WORKLOADS_BY_SYSTEM.items()
+    }
     default = available("default", workloads.REGISTRY)
     # As in `system_config.runs_as_service`.
     runs_as_service = {
-        **_has("system", named({"enum": list(systems.DATABASES)}, *IMPLIED_SYSTEMS)),
+        **_has_key("system", named({"enum": list(systems.EXTERNAL_SYSTEMS)}, *IMPLIED_SYSTEMS)),
         "anyOf": [
-            _has("properties", {"type": "array", "minItems": 1}),
-            _has("workload", named({"const": OPERATIONS}, *IMPLIED_WORKLOADS)),
+            _has_key("properties", {"type": "array", "minItems": 1}),
+            _has_key("workload", named({"const": OPERATIONS}, *IMPLIED_WORKLOADS)),
         ],
     }
-    is_unknown = _has("system", {"anyOf": [_SYSTEM_FILE, named(VARIABLE)]})
+    is_unknown = _has_key("system", {"anyOf": [_SYSTEM_FILE, named(VARIABLE)]})
     cases = [
         (is_unknown, {"anyOf": [default, *tables.values()]}),
         (runs_as_service, tables[SERVICES]),

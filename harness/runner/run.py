@@ -12,95 +12,110 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.state_coverage import situations
+from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, UserError, exception_type
-from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
+from weaklink.harness.base.errors import ErrorInfo, UserError, stable_exception_name
+from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
 from weaklink.harness.base.log import redacting
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import Alarm, Checker, Online, Result, Verdict
-from weaklink.harness.contracts.driver import Ending, SetupHook, Status
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.checker import (
+    Checker,
+    CheckResult,
+    OnlineChecker,
+    Verdict,
+    ViolationAlarm,
+)
+from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.redaction import Secrets
+from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.report.warnings import one_sided, taken_twice, unable, unread
+from weaklink.harness.report.warnings import (
+    warn_duplicate_deliveries,
+    warn_lost_majority,
+    warn_unchecked_reads,
+    warn_uniform_failures,
+)
 from weaklink.harness.runner import build, plan_info, seeded_bugs
 from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
-from weaklink.harness.runner.health_check import DeadEnd
-from weaklink.harness.runner.log_monitor import Listener, logged
-from weaklink.harness.runner.run_options import OnStatus, Retention, RunOptions
-from weaklink.harness.store.causal_trace import FILE as TRAIL
-from weaklink.harness.store.error_findings import error_finding, summarize_errors
+from weaklink.harness.runner.health_check import OperationHealthCheck
+from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
+from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
+from weaklink.harness.store.causal_trace import TRACE_FILE as TRAIL
+from weaklink.harness.store.error_findings import error_to_finding, summarize_errors
 from weaklink.harness.store.run_directory import (
-    HISTORY,
-    RunFolder,
-    open_run,
-    remove,
-    save_early,
+    HISTORY_FILE,
+    RunDirectory,
+    create_run_directory,
+    discard_run,
+    save_provisional_results,
     write_json,
 )
 from weaklink.harness.store.run_result import (
-    OF_THE_END,
-    Judged,
+    END_OF_RUN_CHECKS,
+    CheckOutcome,
     RunResult,
-    decisive,
+    compare_all_with_expected,
     failure_signatures,
-    headline,
-    judge_results,
+    format_headline,
+    primary_failures,
 )
-from weaklink.systems import traits_of
+from weaklink.systems import get_system_traits
 
 _DEFAULT_OPTIONS = RunOptions()
 
 
-class Recorder:
+class OpRecorder:
     """Where the interpreter's ops go, without `secrets`: into memory, into the run's folder if
     there is one, and to who judges them while the run goes on."""
 
-    def __init__(self, folder: RunFolder | None, online: Online | None, secrets: Secrets) -> None:
+    def __init__(
+        self, run_dir: RunDirectory | None, online: OnlineChecker | None, secrets: SecretRedactor
+    ) -> None:
         self.ops: list[Op] = []
-        self._hide = secrets.hidden_op if secrets else None
-        self._write = folder.record if folder else None
-        self._judge = online.feed if online else None
+        self._redact = secrets.redact_op if secrets else None
+        self._write = run_dir.record if run_dir else None
+        self._feed_checker = online.feed if online else None
 
     def __call__(self, op: Op) -> None:
-        if self._hide:
-            op = self._hide(op)
+        if self._redact:
+            op = self._redact(op)
         self.ops.append(op)
         if self._write:
             self._write(op)
-        if self._judge:
-            self._judge(op)
+        if self._feed_checker:
+            self._feed_checker(op)
 
 
-class _Ran(Struct, frozen=True):
+class _FinishedRun(Struct, frozen=True):
     """A test that was driven to its end. `alarm` is what stopped it early, if anything did."""
 
     plan: Plan
-    test: build.Test
+    test: build.RunnableTest
     history: History
-    ending: Ending
-    alarm: Alarm | None
+    driver_result: DriverResult
+    alarm: ViolationAlarm | None
 
     @property
-    def is_whole(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether the run went on to its planned end."""
-        return not (self.alarm or self.ending.violation or self.ending.infrastructure_errors)
+        return not (
+            self.alarm or self.driver_result.violation or self.driver_result.infrastructure_errors
+        )
 
     @property
-    def is_without_dumps(self) -> bool:
+    def lacks_node_states(self) -> bool:
         """Whether all cores were asked what they hold, and none said it."""
-        is_external = isinstance(self.test.setup.system, ExternalSystem)
-        has_some = self.ending.dumps or self.ending.node_failures or is_external
-        return self.is_whole and not has_some
+        is_external = isinstance(self.test.driver_config.system, ExternalSystem)
+        has_some = self.driver_result.node_states or self.driver_result.node_failures or is_external
+        return self.is_complete and not has_some
 
 
 def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS) -> RunResult:
@@ -110,377 +125,436 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         InfrastructureError: If the cluster cannot be started.
         KeyboardInterrupt: After the history so far has been saved.
     """
-    begun = time.monotonic()
+    start = time.monotonic()
     started = options.started or datetime.now().astimezone()
-    results, retention = options.results, options.retention
+    results_dir, retention = options.results_dir, options.retention
     plan, test = as_plan(runnable), _build_test(runnable, options.hook)
 
-    def open_directory(results: Path) -> RunFolder:
-        folder = open_run(results, plan, started, options.command)
+    def open_directory(results_dir: Path) -> RunDirectory:
+        run_dir = create_run_directory(results_dir, plan, started, options.command)
         if options.on_directory:
-            options.on_directory(folder.path)
-        return folder
+            options.on_directory(run_dir.path)
+        return run_dir
 
-    folder = None
-    if results and (test.capabilities.runs_processes or not retention.depends_on_result):
-        folder = open_directory(results)
+    run_dir = None
+    if results_dir and (test.capabilities.runs_processes or not retention.depends_on_result):
+        run_dir = open_directory(results_dir)
 
-    ran = _record(plan, test, folder, options.on_status)
-    checked = _check(ran)
+    run = _run_and_record(plan, test, run_dir, options.on_status)
+    check_results = _check_run(run)
     if options.on_checked:
-        options.on_checked(ran.history, checked)
-    outcome = _outcome(ran, checked, started, options.command, begun)
+        options.on_checked(run.history, check_results)
+    outcome = _build_run_result(run, check_results, started, options.command, start)
 
     is_known = outcome.failure in options.known_failures
     passed = outcome.exit in retention.passing_exit_codes
-    if results and not folder and not passed and not is_known:
+    if results_dir and not run_dir and not passed and not is_known:
         try:
-            folder = open_directory(results)
-            for op in ran.history.ops:
-                folder.record(op)
-            _save_history(folder, test, ran.history)
+            run_dir = open_directory(results_dir)
+            for op in run.history.ops:
+                run_dir.record(op)
+            _save_history(run_dir, test, run.history)
         except (UserError, OSError) as error:  # The verdicts are still reported.
-            outcome = _noted(
+            outcome = _with_notes(
                 outcome,
                 RunNote(NoteCode.RESULTS_NOT_SAVED, f"nothing of this run could be kept: {error}"),
             )
-    if folder is None:
+    if run_dir is None:
         return outcome
     is_redundant = passed or (is_known and plan.driver.deterministic)
     if retention is Retention.NONE or (retention.depends_on_result and is_redundant):
-        remove(folder)
+        discard_run(run_dir)
         return outcome
 
-    outcome = replace(outcome, folder=folder.path)
+    outcome = replace(outcome, folder=run_dir.path)
     if retention is Retention.ALL or (outcome.exit != EXIT_OK and not is_known):
-        save_early(folder.path, outcome)  # Drawing is slow, and may be interrupted.
-        traced = _keep_trail(folder.path, ran, checked, outcome)
-        outcome = _noted(outcome, *traced, *_draw(folder.path, ran, checked, outcome))
-    return _saved(folder, outcome)
+        save_provisional_results(run_dir.path, outcome)  # Drawing is slow, and may be interrupted.
+        trace_notes = _save_causal_trace(run_dir.path, run, check_results, outcome)
+        outcome = _with_notes(
+            outcome, *trace_notes, *_render_report(run_dir.path, run, check_results, outcome)
+        )
+    return _save_results(run_dir, outcome)
 
 
-def _build_test(runnable: Plan | BuiltPlan, hook: SetupHook | None) -> build.Test:
-    test = build.test(runnable)
-    return replace(test, setup=test.setup.with_hook(hook))
+def _build_test(runnable: Plan | BuiltPlan, hook: DriverConfigHook | None) -> build.RunnableTest:
+    test = build.assemble_test(runnable)
+    return replace(test, driver_config=test.driver_config.with_hook(hook))
 
 
-def _save_history(folder: RunFolder, test: build.Test, history: History) -> None:
-    folder.save_history(history, history.dumps)
+def _save_history(run_dir: RunDirectory, test: build.RunnableTest, history: History) -> None:
+    run_dir.save_history(history, history.node_states)
     for name, write in test.exports.items():
-        folder.export(name, partial(write, history))
+        run_dir.export(name, partial(write, history))
 
 
-def _record(
-    plan: Plan, test: build.Test, folder: RunFolder | None, on_status: OnStatus | None
-) -> _Ran:
+def _run_and_record(
+    plan: Plan,
+    test: build.RunnableTest,
+    run_dir: RunDirectory | None,
+    on_status: StatusCallback | None,
+) -> _FinishedRun:
     """Drive the test and save its history, without secrets; also where the run breaks off."""
-    secrets = Secrets(plan)
-    recorder = Recorder(folder, test.online, secrets)
-    tell = folder.log if folder else None
-    steps = Interpreter(test.generator, plan.concurrency, recorder, tell=tell)
+    secrets = SecretRedactor(plan)
+    recorder = OpRecorder(run_dir, test.online_checker, secrets)
+    log = run_dir.log if run_dir else None
+    interpreter = Interpreter(test.generator, plan.concurrency, recorder, log=log)
     try:
-        with redacting(secrets.hidden):
-            ending = secrets.hidden(_drive(test, steps, folder, recorder.ops, on_status))
+        with redacting(secrets.redact):
+            driver_result = secrets.redact(
+                _drive_test(test, interpreter, run_dir, recorder.ops, on_status)
+            )
     except BaseException:
-        if folder:
-            folder.save_history(History(recorder.ops), {})
+        if run_dir:
+            run_dir.save_history(History(recorder.ops), {})
         raise
     finally:
-        if test.online:
-            test.online.close()
-        if folder:
-            secrets.hide_in(folder.written_by_others())
-            secrets.hide_in_names(folder.path)
-    history = History(recorder.ops, dumps=ending.dumps)
-    if folder:
-        _save_history(folder, test, history)
-        if test.capabilities.runs_processes and (error := disk_full_error(folder, ending)):
-            ending = replace(
-                ending, node_failures=(), infrastructure_errors=(error, *ending.node_failures)
+        if test.online_checker:
+            test.online_checker.close()
+        if run_dir:
+            secrets.redact_files(run_dir.iter_node_written_files())
+            secrets.redact_file_names(run_dir.path)
+    history = History(recorder.ops, node_states=driver_result.node_states)
+    if run_dir:
+        _save_history(run_dir, test, history)
+        if test.capabilities.runs_processes and (error := disk_full_error(run_dir, driver_result)):
+            driver_result = replace(
+                driver_result,
+                node_failures=(),
+                infrastructure_errors=(error, *driver_result.node_failures),
             )
-    return _Ran(plan, test, history, ending, test.online.alarm if test.online else None)
+    return _FinishedRun(
+        plan,
+        test,
+        history,
+        driver_result,
+        test.online_checker.alarm if test.online_checker else None,
+    )
 
 
-def _drive(
-    test: build.Test,
-    steps: Interpreter,
-    folder: RunFolder | None,
+def _drive_test(
+    test: build.RunnableTest,
+    interpreter: Interpreter,
+    run_dir: RunDirectory | None,
     ops: Sequence[Op],
-    on_status: OnStatus | None,
-) -> Ending:
+    on_status: StatusCallback | None,
+) -> DriverResult:
     """Run the test, and end its history with what nodes wrote to their files. These need a folder,
     also where the run keeps none."""
-    dead_end = DeadEnd() if isinstance(test.setup.system, ExternalSystem) else None
-    path = folder.path if folder else None
+    health_check = (
+        OperationHealthCheck() if isinstance(test.driver_config.system, ExternalSystem) else None
+    )
+    path = run_dir.path if run_dir else None
     with ExitStack() as stack:
-        if path is None and (test.capabilities.runs_processes or _forbids_lines(test)):
+        if path is None and (test.capabilities.runs_processes or _has_forbidden_patterns(test)):
             path = stack.enter_context(ScratchDirectory())
-        listener = (
-            Listener(steps, path, test.logs) if path and test.capabilities.runs_processes else None
+        monitor = (
+            LogMonitor(interpreter, path, test.log_rules)
+            if path and test.capabilities.runs_processes
+            else None
         )
 
-        def status(now: Status) -> None:
-            if listener:
-                listener.look(now.now)
-            if dead_end:
-                dead_end.look(ops, now.now)
+        def handle_status(status: DriverStatus) -> None:
+            if monitor:
+                monitor.poll(status.now)
+            if health_check:
+                health_check.poll(ops, status.now)
             if on_status:
-                on_status(now, ops)
+                on_status(status, ops)
 
         try:
-            return test.driver.drive(replace(test.setup, folder=path), listener or steps, status)
+            return test.driver.drive(
+                replace(test.driver_config, directory=path), monitor or interpreter, handle_status
+            )
         finally:
-            lines = listener.close() if listener else []
-            if path and not listener:  # simulated cores, whose logs are written at the end
-                lines = [op for node, rule in test.logs.items() for op in logged(path, node, rule)]
-            for op in lines:
-                steps.observed(op, 0)
+            events = monitor.close() if monitor else []
+            if path and not monitor:  # simulated cores, whose logs are written at the end
+                events = [
+                    op
+                    for node, rules in test.log_rules.items()
+                    for op in find_forbidden_lines(path, node, rules)
+                ]
+            for op in events:
+                interpreter.on_observation(op, 0)
 
 
-def _forbids_lines(test: build.Test) -> bool:
-    return any(rule.forbid for rule in test.logs.values())
+def _has_forbidden_patterns(test: build.RunnableTest) -> bool:
+    return any(rule.forbid for rule in test.log_rules.values())
 
 
-def disk_full_error(folder: RunFolder, ending: Ending) -> ErrorInfo | None:
+def disk_full_error(run_dir: RunDirectory, driver_result: DriverResult) -> ErrorInfo | None:
     """Return an error if the run directory ran out of space, which may have affected the nodes.
 
     A failure to write only the files that follow the run does not count, unless a node failed.
     """
-    if HISTORY not in folder.unkept and not (folder.unkept and ending.node_failures):
+    if HISTORY_FILE not in run_dir.write_errors and not (
+        run_dir.write_errors and driver_result.node_failures
+    ):
         return None
-    reason = next(iter(folder.unkept.values()))
+    reason = next(iter(run_dir.write_errors.values()))
     return ErrorInfo(
         ErrorCode.DISK_FULL, f"nothing could be written while the run went on: {reason}"
     )
 
 
-def _check(ran: _Ran) -> dict[str, Result]:
+def _check_run(run: _FinishedRun) -> dict[str, CheckResult]:
     """The result of every check that fits the run. One that the plan expects to fail, and that was
     not made, is unknown."""
     from weaklink.checker.run import node_reports
-    from weaklink.checker.run.convergence import Convergence
+    from weaklink.checker.run.convergence import ConvergenceChecker
 
-    checkers = ran.test.checkers if ran.is_whole else of_a_part(ran.test.checkers)
-    if ran.is_without_dumps:
-        checkers = {n: one for n, one in checkers.items() if not isinstance(one, Convergence)}
-    checkers = node_reports.beside(checkers, ran.history, has_patterns=_forbids_lines(ran.test))
-    checked = check_all(checkers, ran.history) | _seen_by_driver(ran.ending, ran.test.capabilities)
-    for name, verdict in ran.plan.expect.items():
-        if name not in checked and verdict != Verdict.VALID and ran.is_whole:
-            why = node_reports.NOTHING.get(
-                name, f"no such check is made by the {ran.test.driver.kind} driver"
+    checkers = run.test.checkers if run.is_complete else checkers_for_partial_run(run.test.checkers)
+    if run.lacks_node_states:
+        checkers = {
+            name: checker
+            for name, checker in checkers.items()
+            if not isinstance(checker, ConvergenceChecker)
+        }
+    checkers = node_reports.add_node_report_checkers(
+        checkers, run.history, has_patterns=_has_forbidden_patterns(run.test)
+    )
+    check_results = run_checkers(checkers, run.history) | _driver_check_results(
+        run.driver_result, run.test.capabilities
+    )
+    for name, verdict in run.plan.expect.items():
+        if name not in check_results and verdict != Verdict.VALID and run.is_complete:
+            reason = node_reports.NO_DATA_REASONS.get(
+                name, f"no such check is made by the {run.test.driver.kind} driver"
             )
-            checked[name] = Result.unknown(Code.CHECK_NOT_RUN.finding(why))
-    return checked
+            check_results[name] = CheckResult.unknown(FindingCode.CHECK_NOT_RUN.finding(reason))
+    return check_results
 
 
-def of_a_part(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
+def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
     """The checkers of a run that was ended before its time, or in which others kept a node from
     starting again: no fault had to happen, nodes could not agree, nor clients be served again."""
-    from weaklink.checker.run.faults import Faults
+    from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 
-    fitting = {name: checker for name, checker in checkers.items() if name not in OF_THE_END}
-    return fitting | {"faults-applied": Faults()}
+    applicable = {
+        name: checker for name, checker in checkers.items() if name not in END_OF_RUN_CHECKS
+    }
+    return applicable | {"faults-applied": FaultsAppliedChecker()}
 
 
-def check_all(
-    checkers: Mapping[str, Checker], history: History, limit: Nanos | None = None
-) -> dict[str, Result]:
+def run_checkers(
+    checkers: Mapping[str, Checker], history: History, time_limit: Nanos | None = None
+) -> dict[str, CheckResult]:
     """Every checker's result, each within its own time limit; a checker that crashes is unknown,
     with the crash as its cause."""
-    from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT, advised, default_budget
+    from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT, default_budget, with_limit_hint
 
-    results: dict[str, Result] = {}
+    results: dict[str, CheckResult] = {}
     for name, checker in checkers.items():
         try:
-            result = checker.check(history, default_budget(limit or DEFAULT_TIME_LIMIT))
-            results[name] = advised(
+            result = checker.check(history, default_budget(time_limit or DEFAULT_TIME_LIMIT))
+            results[name] = with_limit_hint(
                 result,
                 "use `weaklink check RUN` with a longer --time-limit",
                 "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
             )
         except Exception as error:  # a broken checker must not hide the run
             message = f"the checker broke: {type(error).__name__}: {error}"
-            results[name] = Result.unknown(
-                Code.CHECKER_CRASHED.finding(message, exception=exception_type(error))
+            results[name] = CheckResult.unknown(
+                FindingCode.CHECKER_CRASHED.finding(message, exception=stable_exception_name(error))
             )
     return results
 
 
-def _seen_by_driver(ending: Ending, driver: DriverCapabilities) -> dict[str, Result]:
+def _driver_check_results(
+    driver_result: DriverResult, capabilities: DriverCapabilities
+) -> dict[str, CheckResult]:
     """Return the results that only the driver can give.
 
     These are `invariants` for simulated state machines, and `node-crashes` for processes.
     """
-    if ending.violation is not None:
-        return {"invariants": Result.invalid(error_finding(ending.violation))}
-    if not driver.runs_processes:
-        checked = {"checked": ending.figures.get("invariants_checked", 0)}
-        return {"invariants": Result(Verdict.VALID, data=checked)}
-    errors = ending.node_failures or ending.infrastructure_errors
+    if driver_result.violation is not None:
+        return {"invariants": CheckResult.invalid(error_to_finding(driver_result.violation))}
+    if not capabilities.runs_processes:
+        data = {"checked": driver_result.metrics.get("invariants_checked", 0)}
+        return {"invariants": CheckResult(Verdict.VALID, data=data)}
+    errors = driver_result.node_failures or driver_result.infrastructure_errors
     if not errors:
-        return {"node-crashes": Result(Verdict.VALID)}
-    verdict = Verdict.INVALID if ending.node_failures else Verdict.UNKNOWN
+        return {"node-crashes": CheckResult(Verdict.VALID)}
+    verdict = Verdict.INVALID if driver_result.node_failures else Verdict.UNKNOWN
     distinct = {error.message: error for error in reversed(errors)}
-    findings = tuple(error_finding(error) for error in errors if distinct[error.message] is error)
-    return {"node-crashes": Result(verdict, summarize_errors(errors), findings=findings)}
+    findings = tuple(
+        error_to_finding(error) for error in errors if distinct[error.message] is error
+    )
+    return {"node-crashes": CheckResult(verdict, summarize_errors(errors), findings=findings)}
 
 
-def _outcome(
-    ran: _Ran, checked: Mapping[str, Result], started: datetime, command: str, begun: float
+def _build_run_result(
+    run: _FinishedRun,
+    check_results: Mapping[str, CheckResult],
+    started: datetime,
+    command: str,
+    start: float,
 ) -> RunResult:
-    """What came of a run, as yet without a folder. It has lasted since `begun` (s, monotonic)."""
+    """What came of a run, as yet without a folder. It has lasted since `start` (s, monotonic)."""
     from weaklink.checker.run import node_reports
 
-    plan, history = ran.plan, ran.history
-    judged = judge_results(checked, plan)
+    plan, history = run.plan, run.history
+    outcomes = compare_all_with_expected(check_results, plan)
     return RunResult(
         plan=plan.name,
         title=plan.title,
         seed=plan.seed,
-        driver=ran.test.driver.kind,
+        driver=run.test.driver.kind,
         started=started.isoformat(),
         folder=None,
-        results=judged,
-        exit=worst_within([one.exit for one in judged.values()]),
-        duration_s=round(time.monotonic() - begun, 3),
+        results=outcomes,
+        exit=combine_check_exit_codes([outcome.exit_code for outcome in outcomes.values()]),
+        duration_s=round(time.monotonic() - start, 3),
         ops=len(history.calls),
         command=command,
-        failure=run_signature(plan, judged),
-        headline=headline(judged),
-        figures=ran.ending.figures,
-        notes=tuple(_notes(ran, checked)),
-        stopped=ran.alarm.sentence if ran.alarm else None,
-        situations=situations(history),
-        reached=node_reports.reached(history),
+        failure=run_signature(plan, outcomes),
+        headline=format_headline(outcomes),
+        figures=run.driver_result.metrics,
+        notes=tuple(_collect_notes(run, check_results)),
+        stopped=run.alarm.description if run.alarm else None,
+        situations=find_coverage_points(history),
+        reached=node_reports.assertion_coverage(history),
     )
 
 
-def run_signature(plan: Plan, results: Mapping[str, Judged]) -> str:
+def run_signature(plan: Plan, results: Mapping[str, CheckOutcome]) -> str:
     """Return a run's failure signature, or "" if all results are as expected.
 
     The signature starts with the name of the system and of any seeded bugs.
     """
-    if not (wrong := failure_signatures(results)):
+    if not (signatures := failure_signatures(results)):
         return ""
     name, bugs = plan_info.system_name(plan), ", ".join(seeded_bugs.bugs_in_plan(plan))
-    return f"{name} with {bugs}: {wrong[0]}" if bugs else f"{name}: {wrong[0]}"
+    return f"{name} with {bugs}: {signatures[0]}" if bugs else f"{name}: {signatures[0]}"
 
 
-def _notes(ran: _Ran, checked: Mapping[str, Result]) -> Iterator[RunNote]:
+def _collect_notes(
+    run: _FinishedRun, check_results: Mapping[str, CheckResult]
+) -> Iterator[RunNote]:
     """What a reader of the run should know beside its verdicts."""
-    plan, history, figures = ran.plan, ran.history, ran.ending.figures
-    system = ran.test.setup.system
-    if ran.alarm:
-        yield _why_stopped(ran.alarm, checked)
-    yield from (*ran.ending.notes, *one_sided(history), *unread(history))
+    plan, history, metrics = run.plan, run.history, run.driver_result.metrics
+    system = run.test.driver_config.system
+    if run.alarm:
+        yield _early_stop_note(run.alarm, check_results)
+    yield from (
+        *run.driver_result.notes,
+        *warn_uniform_failures(history),
+        *warn_unchecked_reads(history),
+    )
     if not system.services:  # Each service may be available without a majority.
-        yield from unable(history, system.nodes)
-    yield from taken_twice(checked)
-    if not hash_seed.is_fixed() and plan_info.simulates_own_code(plan, system):
-        yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.UNFIXED)
-    if (ran.is_without_dumps or not system.reports_state) and not plan.properties:
-        can_configure = traits_of(plan.system.name).plan_defines_client
-        how = ": `dump` of the system says how" if can_configure else ""
-        message = f"convergence is not judged: no node of this system says what it holds{how}"
+        yield from warn_lost_majority(history, system.nodes)
+    yield from warn_duplicate_deliveries(check_results)
+    if not hash_seed.is_hash_seed_fixed() and plan_info.simulates_user_code(plan, system):
+        yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.RANDOM_HASH_SEED_WARNING)
+    if (run.lacks_node_states or not system.reports_state) and not plan.properties:
+        can_configure = get_system_traits(plan.system.name).plan_defines_client
+        hint = ": `dump` of the system says how" if can_configure else ""
+        message = f"convergence is not judged: no node of this system says what it holds{hint}"
         yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)
-    if sent := figures.get("messages_between_nodes"):
+    if sent := metrics.get("messages_between_nodes"):
         message = f"{sent / max(len(history.calls), 1):.3g} messages between nodes an operation"
         yield RunNote(NoteCode.MESSAGES_PER_OPERATION, message)
-    if refused := figures.get("connections_refused"):
-        were = "connection from others was" if refused == 1 else "connections from others were"
-        yield RunNote(NoteCode.CONNECTIONS_REFUSED, f"{refused} {were} refused")
-    if missed := figures.get("stood_still_s"):
-        why = "stopped, or the machine asleep or too busy"
-        message = f"this command stood still for {missed} s ({why}): no duration includes that"
+    if refused := metrics.get("connections_refused"):
+        subject = "connection from others was" if refused == 1 else "connections from others were"
+        yield RunNote(NoteCode.CONNECTIONS_REFUSED, f"{refused} {subject} refused")
+    if stalled_s := metrics.get("stood_still_s"):
+        reason = "stopped, or the machine asleep or too busy"
+        message = (
+            f"this command stood still for {stalled_s} s ({reason}): no duration includes that"
+        )
         yield RunNote(NoteCode.CONTROLLER_STALLED, message)
 
 
-def _why_stopped(alarm: Alarm, results: Mapping[str, Result]) -> RunNote:
+def _early_stop_note(alarm: ViolationAlarm, results: Mapping[str, CheckResult]) -> RunNote:
     """A note on why a run was stopped; also where its checks do not confirm that it had to be,
     which is a bug of ours."""
-    note = f"stopped by stop_on: {alarm.sentence}"
+    note = f"stopped by stop_on: {alarm.description}"
     if any(result.verdict == Verdict.INVALID for result in results.values()):
         return RunNote(NoteCode.STOPPED_EARLY, note)
     message = f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
     return RunNote(NoteCode.UNCONFIRMED_VIOLATION, message)
 
 
-def _noted(outcome: RunResult, *notes: RunNote) -> RunResult:
+def _with_notes(outcome: RunResult, *notes: RunNote) -> RunResult:
     return replace(outcome, notes=(*outcome.notes, *notes))
 
 
-def _keep_trail(
-    folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunResult
+def _save_causal_trace(
+    run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
     """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
     a note, never a verdict."""
-    from weaklink.harness.drivers.sim.tracer import retrace
-    from weaklink.harness.report.plots.swimlanes import index_calls, seen_in
+    from weaklink.harness.drivers.sim.tracer import replay_with_trace
+    from weaklink.harness.report.plots.swimlanes import find_related_observations, index_calls
 
-    plan, history, ending = ran.plan, ran.history, ran.ending
-    if ran.test.capabilities.runs_processes or Secrets(plan):  # messages may hold secrets
+    plan, history, driver_result = run.plan, run.history, run.driver_result
+    if run.test.capabilities.runs_processes or SecretRedactor(plan):  # messages may hold secrets
         return []
-    anomalies = next((results[name].anomalies for name in decisive(outcome.results)), ())
-    order = [anomalies[0].at, *sorted(anomalies[0].core, reverse=True)] if anomalies else []
-    calls = index_calls(history, set(order))
-    if not (calls or ending.violation):
+    anomalies = next((results[name].anomalies for name in primary_failures(outcome.results)), ())
+    op_indices = (
+        [anomalies[0].violating_op, *sorted(anomalies[0].counterexample, reverse=True)]
+        if anomalies
+        else []
+    )
+    calls = index_calls(history, set(op_indices))
+    if not (calls or driver_result.violation):
         return []
     try:
-        test = _build_test(plan, ran.test.setup.hook)
-        again = Recorder(None, test.online, Secrets(plan))
-        steps = Interpreter(test.generator, plan.concurrency, again)
-        wrong = [calls[i] for i in dict.fromkeys(order) if i in calls]
-        seen = seen_in(anomalies[0], history) if anomalies else []
+        test = _build_test(plan, run.test.driver_config.hook)
+        recorder = OpRecorder(None, test.online_checker, SecretRedactor(plan))
+        interpreter = Interpreter(test.generator, plan.concurrency, recorder)
+        failing_calls = [calls[i] for i in dict.fromkeys(op_indices) if i in calls]
+        observations = find_related_observations(anomalies[0], history) if anomalies else []
         try:
-            trail = retrace(test.setup, steps, ending, wrong, seen[-2:])
+            trace = replay_with_trace(
+                test.driver_config, interpreter, driver_result, failing_calls, observations[-2:]
+            )
         finally:
-            if test.online:
-                test.online.close()
-        if trail is None or again.ops != history.ops[: len(again.ops)]:
+            if test.online_checker:
+                test.online_checker.close()
+        if trace is None or recorder.ops != history.ops[: len(recorder.ops)]:
             message = "a second run with the same seed differed: something does not follow the seed"
             return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
-        write_json(folder / TRAIL, trail)
+        write_json(run_dir / TRAIL, trace)
     except Exception as error:
         message = f"the steps that led there could not be traced: {type(error).__name__}: {error}"
         return [RunNote(NoteCode.TRACE_FAILED, message)]
     return []
 
 
-def _draw(
-    folder: Path, ran: _Ran, results: Mapping[str, Result], outcome: RunResult
+def _render_report(
+    run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
     """Pictures and report; a failure to draw is a note, never a verdict."""
     try:
         from weaklink.harness import report
 
-        return report.draw(
-            folder,
-            ran.plan,
-            ran.history,
+        return report.write_report(
+            run_dir,
+            run.plan,
+            run.history,
             results,
-            system=plan_info.describe_system(ran.plan, ran.test.driver.kind),
-            judged=outcome.results,
-            duration=outcome.duration_s,
+            system=plan_info.describe_system(run.plan, run.test.driver.kind),
+            outcomes=outcome.results,
+            duration_s=outcome.duration_s,
             command=outcome.command,
-            told=outcome.notes,
+            run_notes=outcome.notes,
         )
     except Exception as error:
         message = f"the report could not be drawn: {type(error).__name__}: {error}"
         return [RunNote(NoteCode.REPORT_FAILED, message)]
 
 
-def _saved(folder: RunFolder, outcome: RunResult) -> RunResult:
+def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     """Write the run's results; the outcome, with a note where its folder is not whole."""
     if outcome.exit == EXIT_OK:
-        folder.drop_data()
-    folder.save_results(outcome)
-    if not folder.unkept:
+        run_dir.delete_node_data()
+    run_dir.save_results(outcome)
+    if not run_dir.write_errors:
         return outcome
-    why, names = next(iter(folder.unkept.values())), ", ".join(folder.unkept)
-    return _noted(
+    reason, names = next(iter(run_dir.write_errors.values())), ", ".join(run_dir.write_errors)
+    return _with_notes(
         outcome,
         RunNote(
-            NoteCode.RESULTS_NOT_SAVED, f"{why}: the run's folder lacks all or part of {names}"
+            NoteCode.RESULTS_NOT_SAVED, f"{reason}: the run's folder lacks all or part of {names}"
         ),
     )

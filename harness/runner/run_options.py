@@ -10,12 +10,12 @@ from pathlib import Path
 from msgspec import Struct
 
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.contracts.checker import Result
-from weaklink.harness.contracts.driver import SetupHook, Status
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.driver import DriverConfigHook, DriverStatus
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
-OnStatus = Callable[[Status, Sequence[Op]], None]
+StatusCallback = Callable[[DriverStatus, Sequence[Op]], None]
 
 
 class Retention(StrEnum):
@@ -50,7 +50,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     """How to execute one run of a plan.
 
     Attributes:
-        results: The results directory. None saves nothing.
+        results_dir: The results directory. None saves nothing.
         retention: Which runs to save there.
         known_failures: Signatures of failures that were already reported. Such a run gets no
             report, and may be discarded if its seed reproduces it.
@@ -62,12 +62,12 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         on_checked: Called with the history and the complete result of each checker.
     """
 
-    results: Path | None = None
+    results_dir: Path | None = None
     retention: Retention = Retention.ALL
     known_failures: Collection[str] = ()
     command: str = ""
     started: datetime | None = None
-    hook: SetupHook | None = None
-    on_status: OnStatus | None = None
+    hook: DriverConfigHook | None = None
+    on_status: StatusCallback | None = None
     on_directory: Callable[[Path], None] | None = None
-    on_checked: Callable[[History, Mapping[str, Result]], None] | None = None
+    on_checked: Callable[[History, Mapping[str, CheckResult]], None] | None = None

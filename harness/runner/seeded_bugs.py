@@ -9,30 +9,32 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import cast
 
-from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.base.plugins import of_checkout
-from weaklink.harness.contracts.workload import Variant, Workload
-from weaklink.harness.plan.schema import Named, Plan
+from weaklink.harness.base.plugins import import_dev_module
+from weaklink.harness.contracts.workload import SeededVariant, Workload
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 
-def system_bugs(name: str) -> Mapping[str, Variant]:
+def system_bugs(name: str) -> Mapping[str, SeededVariant]:
     """Return the seeded bugs of a system, by name. Raises OptionError without a checkout."""
-    from weaklink.systems import BUGS
+    from weaklink.systems import SEEDED_BUG_MODULES
 
-    return _load_bugs(BUGS.get(name, ()))
+    return _load_bugs(SEEDED_BUG_MODULES.get(name, ()))
 
 
-def workload_bugs(name: str = "") -> Mapping[str, Variant]:
+def workload_bugs(name: str = "") -> Mapping[str, SeededVariant]:
     """Return the seeded bugs of a workload, or of all workloads if no name is given."""
-    from weaklink.workloads import BUGS
+    from weaklink.workloads import SEEDED_BUG_MODULES
 
-    return _load_bugs({module: None for owner, module in BUGS.items() if name in ("", owner)})
+    return _load_bugs(
+        {module: None for owner, module in SEEDED_BUG_MODULES.items() if name in ("", owner)}
+    )
 
 
-def bugs_in_plan(plan: Plan) -> dict[str, Variant]:
+def bugs_in_plan(plan: Plan) -> dict[str, SeededVariant]:
     """Return the seeded bugs that a plan selects. Names that cannot be looked up are omitted."""
-    selected: dict[str, Variant] = {}
+    selected: dict[str, SeededVariant] = {}
     for component, lookup in ((plan.system, system_bugs), (plan.workload, workload_bugs)):
         if "bug" in component.options:
             name = str(component.options["bug"])
@@ -41,43 +43,49 @@ def bugs_in_plan(plan: Plan) -> dict[str, Variant]:
     return selected
 
 
-def without_bug(component: Named) -> Named:
+def without_bug(component: ComponentSpec) -> ComponentSpec:
     """Return a system or workload without its `bug` option."""
-    return Named(component.name, {k: v for k, v in component.options.items() if k != "bug"})
+    return ComponentSpec(component.name, {k: v for k, v in component.options.items() if k != "bug"})
 
 
-def select_bug(name: object, known: Mapping[str, Variant]) -> Variant:
+def select_bug(name: object, bugs: Mapping[str, SeededVariant]) -> SeededVariant:
     """Return the bug with this name, or raise OptionError."""
-    if not isinstance(name, str) or name not in known:
-        message = f"unknown {name!r}: {nearest(str(name), set(known))}"
+    if not isinstance(name, str) or name not in bugs:
+        message = f"unknown {name!r}: {suggest_spelling(str(name), set(bugs))}"
         raise OptionError(("bug",), message, OptionCode.UNKNOWN_NAME)
-    return known[name]
+    return bugs[name]
 
 
 def inject_workload_bug(workload: Workload, workload_name: str, bug: object) -> Workload:
     """Return the workload with a seeded bug. Raises OptionError if the bug does not apply to it."""
-    known = workload_bugs(workload_name)
-    is_known = isinstance(bug, str) and bug in known
-    variant = select_bug(bug, known if is_known else _applicable(known, workload) or known)
+    bugs = workload_bugs(workload_name)
+    is_known = isinstance(bug, str) and bug in bugs
+    variant = select_bug(bug, bugs if is_known else _applicable_bugs(bugs, workload) or bugs)
     try:
-        return cast(Workload, variant.make(workload))
+        return cast(Workload, variant.apply(workload))
     except (TypeError, ValueError) as error:
-        others = ", ".join(sorted(_applicable(known, workload)))
+        others = ", ".join(sorted(_applicable_bugs(bugs, workload)))
         message = f"{bug} is not a bug of this workload: one of {others}"
         raise OptionError(("bug",), message, OptionCode.UNSUPPORTED) from error
 
 
-def _applicable(known: Mapping[str, Variant], workload: Workload) -> dict[str, Variant]:
+def _applicable_bugs(
+    bugs: Mapping[str, SeededVariant], workload: Workload
+) -> dict[str, SeededVariant]:
     applicable = {}
-    for name, variant in known.items():
+    for name, variant in bugs.items():
         with suppress(TypeError, ValueError, AttributeError):
-            variant.make(workload)
+            variant.apply(workload)
             applicable[name] = variant
     return applicable
 
 
-def _load_bugs(modules: Iterable[str]) -> dict[str, Variant]:
+def _load_bugs(modules: Iterable[str]) -> dict[str, SeededVariant]:
     try:
-        return {name: it for module in modules for name, it in of_checkout(module).VARIANTS.items()}
+        return {
+            name: variant
+            for module in modules
+            for name, variant in import_dev_module(module).VARIANTS.items()
+        }
     except UserError as error:
         raise OptionError(("bug",), str(error), OptionCode.UNSUPPORTED) from error

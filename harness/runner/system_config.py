@@ -17,40 +17,43 @@ from weaklink.harness.base.options import (
     OptionPath,
     convert_options,
 )
-from weaklink.harness.contracts.system import is_own
+from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import (
     DEFAULT_SERVICE,
     OPERATIONS,
     PROGRAM,
     SERVICES,
-    Logs,
-    Named,
+    ComponentSpec,
+    LogRules,
     Plan,
 )
 from weaklink.harness.plan.tunables import REPLICAS
-from weaklink.systems import DATABASES, SystemTraits, traits_of
+from weaklink.systems import EXTERNAL_SYSTEMS, SystemTraits, get_system_traits
 
 
 def runs_as_service(plan: Plan) -> bool:
     """Return whether the plan's single program or database runs as the service DEFAULT_SERVICE."""
-    is_single = plan.system.name in DATABASES and not traits_of(plan.system.name).has_services
+    is_single = (
+        plan.system.name in EXTERNAL_SYSTEMS
+        and not get_system_traits(plan.system.name).has_services
+    )
     return is_single and bool(plan.properties or plan.workload.name == OPERATIONS)
 
 
-def effective_system(plan: Plan) -> Named:
+def effective_system(plan: Plan) -> ComponentSpec:
     """Return the name and options of the system to build."""
     name, options = plan.system.name, plan.system.options
     for path, _ in _log_sections(plan.system):
-        options = _without(options, path)
+        options = _without_path(options, path)
     if not runs_as_service(plan):
-        return Named(name, options)
+        return ComponentSpec(name, options)
     service = {**(options if name == PROGRAM else {name: options}), REPLICAS: plan.nodes}
-    return Named(SERVICES, {"services": {DEFAULT_SERVICE: service}})
+    return ComponentSpec(SERVICES, {"services": {DEFAULT_SERVICE: service}})
 
 
 def effective_traits(plan: Plan) -> SystemTraits:
     """Return the traits of the system to build."""
-    return traits_of(SERVICES if runs_as_service(plan) else plan.system.name)
+    return get_system_traits(SERVICES if runs_as_service(plan) else plan.system.name)
 
 
 def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
@@ -61,7 +64,7 @@ def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
     return ("nodes",) if inner == (REPLICAS,) else ("system", *inner)
 
 
-def log_rules(plan: Plan) -> Logs:
+def log_rules(plan: Plan) -> LogRules:
     """Combine the plan's `logs` with those of its system and services.
 
     Raises:
@@ -70,11 +73,11 @@ def log_rules(plan: Plan) -> Logs:
     combined, errors = plan.logs, list[OptionError]()
     for path, data in _log_sections(plan.system):
         try:
-            rules = Logs() if data is None else convert_options(Logs, data)
+            rules = LogRules() if data is None else convert_options(LogRules, data)
         except OptionErrors as error:
-            errors += error.under(*path).errors
+            errors += error.with_path_prefix(*path).errors
         else:
-            combined += Logs(services={path[1]: rules}) if path[0] == "services" else rules
+            combined += LogRules(services={path[1]: rules}) if path[0] == "services" else rules
     if errors:
         raise OptionErrors(errors)
     return combined
@@ -85,16 +88,18 @@ def check_log_services(plan: Plan) -> Iterator[OptionError]:
     sections: dict[OptionPath, Any] = {("logs",): plan.logs.services}
     for path, data in _log_sections(plan.system):
         sections["system", *path] = data.get("services") if isinstance(data, Mapping) else None
-    for at, names in sections.items():
+    for section_path, names in sections.items():
         for name in names if isinstance(names, Mapping) else ():
             if name not in plan.system.options.get("services", ()):
                 message = f"there is no service {name!r}"
-                yield OptionError((*at, "services", name), message, OptionCode.UNKNOWN_NAME)
+                yield OptionError(
+                    (*section_path, "services", name), message, OptionCode.UNKNOWN_NAME
+                )
 
 
-def _log_sections(system: Named) -> Iterator[tuple[tuple[str, ...], Any]]:
+def _log_sections(system: ComponentSpec) -> Iterator[tuple[tuple[str, ...], Any]]:
     """Yield each `logs` section of a built-in system with its path."""
-    if is_own(system.name):
+    if is_import_path(system.name):
         return
     holders: list[tuple[tuple[str, ...], Any]] = [((), system.options)]
     services = system.options.get("services")
@@ -105,8 +110,8 @@ def _log_sections(system: Named) -> Iterator[tuple[tuple[str, ...], Any]]:
             yield (*path, "logs"), holder["logs"]
 
 
-def _without(options: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
+def _without_path(options: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
     first, rest = path[0], path[1:]
     if rest:
-        return {**options, first: _without(options[first], rest)}
+        return {**options, first: _without_path(options[first], rest)}
     return {key: value for key, value in options.items() if key != first}

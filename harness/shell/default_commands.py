@@ -9,50 +9,56 @@ from typing import Any
 from msgspec import UNSET, json
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import UserError, nearest
-from weaklink.harness.contracts.external_system import value_of
+from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.contracts.external_system import decode_stored_value
 from weaklink.harness.contracts.system import System
-from weaklink.harness.history.formatting import cut
-from weaklink.harness.history.node_state import Dump
+from weaklink.harness.history.formatting import truncate_end
+from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK, Op
-from weaklink.harness.shell.command_set import Request, Touch, Usage
+from weaklink.harness.shell.command_set import AccessSet, CommandUsage, ShellRequest
 
 # Words in capitals are what is typed: KEY is the operation's key, all others are its value.
-KNOWN = (
-    Usage("read KEY", "its value; keys and values are numbers or words"),
-    Usage("write KEY VALUE", "a new value"),
-    Usage("cas KEY OLD NEW", "compare and set: NEW, if the value is OLD (null: if there is none)"),
-    Usage("append KEY VALUE", "one more element at the end of a list"),
-    Usage("increment KEY AMOUNT", "add to a number"),
-    Usage("add KEY VALUE", "one more element in a set"),
-    Usage("elements KEY", "all that is in a set"),
-    Usage("enqueue KEY VALUE", "one more message in a queue"),
-    Usage("dequeue KEY", "take a message out of a queue (null: there is none)"),
-    Usage("drain KEY", "take all that is left in a queue"),
-    Usage("lock KEY", "wait for a lock, and hold it; the answer is its token"),
-    Usage("unlock KEY", "give a lock back"),
-    Usage("write-locked KEY TOKEN VALUE", "a new value, if the lock with this token is still held"),
-    Usage("txn PART; PART...", "all at once: txn read x; write y 5; append z 1"),
-    Usage("rpc TYPE [NAME=VALUE...]", "a message to the node, and its reply: rpc echo echo=hi"),
-    Usage("add-node NODE", "make a node a member again"),
-    Usage("remove-node NODE", "make a node a member no more; it keeps running"),
-    Usage("transfer NODE", "have this node lead"),
-    Usage("begin-move FIRST LAST CHAIN", "begin to move these slots of keys to a chain"),
-    Usage("move-range FIRST LAST CHAIN", "move these slots of keys to a chain"),
+KNOWN_COMMANDS = (
+    CommandUsage("read KEY", "its value; keys and values are numbers or words"),
+    CommandUsage("write KEY VALUE", "a new value"),
+    CommandUsage(
+        "cas KEY OLD NEW", "compare and set: NEW, if the value is OLD (null: if there is none)"
+    ),
+    CommandUsage("append KEY VALUE", "one more element at the end of a list"),
+    CommandUsage("increment KEY AMOUNT", "add to a number"),
+    CommandUsage("add KEY VALUE", "one more element in a set"),
+    CommandUsage("elements KEY", "all that is in a set"),
+    CommandUsage("enqueue KEY VALUE", "one more message in a queue"),
+    CommandUsage("dequeue KEY", "take a message out of a queue (null: there is none)"),
+    CommandUsage("drain KEY", "take all that is left in a queue"),
+    CommandUsage("lock KEY", "wait for a lock, and hold it; the answer is its token"),
+    CommandUsage("unlock KEY", "give a lock back"),
+    CommandUsage(
+        "write-locked KEY TOKEN VALUE", "a new value, if the lock with this token is still held"
+    ),
+    CommandUsage("txn PART; PART...", "all at once: txn read x; write y 5; append z 1"),
+    CommandUsage(
+        "rpc TYPE [NAME=VALUE...]", "a message to the node, and its reply: rpc echo echo=hi"
+    ),
+    CommandUsage("add-node NODE", "make a node a member again"),
+    CommandUsage("remove-node NODE", "make a node a member no more; it keeps running"),
+    CommandUsage("transfer NODE", "have this node lead"),
+    CommandUsage("begin-move FIRST LAST CHAIN", "begin to move these slots of keys to a chain"),
+    CommandUsage("move-range FIRST LAST CHAIN", "move these slots of keys to a chain"),
 )
-NUMBERS = ("AMOUNT", "TOKEN", "FIRST", "LAST", "CHAIN")
-PARTS = {"read": "r", "write": "w", "append": "append"}  # of a transaction
-ERRORS = {
+INTEGER_ARGUMENTS = ("AMOUNT", "TOKEN", "FIRST", "LAST", "CHAIN")
+MICRO_OPS = {"read": "r", "write": "w", "append": "append"}  # of a transaction
+ERROR_MESSAGES = {
     "timeout": "no answer in time",
     "unavailable": "unavailable",
     "connection-lost": "the connection was lost",
     "not-leader": "refused: this node does not lead",
     "refused": "refused",
 }
-WIDTH = 40  # of what a node holds
+MAX_STATE_WIDTH = 40  # of what a node holds
 
 
-class Operations:
+class DefaultCommandSet:
     """A harness.shell.command_set.Dialect, made of what the system `supports`. Those that are not
     KNOWN are left out, unless `any_name`: then they take a key and a value, as in a program's plan.
 
@@ -60,206 +66,238 @@ class Operations:
     """
 
     has_sessions = False
-    heading = "holds"
+    applied_heading = "holds"
 
-    def __init__(self, options: Mapping[str, Any], *, any_name: bool) -> None:
+    def __init__(self, options: Mapping[str, Any], *, allow_unknown: bool) -> None:
         self.options = options
-        self.usages: tuple[Usage, ...] = ()
-        self._any_name = any_name
-        self._written: dict[str, list[Any]] = {}  # last acknowledged; then what may have come after
+        self.usages: tuple[CommandUsage, ...] = ()
+        self._allow_unknown = allow_unknown
+        # last acknowledged; then what may have come after
+        self._possible_values: dict[str, list[Any]] = {}
 
     def prepare(self, system: System) -> System:
         """The system as it is."""
-        known = [usage for usage in KNOWN if usage.words[0] in system.supports]
-        others = system.supports - {usage.words[0] for usage in known} if self._any_name else ()
-        more = [Usage(f"{f} [KEY] [VALUE]", "as the plan has it") for f in sorted(others)]
-        self.usages = (*known, *more)
+        known = [usage for usage in KNOWN_COMMANDS if usage.names[0] in system.supports]
+        unknown = (
+            system.supports - {usage.names[0] for usage in known} if self._allow_unknown else ()
+        )
+        generic = [
+            CommandUsage(f"{f} [KEY] [VALUE]", "as the plan has it") for f in sorted(unknown)
+        ]
+        self.usages = (*known, *generic)
         return system
 
-    def parse(self, words: Sequence[str]) -> Request:
+    def parse(self, argv: Sequence[str]) -> ShellRequest:
         """The operation that was typed; raises UserError."""
-        f, *given = words
+        f, *args = argv
         if f == "txn":
-            return Request(f, _parts(given))
+            return ShellRequest(f, _parse_micro_ops(args))
         if f == "rpc":
-            return Request(f, _body(given))
-        form = next(usage.form for usage in self.usages if f in usage.words)
-        places = [place.strip("[]") for place in form.split()[1:]]
-        if len(given) > len(places) or len(given) < form.count(" ") - form.count("["):
+            return ShellRequest(f, _parse_rpc_body(args))
+        syntax = next(usage.syntax for usage in self.usages if f in usage.names)
+        parameters = [name.strip("[]") for name in syntax.split()[1:]]
+        if len(args) > len(parameters) or len(args) < syntax.count(" ") - syntax.count("["):
             raise UserError(
-                f"{f}: expected {form}" + (" (quote what has spaces)" if given else ""),
+                f"{f}: expected {syntax}" + (" (quote what has spaces)" if args else ""),
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
-        filled = {place: _typed(f, place, word) for place, word in zip(places, given, strict=False)}
-        key = filled.pop("KEY", UNSET)
-        values = list(filled.values())
-        return Request(f, values[0] if len(values) == 1 else values or None, key)
+        parsed = {
+            name: _parse_argument(f, name, arg) for name, arg in zip(parameters, args, strict=False)
+        }
+        key = parsed.pop("KEY", UNSET)
+        values = list(parsed.values())
+        return ShellRequest(f, values[0] if len(values) == 1 else values or None, key)
 
-    def answer(self, asked: Op, done: Op) -> str:
+    def format_response(self, invocation: Op, completion: Op) -> str:
         """The outcome of an operation, in words."""
-        if done.type != OK:
-            self._changed(asked, done)
-            return _failure(asked, done)
-        if asked.f == "read":
-            return _shown(done.value) + self._age(done)
-        self._changed(asked, done)
-        return _ANSWERS.get(asked.f, _plain)(done)
+        if completion.type != OK:
+            self._record_write(invocation, completion)
+            return _format_failure(invocation, completion)
+        if invocation.f == "read":
+            return _format_value(completion.value) + self._stale_read_note(completion)
+        self._record_write(invocation, completion)
+        return _RESPONSE_FORMATTERS.get(invocation.f, _format_done)(completion)
 
-    def event(self, op: Op) -> str:
+    def format_event(self, op: Op) -> str:
         """Something that a client has seen."""
-        return f"{op.f} {_shown(op.value)}"
+        return f"{op.f} {_format_value(op.value)}"
 
-    def touched(self, asked: Op, done: Op) -> Touch:
+    def access_set(self, invocation: Op, completion: Op) -> AccessSet:
         """Nothing: what is old is seen by its value, since positions differ from system to
         system."""
-        return Touch()
+        return AccessSet()
 
-    def place(self, position: Any) -> str:
+    def format_position(self, position: Any) -> str:
         """What a node holds, see `applied`; nothing is said of an answer's position."""
         return position if isinstance(position, str) else ""
 
-    def applied(self, dump: Dump) -> Any:
+    def applied_state(self, node_state: NodeState) -> Any:
         """What a node holds: "x=1 y=2"."""
-        state = dump.state
+        state = node_state.state
         if isinstance(state, Mapping):  # of a database, where values are written as JSON
-            pairs = [(key, _read(value)) for key, value in state.items()]
+            pairs = [(key, _decode_stored(value)) for key, value in state.items()]
         elif isinstance(state, list) and all(
             isinstance(row, list | tuple) and row for row in state
         ):
             pairs = [(row[0], row[-1]) for row in state]
         else:
-            return cut(_shown(state), WIDTH)
-        return cut(" ".join(f"{self._name(key)}={_shown(it)}" for key, it in pairs), WIDTH)
+            return truncate_end(_format_value(state), MAX_STATE_WIDTH)
+        return truncate_end(
+            " ".join(f"{self._format_key(key)}={_format_value(value)}" for key, value in pairs),
+            MAX_STATE_WIDTH,
+        )
 
-    def _name(self, key: Any) -> str:
+    def _format_key(self, key: Any) -> str:
         """A key as it was typed: databases have a letter before it."""
         name = str(key)
-        typed = name[1:].partition("/")[0]
-        return name[1:] if name not in self._written and typed in self._written else name
-
-    def _changed(self, asked: Op, done: Op) -> None:
-        """Take in what a key may hold now."""
-        keys = [part[1] for part in asked.value] if asked.f == "txn" else [asked.key]
-        if asked.f in ("write", "cas") and done.type in (OK, INFO):
-            new = _same(asked.value if asked.f == "write" else asked.value[1])
-            before = self._written.get(str(asked.key), [])
-            if done.type == OK:
-                self._written[str(asked.key)] = [new]
-            elif before:
-                self._written[str(asked.key)] = [*before, new]
-        elif done.type in (OK, INFO):
-            for key in keys:
-                self._written[str(key)] = []  # who knows
-
-    def _age(self, done: Op) -> str:
-        """A remark on a read that did not find what was acknowledged."""
-        possible = self._written.get(str(done.key), [])
-        if not possible or _same(done.value) in possible:
-            return ""
+        unprefixed = name[1:].partition("/")[0]
         return (
-            f"   STALE: {done.key} was set to {_shown(possible[0])}, and {done.node} does not know"
+            name[1:]
+            if name not in self._possible_values and unprefixed in self._possible_values
+            else name
         )
+
+    def _record_write(self, invocation: Op, completion: Op) -> None:
+        """Take in what a key may hold now."""
+        keys = (
+            [micro_op[1] for micro_op in invocation.value]
+            if invocation.f == "txn"
+            else [invocation.key]
+        )
+        if invocation.f in ("write", "cas") and completion.type in (OK, INFO):
+            new = _normalize_value(
+                invocation.value if invocation.f == "write" else invocation.value[1]
+            )
+            before = self._possible_values.get(str(invocation.key), [])
+            if completion.type == OK:
+                self._possible_values[str(invocation.key)] = [new]
+            elif before:
+                self._possible_values[str(invocation.key)] = [*before, new]
+        elif completion.type in (OK, INFO):
+            for key in keys:
+                self._possible_values[str(key)] = []  # who knows
+
+    def _stale_read_note(self, completion: Op) -> str:
+        """A remark on a read that did not find what was acknowledged."""
+        possible = self._possible_values.get(str(completion.key), [])
+        if not possible or _normalize_value(completion.value) in possible:
+            return ""
+        return f"   STALE: {completion.key} was set to {_format_value(possible[0])}, and {completion.node} does not know"
 
 
 # --- what is typed
 
 
-def _typed(f: str, place: str, word: str) -> Any:
+def _parse_argument(f: str, parameter: str, text: str) -> Any:
     """A whole number, null, or a text."""
-    is_number = re.fullmatch(r"-?(0|[1-9]\d{0,17})", word) is not None
-    if place in NUMBERS and not is_number:
+    is_number = re.fullmatch(r"-?(0|[1-9]\d{0,17})", text) is not None
+    if parameter in INTEGER_ARGUMENTS and not is_number:
         raise UserError(
-            f"{f}: {place}: expected a whole number, got {word!r}",
+            f"{f}: {parameter}: expected a whole number, got {text!r}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
-    if place == "NODE":
-        return word
-    return int(word) if is_number else None if word == "null" else word
+    if parameter == "NODE":
+        return text
+    return int(text) if is_number else None if text == "null" else text
 
 
-def _parts(given: Sequence[str]) -> list[list[Any]]:
+def _parse_micro_ops(args: Sequence[str]) -> list[list[Any]]:
     """The parts of a transaction: [["r", "x", None], ["w", "y", 5]]."""
-    parts = []
-    for part in re.split(r"\s*;\s*", " ".join(given).strip("; ")):
+    micro_ops = []
+    for part in re.split(r"\s*;\s*", " ".join(args).strip("; ")):
         f, *rest = part.split() or [""]
-        if f not in PARTS:
-            what = f"unknown part {f!r}: {nearest(f, set(PARTS))}" if f else "of what?"
+        if f not in MICRO_OPS:
+            problem = (
+                f"unknown part {f!r}: {suggest_spelling(f, set(MICRO_OPS))}" if f else "of what?"
+            )
             raise UserError(
-                f"txn: {what}; such as: txn read x; write y 5", code=ErrorCode.INVALID_SHELL_COMMAND
+                f"txn: {problem}; such as: txn read x; write y 5",
+                code=ErrorCode.INVALID_SHELL_COMMAND,
             )
         if len(rest) != (1 if f == "read" else 2):
             raise UserError(
                 f"txn: expected {f} KEY{'' if f == 'read' else ' VALUE'}, got {part!r}",
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
-        key, value = [_typed("txn", "", word) for word in (*rest, "null")[:2]]
-        parts.append([PARTS[f], key, value])
-    return parts
+        key, value = [_parse_argument("txn", "", arg) for arg in (*rest, "null")[:2]]
+        micro_ops.append([MICRO_OPS[f], key, value])
+    return micro_ops
 
 
-def _body(given: Sequence[str]) -> dict[str, Any]:
+def _parse_rpc_body(args: Sequence[str]) -> dict[str, Any]:
     """The body of a message: {"type": "add", "delta": 3}."""
-    named = [word.partition("=") for word in given[1:]]
-    if not given or "=" in given[0] or not all(equals for _, equals, _ in named):
+    pairs = [arg.partition("=") for arg in args[1:]]
+    if not args or "=" in args[0] or not all(equals for _, equals, _ in pairs):
         raise UserError(
             "rpc: expected rpc TYPE [NAME=VALUE...], such as: rpc echo echo=hi",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
-    return {"type": given[0], **{name: value_of(text.encode()) for name, _, text in named}}
+    return {
+        "type": args[0],
+        **{name: decode_stored_value(text.encode()) for name, _, text in pairs},
+    }
 
 
 # --- what is answered
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     """A value as it is typed.
 
-    >>> _shown("a"), _shown(" "), _shown([1, "b"]), _shown(None)
+    >>> _format_value("a"), _format_value(" "), _format_value([1, "b"]), _format_value(None)
     ('a', '" "', '[1,"b"]', 'null')
     """
     return value if isinstance(value, str) and value.strip() else json.encode(value).decode()
 
 
-def _same(value: Any) -> Any:
+def _normalize_value(value: Any) -> Any:
     """A value as any system gives it back: some keep a text that is a number as a number."""
-    return value_of(value.encode() if isinstance(value, str) else json.encode(value))
+    return decode_stored_value(value.encode() if isinstance(value, str) else json.encode(value))
 
 
-def _read(kept: Any) -> Any:
+def _decode_stored(stored: Any) -> Any:
     """What a database keeps, as it was written."""
-    if isinstance(kept, list):
-        return [_read(value) for value in kept]
-    return value_of(kept.encode()) if isinstance(kept, str) else kept
+    if isinstance(stored, list):
+        return [_decode_stored(value) for value in stored]
+    return decode_stored_value(stored.encode()) if isinstance(stored, str) else stored
 
 
-def _failure(asked: Op, done: Op) -> str:
-    error = [] if done.error is UNSET else done.error
+def _format_failure(invocation: Op, completion: Op) -> str:
+    error = [] if completion.error is UNSET else completion.error
     code, *details = error if isinstance(error, list | tuple) and error else [error]
     if code == "precondition-failed":
-        now = "has another value" if done.observed is UNSET else f"is {_shown(done.observed)}"
-        return f"not done: {asked.key} {now}"
-    what = ERRORS.get(code, f"refused: {code}")
-    more = f" ({'; '.join(map(str, details))})" if any(details) else ""
-    return what + (", and nobody knows whether it was done" if done.type == INFO else "") + more
+        actual = (
+            "has another value"
+            if completion.observed is UNSET
+            else f"is {_format_value(completion.observed)}"
+        )
+        return f"not done: {invocation.key} {actual}"
+    message = ERROR_MESSAGES.get(code, f"refused: {code}")
+    suffix = f" ({'; '.join(map(str, details))})" if any(details) else ""
+    return (
+        message
+        + (", and nobody knows whether it was done" if completion.type == INFO else "")
+        + suffix
+    )
 
 
-def _plain(done: Op) -> str:
+def _format_done(completion: Op) -> str:
     return "done"
 
 
-def _transacted(done: Op) -> str:
-    reads = [f"{key} is {_shown(value)}" for f, key, value in done.value if f == "r"]
+def _format_txn(completion: Op) -> str:
+    reads = [f"{key} is {_format_value(value)}" for f, key, value in completion.value if f == "r"]
     return ", ".join(["done", *reads])
 
 
-_ANSWERS: dict[str, Callable[[Op], str]] = {
-    "increment": lambda done: _shown(done.value),
-    "elements": lambda done: " ".join(map(_shown, done.value)) or "(none)",
-    "dequeue": lambda done: _shown(done.value),
-    "drain": lambda done: " ".join(map(_shown, done.value)) or "(none)",
-    "lock": lambda done: f"it is yours; token {_shown(done.value['token'])}",
-    "txn": _transacted,
-    "rpc": lambda done: _shown(done.value),
-    "add-node": lambda done: f"done; members: {' '.join(done.value)}",
-    "remove-node": lambda done: f"done; members: {' '.join(done.value)}",
+_RESPONSE_FORMATTERS: dict[str, Callable[[Op], str]] = {
+    "increment": lambda completion: _format_value(completion.value),
+    "elements": lambda completion: " ".join(map(_format_value, completion.value)) or "(none)",
+    "dequeue": lambda completion: _format_value(completion.value),
+    "drain": lambda completion: " ".join(map(_format_value, completion.value)) or "(none)",
+    "lock": lambda completion: f"it is yours; token {_format_value(completion.value['token'])}",
+    "txn": _format_txn,
+    "rpc": lambda completion: _format_value(completion.value),
+    "add-node": lambda completion: f"done; members: {' '.join(completion.value)}",
+    "remove-node": lambda completion: f"done; members: {' '.join(completion.value)}",
 }

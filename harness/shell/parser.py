@@ -9,95 +9,108 @@ from difflib import get_close_matches
 from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import UserError, nearest
+from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.shell.command_set import Dialect, Request, Usage
+from weaklink.harness.shell.command_set import CommandSet, CommandUsage, ShellRequest
 
-USAGES = (
-    Usage("use NODE", "talk to that node from now on"),
-    Usage("nodes/status", "who is up, who leads, and what each of them has"),
-    Usage("kill NODE...", "SIGKILL; a word of the plans will do: leader, follower, ..."),
-    Usage("start [NODE...]", "start what was killed, from its disk; all if none is named"),
-    Usage("pause NODE...", "SIGSTOP: it keeps its state and misses time"),
-    Usage("resume [NODE...]", "SIGCONT; all if none is named"),
-    Usage("partition NODES|NODES", 'cut the links between groups: "n3|n1 n2"; one group: it alone'),
-    Usage("heal", "mend the links that a partition has cut"),
-    Usage("wait SECONDS", "let time pass, and see what comes"),
-    Usage("history", "what was asked and answered, and by which node"),
-    Usage("help [COMMAND]", "this, or one command"),
-    Usage("quit/exit", "end all processes and leave; Ctrl-D and Ctrl-C do too"),
+BUILTIN_USAGES = (
+    CommandUsage("use NODE", "talk to that node from now on"),
+    CommandUsage("nodes/status", "who is up, who leads, and what each of them has"),
+    CommandUsage("kill NODE...", "SIGKILL; a word of the plans will do: leader, follower, ..."),
+    CommandUsage("start [NODE...]", "start what was killed, from its disk; all if none is named"),
+    CommandUsage("pause NODE...", "SIGSTOP: it keeps its state and misses time"),
+    CommandUsage("resume [NODE...]", "SIGCONT; all if none is named"),
+    CommandUsage(
+        "partition NODES|NODES", 'cut the links between groups: "n3|n1 n2"; one group: it alone'
+    ),
+    CommandUsage("heal", "mend the links that a partition has cut"),
+    CommandUsage("wait SECONDS", "let time pass, and see what comes"),
+    CommandUsage("history", "what was asked and answered, and by which node"),
+    CommandUsage("help [COMMAND]", "this, or one command"),
+    CommandUsage("quit/exit", "end all processes and leave; Ctrl-D and Ctrl-C do too"),
 )
-ALL_IF_NONE = ("start", "resume")
+DEFAULT_TO_ALL_NODES = ("start", "resume")
 
 
-class Ask(Struct, frozen=True):
+class RequestCommand(Struct, frozen=True):
     """Have the client in use do an operation."""
 
-    request: Request
+    request: ShellRequest
 
 
-class Use(Struct, frozen=True):
+class UseCommand(Struct, frozen=True):
     """Talk to this node."""
 
     node: NodeId
 
 
-class Strike(Struct, frozen=True):
+class NodeFaultCommand(Struct, frozen=True):
     """kill, start, pause or resume these targets; without targets, all nodes for which it makes
     sense."""
 
-    word: str
+    verb: str
     targets: tuple[str, ...]
 
 
-class Part(Struct, frozen=True):
+class PartitionCommand(Struct, frozen=True):
     """Cut the links between these groups of targets."""
 
     groups: tuple[tuple[str, ...], ...]
 
 
-class Heal(Struct, frozen=True):
+class HealCommand(Struct, frozen=True):
     """Mend what a Part has cut."""
 
 
-class Nodes(Struct, frozen=True):
+class NodesCommand(Struct, frozen=True):
     """Show the nodes."""
 
 
-class Past(Struct, frozen=True):
+class HistoryCommand(Struct, frozen=True):
     """Show the operations so far and their answers."""
 
 
-class Wait(Struct, frozen=True):
+class WaitCommand(Struct, frozen=True):
     """Let time pass."""
 
     seconds: float
 
 
-class Help(Struct, frozen=True):
+class HelpCommand(Struct, frozen=True):
     """Explain commands."""
 
-    usages: tuple[Usage, ...]
+    usages: tuple[CommandUsage, ...]
 
 
-class Quit(Struct, frozen=True):
+class QuitCommand(Struct, frozen=True):
     """Leave."""
 
 
-Command = Ask | Use | Strike | Part | Heal | Nodes | Past | Wait | Help | Quit
-SIMPLE: dict[str, Command] = {
-    "heal": Heal(),
-    "nodes": Nodes(),
-    "status": Nodes(),
-    "history": Past(),
-    "quit": Quit(),
-    "exit": Quit(),
+ShellCommand = (
+    RequestCommand
+    | UseCommand
+    | NodeFaultCommand
+    | PartitionCommand
+    | HealCommand
+    | NodesCommand
+    | HistoryCommand
+    | WaitCommand
+    | HelpCommand
+    | QuitCommand
+)
+NO_ARGUMENT_COMMANDS: dict[str, ShellCommand] = {
+    "heal": HealCommand(),
+    "nodes": NodesCommand(),
+    "status": NodesCommand(),
+    "history": HistoryCommand(),
+    "quit": QuitCommand(),
+    "exit": QuitCommand(),
 }
 
 
-def parse(
-    line: str, dialect: Dialect, nodes: Sequence[NodeId], targets: Sequence[str]
-) -> Command | None:
+def parse_command(
+    line: str, command_set: CommandSet, nodes: Sequence[NodeId], targets: Sequence[str]
+) -> ShellCommand | None:
     """The command that a line asks for, None for an empty one or a comment ("# ...").
 
     `targets` are what faults may be aimed at beside the nodes. Raises UserError: one line, with the
@@ -106,124 +119,129 @@ def parse(
     if line.lstrip().startswith("#"):
         return None
     try:
-        words = shlex.split(line)
+        argv = shlex.split(line)
     except ValueError:
         raise UserError(
             f"a quotation mark is not closed: {line.strip()}", code=ErrorCode.INVALID_SHELL_COMMAND
         ) from None
-    if not words:
+    if not argv:
         return None
-    word, *rest = words
-    if any(word in usage.words for usage in dialect.usages):
-        return Ask(dialect.parse(words))
-    own = next((usage for usage in USAGES if word in usage.words), None)
-    if own is None:
+    verb, *args = argv
+    if any(verb in usage.names for usage in command_set.usages):
+        return RequestCommand(command_set.parse(argv))
+    builtin = next((usage for usage in BUILTIN_USAGES if verb in usage.names), None)
+    if builtin is None:
         raise UserError(
-            f"unknown command {word!r}: {_hint(word, dialect)}",
+            f"unknown command {verb!r}: {_suggest_command(verb, command_set)}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
-    if word == "use":
-        return Use(_node(rest, nodes))
-    if word in ("kill", "start", "pause", "resume"):
-        if not rest and word not in ALL_IF_NONE:
+    if verb == "use":
+        return UseCommand(_parse_node(args, nodes))
+    if verb in ("kill", "start", "pause", "resume"):
+        if not args and verb not in DEFAULT_TO_ALL_NODES:
             raise UserError(
-                f"{word}: whom? {own.form}, such as: {word} {nodes[-1]}",
+                f"{verb}: whom? {builtin.syntax}, such as: {verb} {nodes[-1]}",
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
-        return Strike(word, tuple(_target(name, word, nodes, targets) for name in rest))
-    if word == "partition":
-        return _partition(line.split(None, 1)[1:], nodes, targets)
-    if word == "wait":
-        return Wait(_seconds(rest))
-    if word == "help":
-        return Help(_helped(rest, dialect))
-    if rest:
+        return NodeFaultCommand(
+            verb, tuple(_validate_target(name, verb, nodes, targets) for name in args)
+        )
+    if verb == "partition":
+        return _parse_partition(line.split(None, 1)[1:], nodes, targets)
+    if verb == "wait":
+        return WaitCommand(_parse_seconds(args))
+    if verb == "help":
+        return HelpCommand(_select_usages(args, command_set))
+    if args:
         raise UserError(
-            f"{word}: nothing comes after it, got {' '.join(rest)!r}",
+            f"{verb}: nothing comes after it, got {' '.join(args)!r}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
-    return SIMPLE[word]
+    return NO_ARGUMENT_COMMANDS[verb]
 
 
-def every_word(dialect: Dialect) -> list[str]:
+def command_names(command_set: CommandSet) -> list[str]:
     """All words with which a line may begin."""
-    return [word for usage in (*dialect.usages, *USAGES) for word in usage.words]
+    return [name for usage in (*command_set.usages, *BUILTIN_USAGES) for name in usage.names]
 
 
-def help_text(usages: Sequence[Usage]) -> str:
+def format_help(usages: Sequence[CommandUsage]) -> str:
     """A line for each command."""
-    wide = max(len(usage.form) for usage in usages)
-    return "\n".join(f"  {usage.form:<{wide}}  {usage.does}" for usage in usages)
+    width = max(len(usage.syntax) for usage in usages)
+    return "\n".join(f"  {usage.syntax:<{width}}  {usage.description}" for usage in usages)
 
 
-def _hint(word: str, dialect: Dialect) -> str:
-    close = get_close_matches(word.lower(), every_word(dialect), n=1)
-    return f"did you mean {close[0]!r}?" if close else "`help` lists them"
+def _suggest_command(verb: str, command_set: CommandSet) -> str:
+    matches = get_close_matches(verb.lower(), command_names(command_set), n=1)
+    return f"did you mean {matches[0]!r}?" if matches else "`help` lists them"
 
 
-def _node(rest: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:
-    if len(rest) != 1:
+def _parse_node(args: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:
+    if len(args) != 1:
         raise UserError(
             f"use: which node? one of {', '.join(nodes)}", code=ErrorCode.INVALID_SHELL_COMMAND
         )
-    return _target(rest[0], "use", nodes, ())
+    return _validate_target(args[0], "use", nodes, ())
 
 
-def _target(name: str, word: str, nodes: Sequence[NodeId], targets: Sequence[str]) -> str:
+def _validate_target(name: str, verb: str, nodes: Sequence[NodeId], targets: Sequence[str]) -> str:
     if name not in nodes and name not in targets:
-        what = "no node or target" if targets else "no node"
+        problem = "no node or target" if targets else "no node"
         raise UserError(
-            f"{word}: there is {what} {name!r}: {nearest(name, {*nodes, *targets})}",
+            f"{verb}: there is {problem} {name!r}: {suggest_spelling(name, {*nodes, *targets})}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     return name
 
 
-def _partition(rest: Sequence[str], nodes: Sequence[NodeId], targets: Sequence[str]) -> Part:
-    text = " ".join(shlex.split(rest[0])) if rest else ""  # quoted or not
-    named = [group.replace(",", " ").split() for group in text.split("|")]
-    if not all(named):
+def _parse_partition(
+    args: Sequence[str], nodes: Sequence[NodeId], targets: Sequence[str]
+) -> PartitionCommand:
+    text = " ".join(shlex.split(args[0])) if args else ""  # quoted or not
+    raw_groups = [group.replace(",", " ").split() for group in text.split("|")]
+    if not all(raw_groups):
         raise UserError(
-            f'partition: who from whom? such as: partition "{_example(nodes)}"',
+            f'partition: who from whom? such as: partition "{_example_partition(nodes)}"',
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     groups = tuple(
-        tuple(_target(name, "partition", nodes, targets) for name in group) for group in named
+        tuple(_validate_target(name, "partition", nodes, targets) for name in group)
+        for group in raw_groups
     )
     flat = [name for group in groups for name in group]
-    twice = [name for name in flat if flat.count(name) > 1]
-    if twice:
+    duplicates = [name for name in flat if flat.count(name) > 1]
+    if duplicates:
         raise UserError(
-            f"partition: {twice[0]} is named twice", code=ErrorCode.INVALID_SHELL_COMMAND
+            f"partition: {duplicates[0]} is named twice", code=ErrorCode.INVALID_SHELL_COMMAND
         )
-    return Part(groups)
+    return PartitionCommand(groups)
 
 
-def _example(nodes: Sequence[NodeId]) -> str:
+def _example_partition(nodes: Sequence[NodeId]) -> str:
     return f"{nodes[-1]}|{' '.join(nodes[:-1])}"
 
 
-def _seconds(rest: Sequence[str]) -> float:
+def _parse_seconds(args: Sequence[str]) -> float:
     try:
-        seconds = float(rest[0].removesuffix("s")) if len(rest) == 1 else -1.0
+        seconds = float(args[0].removesuffix("s")) if len(args) == 1 else -1.0
     except ValueError:
         seconds = -1.0
     if not 0 <= seconds <= 3600:
         raise UserError(
-            f"wait: expected seconds, such as: wait 0.5; got {' '.join(rest)!r}",
+            f"wait: expected seconds, such as: wait 0.5; got {' '.join(args)!r}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     return seconds
 
 
-def _helped(rest: Sequence[str], dialect: Dialect) -> tuple[Usage, ...]:
-    usages = (*dialect.usages, *USAGES)
-    if not rest:
+def _select_usages(args: Sequence[str], command_set: CommandSet) -> tuple[CommandUsage, ...]:
+    usages = (*command_set.usages, *BUILTIN_USAGES)
+    if not args:
         return usages
-    matches = tuple(usage for usage in usages if rest[0] in usage.words)
+    matches = tuple(usage for usage in usages if args[0] in usage.names)
     if not matches:
         raise UserError(
-            f"help: unknown command {rest[0]!r}: {_hint(rest[0], dialect)}",
+            f"help: unknown command {args[0]!r}: {_suggest_command(args[0], command_set)}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     return matches

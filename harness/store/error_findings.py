@@ -11,19 +11,19 @@ from weaklink.harness.base.crash_report import find_fatal_error
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, ErrorInfo, is_internal_name
-from weaklink.harness.contracts.findings import Finding, Scalar
+from weaklink.harness.contracts.findings import Finding, IdentityValue
 from weaklink.harness.store.signature import normalize_message
 
 
-def error_finding(error: ErrorInfo) -> Finding:
+def error_to_finding(error: ErrorInfo) -> Finding:
     """Return the finding for an error. Its details are the error's fields."""
     message = str(error)
     if "time_ns" in error.fields:
         message += f"; the run was stopped there, at {error.fields['time_ns'] / SECOND:.3f} s"
-    return Finding(error.code, message, _identity(error), dict(error.fields))
+    return Finding(error.code, message, _select_identity(error), dict(error.fields))
 
 
-def _identity(error: ErrorInfo) -> dict[str, Scalar]:
+def _select_identity(error: ErrorInfo) -> dict[str, IdentityValue]:
     """Select what tells this error from others with the same code, in any run."""
     fields = error.fields
     identity = {
@@ -38,14 +38,14 @@ def _identity(error: ErrorInfo) -> dict[str, Scalar]:
     # Weaklink's own functions may be renamed, and their messages reworded.
     if error.code == ErrorCode.INTERNAL_ERROR or is_internal_name(identity["function"]):
         del identity["function"], identity["output"]
-    if fatal := _fatal_error(fields):
+    if fatal := _find_fatal_error(fields):
         identity["output"] = fatal
     if error.code == ErrorCode.INVARIANT_VIOLATED:  # The user wrote the message, and gave no code.
         identity["output"] = normalize_message(error.message)
     return {name: value for name, value in identity.items() if value}
 
 
-def _fatal_error(fields: ErrorFields) -> str:
+def _find_fatal_error(fields: ErrorFields) -> str:
     """Return the exception type or panic that ended a process, or "" if none or Weaklink's own."""
     signal_number = -(fields.get("exit_status") or 0)
     if signal_number > 0 and signal_number not in (signal.SIGABRT, signal.SIGINT):

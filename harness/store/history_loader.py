@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from weaklink.harness.base.errors import HistoryError, UserError
-from weaklink.harness.history.formats.column_mapping import Names
-from weaklink.harness.history.formats.detect import load_file
+from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.file_loader import load_file
 from weaklink.harness.history.history import History
-from weaklink.harness.history.node_state import Dump
+from weaklink.harness.history.node_state import NodeState
 
 
 def load(
@@ -16,7 +16,7 @@ def load(
     format: str | None = None,
     *,
     split_key: bool = False,
-    columns: str | Path | Names | None = None,
+    columns: str | Path | ColumnMapping | None = None,
 ) -> History:
     """Read the history in a file or in a run directory.
 
@@ -38,19 +38,26 @@ def load(
     return load_file(path, format, split_key=split_key, columns=columns)
 
 
-def _load_run(folder: Path) -> History:
+def _load_run(run_dir: Path) -> History:
     """Read the history in a run directory, with each node's final state if it was saved."""
-    from weaklink.harness.store.run_directory import HISTORY, load_dumps, load_history, load_log
+    from weaklink.harness.store.run_directory import (
+        HISTORY_FILE,
+        load_history,
+        load_log,
+        load_node_states,
+    )
 
-    if not (folder / HISTORY).is_file():
-        raise UserError(f"{folder}: no {HISTORY} in this folder")
-    dumps = load_dumps(folder) or {  # others may have left nothing but the logs
-        path.parent.name: Dump(load_log(path), None, "")
-        for path in sorted(folder.glob("*/log.jsonl"))
+    if not (run_dir / HISTORY_FILE).is_file():
+        raise UserError(f"{run_dir}: no {HISTORY_FILE} in this folder")
+    node_states = load_node_states(run_dir) or {  # others may have left nothing but the logs
+        path.parent.name: NodeState(load_log(path), None, "")
+        for path in sorted(run_dir.glob("*/log.jsonl"))
     }
-    history = load_history(folder, dumps)
+    history = load_history(run_dir, node_states)
     if not len(history):
         raise HistoryError(
-            f"{folder / HISTORY}:1: the file is empty", path=str(folder / HISTORY), line=1
+            f"{run_dir / HISTORY_FILE}:1: the file is empty",
+            path=str(run_dir / HISTORY_FILE),
+            line=1,
         )
     return history

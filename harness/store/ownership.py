@@ -51,30 +51,30 @@ class ForeignFileError(UserError):
     code: str = ErrorCode.FOREIGN_FILE
 
 
-def check_results_directory(results: Path) -> None:
-    """Check that each name that Weaklink writes in `results` is unused or Weaklink's own.
+def check_results_directory(results_dir: Path) -> None:
+    """Check that each name that Weaklink writes in `results_dir` is unused or Weaklink's own.
 
     Raises:
         ForeignFileError: If one is not.
     """
     for name, signature in _RESULTS_FILES.items():
-        check_replaceable(results / name, signature)
+        check_replaceable(results_dir / name, signature)
     for name in ("latest", "current"):
-        check_run_link(results / name)
+        check_run_link(results_dir / name)
 
 
-def check_report_files(run: Path) -> None:
+def check_report_files(run_dir: Path) -> None:
     """Check that each file that a new report would replace or delete belongs to an earlier report.
 
     Raises:
         ForeignFileError: If one does not.
     """
     for pattern, signature in _REPORT_FILES.items():
-        for path in run.glob(pattern) if "*" in pattern else [run / pattern]:
+        for path in run_dir.glob(pattern) if "*" in pattern else [run_dir / pattern]:
             check_replaceable(path, signature, _REPORT_HEAD_BYTES)
-    for thumbnail in run.glob("anomalies/*.png"):
+    for thumbnail in run_dir.glob("anomalies/*.png"):
         if not thumbnail.with_suffix(".svg").exists():
-            raise _refusal(thumbnail)
+            raise _foreign_file_error(thumbnail)
 
 
 def check_replaceable(
@@ -83,7 +83,7 @@ def check_replaceable(
     """Raise ForeignFileError if `path` is a dangling link, or a file that lacks the signature."""
     try:
         if path.is_symlink() and not path.exists():
-            raise _refusal(path)
+            raise _foreign_file_error(path)
         if not path.is_file():
             return
         with path.open("rb") as file:
@@ -91,7 +91,7 @@ def check_replaceable(
     except OSError:
         return  # writing reports this
     if head and not signature.search(head):
-        raise _refusal(path)
+        raise _foreign_file_error(path)
 
 
 def check_run_link(link: Path) -> None:
@@ -100,10 +100,10 @@ def check_run_link(link: Path) -> None:
         target = os.readlink(link)
     except OSError:
         if os.path.lexists(link) and not link.is_symlink():  # another run may just have made it
-            raise _refusal(link) from None
+            raise _foreign_file_error(link) from None
         return
     if not RUN_DIRECTORY_NAME.fullmatch(os.path.basename(target.rstrip("/"))):
-        raise _refusal(link)
+        raise _foreign_file_error(link)
 
 
 @contextmanager
@@ -123,12 +123,12 @@ def replacing_files(directory: Path, patterns: Sequence[str]) -> Iterator[None]:
 
     manifest = directory / _MANIFEST
     if manifest.is_symlink():
-        raise _refusal(manifest)
+        raise _foreign_file_error(manifest)
     check_replaceable(manifest, re.compile(rb"\A[0-9a-f]{64} "))
     recorded = manifest.read_bytes().splitlines() if manifest.exists() else []
     for entry, path in list_files().items():
         if entry not in recorded:
-            raise _refusal(path)
+            raise _foreign_file_error(path)
     directory.mkdir(parents=True, exist_ok=True)
     manifest.touch()
     try:
@@ -141,11 +141,11 @@ def _manifest_entry(directory: Path, path: Path) -> bytes:
     from hashlib import sha256
 
     if path.is_symlink() or not path.is_file():
-        raise _refusal(path)
+        raise _foreign_file_error(path)
     return os.fsencode(f"{sha256(path.read_bytes()).hexdigest()} {path.relative_to(directory)}")
 
 
-def _refusal(path: Path) -> ForeignFileError:
+def _foreign_file_error(path: Path) -> ForeignFileError:
     return ForeignFileError(
         f"{path}: Weaklink did not create this and will not replace it. "
         "Move it, or choose another place for the output"

@@ -13,26 +13,26 @@ import re
 from msgspec import Struct
 
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.findings import Finding, Scalar
+from weaklink.harness.contracts.findings import Finding, IdentityValue
 
 MAX_SCANNED = 2_000  # Characters. A message may end with log lines of any length.
 MAX_NORMALIZED = 200  # Characters.
 
 
-class Signature(Struct, frozen=True):
+class FailureSignature(Struct, frozen=True):
     """The identity of one check's failure. Its string form is stored in results directories."""
 
     check: str
     verdict: Verdict
     code: str
-    identity: tuple[tuple[str, Scalar], ...] = ()
+    identity: tuple[tuple[str, IdentityValue], ...] = ()
 
     @classmethod
-    def from_finding(cls, check: str, verdict: Verdict, finding: Finding) -> Signature:
+    def from_finding(cls, check: str, verdict: Verdict, finding: Finding) -> FailureSignature:
         """Create the signature of a finding.
 
         >>> finding = Finding("fault-not-applied", "kill failed", {"fault": "kill"})
-        >>> print(Signature.from_finding("faults-applied", Verdict.UNKNOWN, finding))
+        >>> print(FailureSignature.from_finding("faults-applied", Verdict.UNKNOWN, finding))
         faults-applied: unknown: fault-not-applied(fault="kill")
         """
         return cls(check, verdict, finding.code, tuple(sorted(finding.identity.items())))

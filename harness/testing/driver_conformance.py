@@ -21,802 +21,839 @@ from weaklink.harness.contracts.driver import Driver
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
-    Administer,
+    ActionResult,
     BumpClock,
-    Corrupt,
-    Crash,
-    Cut,
+    CorruptRecord,
+    DropLinks,
     FillDisk,
-    Kill,
-    Mend,
-    MendDisk,
-    Outcome,
-    Pause,
+    HealDisk,
+    HealLinks,
+    KillNode,
+    PauseNode,
+    PowerFailure,
     ResetClock,
-    Resume,
-    Shape,
+    ResumeNode,
+    RunAdminOp,
+    ShapeLinks,
     SlowDisk,
-    Start,
+    StartNode,
     StrobeClock,
-    Terminate,
-    Wipe,
+    TerminateNode,
+    WipeNode,
 )
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
-from weaklink.harness.testing.scenario import Act, Do, Look, Over, Recorded, Rest, Told, tell
+from weaklink.harness.testing.scenario import (
+    EndRun,
+    GetNewOps,
+    GetView,
+    InjectActions,
+    RunOp,
+    ScenarioResult,
+    WaitFor,
+    tell,
+)
 
-MakeDriver = Callable[[], Driver]
-Telling = Generator[Any, Any, Any]
-Promise = Callable[[], Telling]
+DriverFactory = Callable[[], Driver]
+ScenarioCoroutine = Generator[Any, Any, Any]
+ConformanceCheck = Callable[[], ScenarioCoroutine]
 
-PAIR = (("n1", "n2"),)
-LIMIT = 1 * SECOND  # the time limit of an operation; many below wait for it to pass
-PATIENCE = 60 * SECOND  # machines differ in speed
-SLOW = 200 * MS
-STUCK = 60 * SECOND  # a sync that does not end before the node does
+N1_TO_N2 = (("n1", "n2"),)
+OP_TIMEOUT = 1 * SECOND  # the time limit of an operation; many below wait for it to pass
+POLL_TIMEOUT = 60 * SECOND  # machines differ in speed
+SLOW_SYNC_DELAY = 200 * MS
+STUCK_SYNC_DELAY = 60 * SECOND  # a sync that does not end before the node does
 
 
-def keep(make: MakeDriver, folder: Path | None, *promises: Promise, **more: Any) -> Told:
+def run_conformance_checks(
+    make_driver: DriverFactory, directory: Path | None, *checks: ConformanceCheck, **kwargs: Any
+) -> ScenarioResult:
     """Tell these promises to one cluster of three nodes and a manager, one after the other. Raises
     AssertionError, with the promise's name, where one is not kept, or a node is blamed for what was
-    done to it. `more` is for `tell`."""
+    done to it. `kwargs` is for `tell`."""
 
-    def story() -> Telling:
-        for i, promise in enumerate(promises):
+    def scenario() -> ScenarioCoroutine:
+        for i, check in enumerate(checks):
             if i:
-                yield from begin_anew()
+                yield from reset_cluster()
             try:
-                yield from promise()
+                yield from check()
             except AssertionError as error:
-                error.add_note(f"promise: {getattr(promise, '__name__', promise)}")
+                error.add_note(f"promise: {getattr(check, '__name__', check)}")
                 raise
 
-    options = {"timeout": f"{LIMIT // MS}ms", "managers": 1}
-    outcome = tell(make(), story, folder=folder, system_options=options, **more)
-    ending = outcome.ending
-    assert ending.violation is None and not ending.node_failures, (
-        ending.violation,
-        ending.node_failures,
+    options = {"timeout": f"{OP_TIMEOUT // MS}ms", "managers": 1}
+    result = tell(make_driver(), scenario, directory=directory, system_options=options, **kwargs)
+    driver_result = result.driver_result
+    assert driver_result.violation is None and not driver_result.node_failures, (
+        driver_result.violation,
+        driver_result.node_failures,
     )
-    return outcome
+    return result
 
 
-def begin_anew() -> Telling:
+def reset_cluster() -> ScenarioCoroutine:
     """Have all nodes up, and as if they had never run; promises end their other faults."""
-    view = yield Look()
-    yield Act(tuple(Start(node) for node in view.nodes if node not in view.up))
+    view = yield GetView()
+    yield InjectActions(tuple(StartNode(node) for node in view.nodes if node not in view.up))
     for node in ("n1", "n2", "n3", "m1"):
-        yield from ask("forget", node=node)
-    yield Recorded()
+        yield from expect_ok("forget", node=node)
+    yield GetNewOps()
 
 
-def ask(f: str, value: Any = None, *, node: str) -> Telling:
+def expect_ok(f: str, value: Any = None, *, node: str) -> ScenarioCoroutine:
     """The value of an operation that has to be ok."""
-    op: Op = yield Do(f, value, node)
+    op: Op = yield RunOp(f, value, node)
     assert op.type == OK, f"{f} at {node} ends with {op.type} {op.error}"
     return op.value
 
 
-def until(holds: Callable[[Any], object], look: Promise) -> Telling:
-    """Repeat `look` until what it sees `holds`; returns that."""
-    for _ in range(PATIENCE // (20 * MS)):
-        seen = yield from look()
-        if holds(seen):
-            return seen
-        yield Rest(20 * MS)
-    raise AssertionError(f"for {PATIENCE // SECOND} s it has been {seen!r}")
+def poll_until(predicate: Callable[[Any], object], poll: ConformanceCheck) -> ScenarioCoroutine:
+    """Repeat `poll` until what it sees `predicate`; returns that."""
+    for _ in range(POLL_TIMEOUT // (20 * MS)):
+        value = yield from poll()
+        if predicate(value):
+            return value
+        yield WaitFor(20 * MS)
+    raise AssertionError(f"for {POLL_TIMEOUT // SECOND} s it has been {value!r}")
 
 
-def view() -> Telling:
+def get_view() -> ScenarioCoroutine:
     """The cluster as a nemesis sees it."""
-    return (yield Look())
+    return (yield GetView())
 
 
-def lost(f: str, value: Any = None, *, node: str) -> Telling:
+def expect_info(f: str, value: Any = None, *, node: str) -> ScenarioCoroutine:
     """An operation whose outcome has to stay unknown."""
-    op: Op = yield Do(f, value, node)
+    op: Op = yield RunOp(f, value, node)
     assert op.type == INFO, f"{f} at {node} ends with {op.type}, value {op.value!r}"
 
 
-def act(*actions: Action) -> Telling:
+def inject(*actions: Action) -> ScenarioCoroutine:
     """Actions that have to be done. Returns the proof of the last."""
-    outcomes: list[Outcome] = yield Act(actions)
+    outcomes: list[ActionResult] = yield InjectActions(actions)
     for action, outcome in zip(actions, outcomes, strict=True):
-        assert outcome.done, f"{action} was skipped: {outcome.why}"
-    return outcomes[-1].proof
+        assert outcome.applied, f"{action} was skipped: {outcome.reason}"
+    return outcomes[-1].evidence
 
 
-def restart(node: str) -> Telling:
+def restart(node: str) -> ScenarioCoroutine:
     """Kill a node and start it again."""
-    yield from act(Kill(node))
-    yield from act(Start(node))
+    yield from inject(KillNode(node))
+    yield from inject(StartNode(node))
 
 
-def tell_numbers(source: str, target: str, numbers: range, *, heard: int = 0) -> Telling:
+def send_numbers(
+    source: str, target: str, numbers: range, *, min_received: int = 0
+) -> ScenarioCoroutine:
     """Send numbers from node to node. Returns what the target has heard, once it is so many, and a
     little later, when more would have come."""
-    yield from ask("tell", (target, list(numbers)), node=source)
+    yield from expect_ok("tell", (target, list(numbers)), node=source)
     (third,) = {"n1", "n2", "n3"} - {source, target}
-    yield from ask("relay", third, node=source)  # what was sent before has left, too
-    listen = partial(ask, "heard", node=target)
-    yield from until(lambda numbers: len(numbers) >= heard, listen)
-    yield Rest(50 * MS)
-    return (yield from listen())
+    yield from expect_ok("relay", third, node=source)  # what was sent before has left, too
+    get_received = partial(expect_ok, "heard", node=target)
+    yield from poll_until(lambda numbers: len(numbers) >= min_received, get_received)
+    yield WaitFor(50 * MS)
+    return (yield from get_received())
 
 
 # --- administration
 
 
-def an_administrator_is_waited_for() -> Telling:
+def check_admin_op_blocks_next_action() -> ScenarioCoroutine:
     """The next action comes after its completion; nothing of it is in the history."""
-    proof = yield from act(Administer(invoke("put", 5, node="n2")), Kill("n2"))
-    assert proof == {"signal": 9}, proof
-    assert (yield from act(Administer(invoke("echo", 7)))) == {"type": "ok", "value": 7}
-    assert (yield from act(Administer(invoke("see", 7)))) == {"type": "ok", "value": 2}
-    ops = yield Recorded()
+    evidence = yield from inject(RunAdminOp(invoke("put", 5, node="n2")), KillNode("n2"))
+    assert evidence == {"signal": 9}, evidence
+    assert (yield from inject(RunAdminOp(invoke("echo", 7)))) == {"type": "ok", "value": 7}
+    assert (yield from inject(RunAdminOp(invoke("see", 7)))) == {"type": "ok", "value": 2}
+    ops = yield GetNewOps()
     assert {op.process for op in ops} == {NEMESIS}, ops
-    yield from act(Start("n2"))
-    assert (yield from ask("list", node="n2")) == [5]
+    yield from inject(StartNode("n2"))
+    assert (yield from expect_ok("list", node="n2")) == [5]
 
 
-def an_administrator_that_is_not_answered_gives_up() -> Telling:
+def check_unanswered_admin_op_times_out() -> ScenarioCoroutine:
     """Within its client's own time limit; meanwhile the others go on, and afterwards there is
     another client for the next."""
-    yield from act(Administer(invoke("echo", node="n1")))
-    yield from act(Cut("a", ((CLIENTS, "n2"),)))
-    yield Recorded()
-    _, outcomes = yield [Do("echo", node="n1"), Act((Administer(invoke("echo", 3, node="n2")),))]
+    yield from inject(RunAdminOp(invoke("echo", node="n1")))
+    yield from inject(DropLinks("a", ((CLIENTS, "n2"),)))
+    yield GetNewOps()
+    _, outcomes = yield [
+        RunOp("echo", node="n1"),
+        InjectActions((RunAdminOp(invoke("echo", 3, node="n2")),)),
+    ]
     (outcome,) = outcomes
-    wanted = Outcome(False, "echo 3: timeout", {"type": INFO, "value": 3, "error": "timeout"})
-    assert outcome == wanted, outcome
-    ops = yield Recorded()
-    answered = next(op.time for op in ops if op.type == "ok")
-    asked, done = [op.time for op in ops if op.process == NEMESIS]
-    assert answered < done >= asked + LIMIT, (asked, answered, done)
-    yield from act(Mend("a"))
-    yield from act(Administer(invoke("echo", node="n2")))
+    expected = ActionResult(
+        False, "echo 3: timeout", {"type": INFO, "value": 3, "error": "timeout"}
+    )
+    assert outcome == expected, outcome
+    ops = yield GetNewOps()
+    ok_at = next(op.time for op in ops if op.type == "ok")
+    invoked_at, completed_at = [op.time for op in ops if op.process == NEMESIS]
+    assert ok_at < completed_at >= invoked_at + OP_TIMEOUT, (invoked_at, ok_at, completed_at)
+    yield from inject(HealLinks("a"))
+    yield from inject(RunAdminOp(invoke("echo", node="n2")))
 
 
-def the_newest_members_are_seen() -> Telling:
+def check_view_has_latest_membership() -> ScenarioCoroutine:
     """Whichever node reported them, and even if it was killed since."""
-    assert (yield Look()).members == ()
-    yield from ask("members", (["n1", "n2"], 2), node="n1")
-    yield from ask("members", (["n3"], 1), node="n3")
-    yield from until(lambda seen: seen.members == ("n1", "n2"), view)
-    yield from act(Kill("n1"))
-    assert (yield Look()).members == ("n1", "n2")
-    yield from ask("members", (["n2"], 3), node="n2")
-    yield from until(lambda seen: seen.members == ("n2",), view)
+    assert (yield GetView()).members == ()
+    yield from expect_ok("members", (["n1", "n2"], 2), node="n1")
+    yield from expect_ok("members", (["n3"], 1), node="n3")
+    yield from poll_until(lambda snapshot: snapshot.members == ("n1", "n2"), get_view)
+    yield from inject(KillNode("n1"))
+    assert (yield GetView()).members == ("n1", "n2")
+    yield from expect_ok("members", (["n2"], 3), node="n2")
+    yield from poll_until(lambda snapshot: snapshot.members == ("n2",), get_view)
 
 
 # --- clocks and disks
 
 
-def shows(off: Nanos, apart: Nanos) -> Telling:
+def assert_clock_offset(offset: Nanos, tolerance: Nanos) -> ScenarioCoroutine:
     """The clock of n1 is off by so much, and that of n2, asked before and after, is not. Clocks of
-    hosts that are compared over a network may be so many ns `apart`."""
-    before = yield from ask("clock", node="n2")
-    shown = yield from ask("clock", node="n1")
-    after = yield from ask("clock", node="n2")
-    assert before - apart <= shown - off <= after + apart, (before, shown, after)
+    hosts that are compared over a network may be so many ns `tolerance`."""
+    before = yield from expect_ok("clock", node="n2")
+    reading = yield from expect_ok("clock", node="n1")
+    after = yield from expect_ok("clock", node="n2")
+    assert before - tolerance <= reading - offset <= after + tolerance, (before, reading, after)
 
 
-def a_clock_that_is_bumped_shows_so_and_can_be_reset(apart: Nanos = 0) -> Telling:
+def check_clock_bump_and_reset(tolerance: Nanos = 0) -> ScenarioCoroutine:
     """The clock is off by the amount asked for, forward or back, on that node alone, and also after
     the node has started again."""
-    yield from shows(0, apart)
-    for by in (-100 * SECOND, 100 * SECOND):
-        proof = yield from act(BumpClock("n1", by))
-        assert abs(proof["moved_ms"] - 100_000) < 5, proof
+    yield from assert_clock_offset(0, tolerance)
+    for delta in (-100 * SECOND, 100 * SECOND):
+        evidence = yield from inject(BumpClock("n1", delta))
+        assert abs(evidence["moved_ms"] - 100_000) < 5, evidence
         yield from restart("n1")
-        yield from shows(by, apart)
-        proof = yield from act(ResetClock("n1"))
-        assert abs(proof["off_ms"] - 100_000) < 5, proof
-        yield from shows(0, apart)
+        yield from assert_clock_offset(delta, tolerance)
+        evidence = yield from inject(ResetClock("n1"))
+        assert abs(evidence["off_ms"] - 100_000) < 5, evidence
+        yield from assert_clock_offset(0, tolerance)
 
 
-def a_clock_that_strobes_jumps_there_and_back(apart: Nanos = 0) -> Telling:
+def check_clock_strobe_oscillates(tolerance: Nanos = 0) -> ScenarioCoroutine:
     """The clock jumps by turns, until it is reset."""
-    proof = yield from act(StrobeClock("n1", 60 * SECOND, 20 * MS))
-    assert abs(proof["moved_ms"] - 60_000) < 5, proof
-    shown: list[Nanos] = []
+    evidence = yield from inject(StrobeClock("n1", 60 * SECOND, 20 * MS))
+    assert abs(evidence["moved_ms"] - 60_000) < 5, evidence
+    readings: list[Nanos] = []
     for _ in range(30):
-        shown.append((yield from ask("clock", node="n1")))
-        yield Rest(7 * MS)
-    steps = [b - a for a, b in pairwise(shown)]
-    assert max(steps) > 59 * SECOND and min(steps) < -58 * SECOND, steps
-    yield from act(ResetClock("n1"))
+        readings.append((yield from expect_ok("clock", node="n1")))
+        yield WaitFor(7 * MS)
+    jumps = [b - a for a, b in pairwise(readings)]
+    assert max(jumps) > 59 * SECOND and min(jumps) < -58 * SECOND, jumps
+    yield from inject(ResetClock("n1"))
     for _ in range(10):
-        yield from shows(0, apart)
-        yield Rest(7 * MS)
+        yield from assert_clock_offset(0, tolerance)
+        yield WaitFor(7 * MS)
 
 
-def timers_keep_true_time_whatever_a_clock_shows() -> Telling:
+def check_timers_ignore_clock_bumps() -> ScenarioCoroutine:
     """A bump fires none early and holds none back."""
-    alarms_of_n1 = partial(ask, "alarms", node="n1")
-    for by in (-100 * SECOND, 100 * SECOND):
-        before = yield from ask("clock", node="n2")
-        yield from ask("alarm", SECOND, node="n1")
-        yield from act(BumpClock("n1", by))
-        assert (yield from alarms_of_n1()) == []
-        ((_, took),) = yield from until(len, alarms_of_n1)
-        passed = (yield from ask("clock", node="n2")) - before
-        assert SECOND <= took - by <= passed, (took, passed)
-        yield from act(ResetClock("n1"))
+    get_alarms = partial(expect_ok, "alarms", node="n1")
+    for delta in (-100 * SECOND, 100 * SECOND):
+        before = yield from expect_ok("clock", node="n2")
+        yield from expect_ok("alarm", SECOND, node="n1")
+        yield from inject(BumpClock("n1", delta))
+        assert (yield from get_alarms()) == []
+        ((_, elapsed),) = yield from poll_until(len, get_alarms)
+        total = (yield from expect_ok("clock", node="n2")) - before
+        assert SECOND <= elapsed - delta <= total, (elapsed, total)
+        yield from inject(ResetClock("n1"))
         yield from restart("n1")
 
 
-def a_slow_disk_slows_what_is_persisted_there() -> Telling:
+def check_slow_disk_delays_writes() -> ScenarioCoroutine:
     """Nothing else is slow, and only until the disk is mended; the delayed syncs are counted."""
 
-    def puts() -> Telling:
-        yield Recorded()
-        ops = yield [Do("put", 1, "n2"), Do("put", 1, "n1"), Do("echo", 1, "n3")]
+    def time_puts() -> ScenarioCoroutine:
+        yield GetNewOps()
+        ops = yield [RunOp("put", 1, "n2"), RunOp("put", 1, "n1"), RunOp("echo", 1, "n3")]
         assert [op.type for op in ops] == [OK] * 3
-        lines = yield Recorded()
-        began = {op.process: op.time for op in lines if op.type == INVOKE}
-        took = {op.node: op.time - began[op.process] for op in lines if op.type == OK}
-        assert took["n1"] >= SLOW, took
-        return took["n2"]
+        history = yield GetNewOps()
+        started = {op.process: op.time for op in history if op.type == INVOKE}
+        latency = {op.node: op.time - started[op.process] for op in history if op.type == OK}
+        assert latency["n1"] >= SLOW_SYNC_DELAY, latency
+        return latency["n2"]
 
-    yield from act(SlowDisk("n1", SLOW))
-    yield from until(lambda took: took < SLOW, puts)
-    proof = yield from act(MendDisk("n1", "slow"))
-    assert proof["slowed"] >= 1, proof
-    yield from ask("put", 2, node="n1")
-    assert (yield from act(SlowDisk("n1", SLOW), MendDisk("n1", "slow"))) == {}
+    yield from inject(SlowDisk("n1", SLOW_SYNC_DELAY))
+    yield from poll_until(lambda latency: latency < SLOW_SYNC_DELAY, time_puts)
+    evidence = yield from inject(HealDisk("n1", "slow"))
+    assert evidence["slowed"] >= 1, evidence
+    yield from expect_ok("put", 2, node="n1")
+    assert (yield from inject(SlowDisk("n1", SLOW_SYNC_DELAY), HealDisk("n1", "slow"))) == {}
 
 
-def a_crash_loses_what_was_not_synced_and_nothing_else() -> Telling:
+def check_power_failure_loses_only_unsynced_writes() -> ScenarioCoroutine:
     """A node also loses what it has acknowledged before it was synced."""
-    yield from ask("put", 1, node="n1")
-    yield from act(SlowDisk("n1", STUCK))
-    hasty = yield Do("hasty", 2, "n1")
-    assert hasty.type == OK
-    yield Rest(200 * MS)
-    proof = yield from act(Crash("n1"))
-    assert (proof["signal"], proof["lost"]) == (9, 1), proof
-    yield from act(MendDisk("n1", "slow"), Start("n1"))
-    assert (yield from ask("list", node="n1")) == [1]
-    yield from ask("put", 3, node="n1")
-    assert (yield from act(Crash("n1")))["lost"] == 0
-    yield from act(Start("n1"))
-    assert (yield from ask("list", node="n1")) == [1, 3]
+    yield from expect_ok("put", 1, node="n1")
+    yield from inject(SlowDisk("n1", STUCK_SYNC_DELAY))
+    early_ack = yield RunOp("hasty", 2, "n1")
+    assert early_ack.type == OK
+    yield WaitFor(200 * MS)
+    evidence = yield from inject(PowerFailure("n1"))
+    assert (evidence["signal"], evidence["lost"]) == (9, 1), evidence
+    yield from inject(HealDisk("n1", "slow"), StartNode("n1"))
+    assert (yield from expect_ok("list", node="n1")) == [1]
+    yield from expect_ok("put", 3, node="n1")
+    assert (yield from inject(PowerFailure("n1")))["lost"] == 0
+    yield from inject(StartNode("n1"))
+    assert (yield from expect_ok("list", node="n1")) == [1, 3]
 
 
-def a_torn_write_is_no_record() -> Telling:
+def check_torn_write_is_discarded() -> ScenarioCoroutine:
     """A part of what was not synced stays; a node that starts finds whole records only, and can
     persist more."""
-    yield from ask("put", 1, node="n1")
-    yield from act(SlowDisk("n1", STUCK))
-    yield Do("hasty", 2, "n1")
-    yield Rest(200 * MS)
-    proof = yield from act(Crash("n1", torn=True))
-    assert (proof["signal"], proof["lost"], proof["torn"]) == (9, 1, 1), proof
-    yield from act(MendDisk("n1", "slow"), Start("n1"))
-    yield from ask("put", 3, node="n1")
+    yield from expect_ok("put", 1, node="n1")
+    yield from inject(SlowDisk("n1", STUCK_SYNC_DELAY))
+    yield RunOp("hasty", 2, "n1")
+    yield WaitFor(200 * MS)
+    evidence = yield from inject(PowerFailure("n1", torn=True))
+    assert (evidence["signal"], evidence["lost"], evidence["torn"]) == (9, 1, 1), evidence
+    yield from inject(HealDisk("n1", "slow"), StartNode("n1"))
+    yield from expect_ok("put", 3, node="n1")
     yield from restart("n1")
-    assert (yield from ask("list", node="n1")) == [1, 3]
+    assert (yield from expect_ok("list", node="n1")) == [1, 3]
 
 
-def a_node_whose_disk_is_full_ends() -> Telling:
+def check_node_exits_on_full_disk() -> ScenarioCoroutine:
     """The node acknowledges nothing that it could not write, is not blamed, and starts again when
     there is room."""
-    yield from ask("put", 1, node="n1")
-    yield from act(FillDisk("n1"))
-    yield from ask("echo", node="n1")
-    yield from lost("put", 2, node="n1")
-    assert "n1" not in (yield Look()).up
-    proof = yield from act(MendDisk("n1", "full"))
-    assert proof == {"refused": 1, "ended": 1}, proof
-    yield from act(Start("n1"))
-    yield from ask("put", 3, node="n1")
+    yield from expect_ok("put", 1, node="n1")
+    yield from inject(FillDisk("n1"))
+    yield from expect_ok("echo", node="n1")
+    yield from expect_info("put", 2, node="n1")
+    assert "n1" not in (yield GetView()).up
+    evidence = yield from inject(HealDisk("n1", "full"))
+    assert evidence == {"refused": 1, "ended": 1}, evidence
+    yield from inject(StartNode("n1"))
+    yield from expect_ok("put", 3, node="n1")
     yield from restart("n1")
-    assert (yield from ask("list", node="n1")) == [1, 3]
+    assert (yield from expect_ok("list", node="n1")) == [1, 3]
 
 
-def a_node_with_a_damaged_record_does_not_start() -> Telling:
+def check_corrupt_record_prevents_start() -> ScenarioCoroutine:
     """Until its disk is wiped; it is not blamed."""
-    yield from act(Kill("n1"), Wipe("n1"))
-    (few,) = yield Act((Corrupt("n1"),))
-    assert not few.done and few.why
-    yield from act(Start("n1"))
+    yield from inject(KillNode("n1"), WipeNode("n1"))
+    (on_empty_disk,) = yield InjectActions((CorruptRecord("n1"),))
+    assert not on_empty_disk.applied and on_empty_disk.reason
+    yield from inject(StartNode("n1"))
     for value in range(3):
-        yield from ask("put", value, node="n1")
-    yield from act(Kill("n1"))
-    assert (yield from act(Corrupt("n1", 0.5))) == {"damaged": 1}
-    (refused,) = yield Act((Start("n1"),))
-    assert not refused.done and refused.proof == {"refused": 1}, refused
-    assert refused.why and "n1" not in (yield Look()).up
-    yield from act(Wipe("n1"), Start("n1"))
-    assert (yield from ask("list", node="n1")) == []
+        yield from expect_ok("put", value, node="n1")
+    yield from inject(KillNode("n1"))
+    assert (yield from inject(CorruptRecord("n1", 0.5))) == {"damaged": 1}
+    (start,) = yield InjectActions((StartNode("n1"),))
+    assert not start.applied and start.evidence == {"refused": 1}, start
+    assert start.reason and "n1" not in (yield GetView()).up
+    yield from inject(WipeNode("n1"), StartNode("n1"))
+    assert (yield from expect_ok("list", node="n1")) == []
 
 
-def a_last_record_that_is_damaged_is_taken_for_torn() -> Telling:
+def check_corrupt_last_record_is_discarded() -> ScenarioCoroutine:
     """Nothing tells the one from the other: it is gone, and the node starts."""
     for value in range(3):
-        yield from ask("put", value, node="n1")
-    yield from act(Kill("n1"), Corrupt("n1", last=True), Start("n1"))
-    assert (yield from ask("list", node="n1")) == [0, 1]
+        yield from expect_ok("put", value, node="n1")
+    yield from inject(KillNode("n1"), CorruptRecord("n1", last=True), StartNode("n1"))
+    assert (yield from expect_ok("list", node="n1")) == [0, 1]
 
 
-def faults_of_a_node_begin_and_end_once() -> Telling:
+def check_redundant_node_faults_are_skipped() -> ScenarioCoroutine:
     """What makes no sense is skipped, with a reason, and changes nothing."""
-    yield from act(BumpClock("n1", SECOND), SlowDisk("n1", SLOW), FillDisk("n2"))
-    yield from act(Kill("n3"), Pause("m1"))
-    before = yield Look()
-    assert before.ills == {("n1", "clock"), ("n1", "slow"), ("n2", "full")}, before.ills
-    senseless: tuple[Action, ...] = (
+    yield from inject(BumpClock("n1", SECOND), SlowDisk("n1", SLOW_SYNC_DELAY), FillDisk("n2"))
+    yield from inject(KillNode("n3"), PauseNode("m1"))
+    before = yield GetView()
+    assert before.node_faults == {("n1", "clock"), ("n1", "slow"), ("n2", "full")}, (
+        before.node_faults
+    )
+    inapplicable: tuple[Action, ...] = (
         BumpClock("n1", SECOND), StrobeClock("n1", SECOND, MS), ResetClock("n2"),
-        SlowDisk("n1", SLOW), MendDisk("n1", "full"), FillDisk("n2"), MendDisk("n2", "slow"),
-        BumpClock("n3", SECOND), BumpClock("m1", SECOND), Crash("n3"), Corrupt("n1"),
-        BumpClock("n9", SECOND), SlowDisk("n9", SLOW),
+        SlowDisk("n1", SLOW_SYNC_DELAY), HealDisk("n1", "full"), FillDisk("n2"), HealDisk("n2", "slow"),
+        BumpClock("n3", SECOND), BumpClock("m1", SECOND), PowerFailure("n3"), CorruptRecord("n1"),
+        BumpClock("n9", SECOND), SlowDisk("n9", SLOW_SYNC_DELAY),
     )  # fmt: skip
-    outcomes: list[Outcome] = yield Act(senseless)
-    for action, outcome in zip(senseless, outcomes, strict=True):
-        assert not outcome.done and outcome.why, f"{action} was carried out"
-    assert (yield Look()) == before
-    yield from act(ResetClock("n1"), MendDisk("n1", "slow"), MendDisk("n2", "full"))
-    yield from act(Start("n3"), Resume("m1"))
-    view: Any = yield Look()
-    assert not view.ills
+    outcomes: list[ActionResult] = yield InjectActions(inapplicable)
+    for action, outcome in zip(inapplicable, outcomes, strict=True):
+        assert not outcome.applied and outcome.reason, f"{action} was carried out"
+    assert (yield GetView()) == before
+    yield from inject(ResetClock("n1"), HealDisk("n1", "slow"), HealDisk("n2", "full"))
+    yield from inject(StartNode("n3"), ResumeNode("m1"))
+    view: Any = yield GetView()
+    assert not view.node_faults
 
 
 # --- links
 
-heard_by_n2 = partial(ask, "heard", node="n2")
-there_and_back = partial(ask, "relay", "n2", node="n1")
+received_by_n2 = partial(expect_ok, "heard", node="n2")
+ping_n2_from_n1 = partial(expect_ok, "relay", "n2", node="n1")
 
 
-def messages_of_a_link_keep_their_order() -> Telling:
+def check_link_delivers_in_order() -> ScenarioCoroutine:
     """Without a fault every message arrives, once and in order."""
-    heard = yield from tell_numbers("n1", "n2", range(200), heard=200)
-    assert heard == list(range(200)), heard
+    received = yield from send_numbers("n1", "n2", range(200), min_received=200)
+    assert received == list(range(200)), received
 
 
-def a_cut_link_delivers_nothing() -> Telling:
+def check_partition_drops_messages() -> ScenarioCoroutine:
     """While it is cut; the proof counts what was dropped, and the mended link delivers again."""
-    yield from tell_numbers("n1", "n2", range(3), heard=3)
-    yield from act(Cut("a", PAIR))
-    heard = yield from tell_numbers("n1", "n2", range(3, 8))
-    assert heard == [0, 1, 2], heard
-    proof = yield from act(Mend("a"))
-    assert proof == {"dropped": 5}, proof
-    heard = yield from tell_numbers("n1", "n2", range(8, 9), heard=4)
-    assert heard == [0, 1, 2, 8], heard
+    yield from send_numbers("n1", "n2", range(3), min_received=3)
+    yield from inject(DropLinks("a", N1_TO_N2))
+    received = yield from send_numbers("n1", "n2", range(3, 8))
+    assert received == [0, 1, 2], received
+    evidence = yield from inject(HealLinks("a"))
+    assert evidence == {"dropped": 5}, evidence
+    received = yield from send_numbers("n1", "n2", range(8, 9), min_received=4)
+    assert received == [0, 1, 2, 8], received
 
 
-def a_one_way_cut_passes_the_other_way() -> Telling:
+def check_one_way_partition_allows_reverse_traffic() -> ScenarioCoroutine:
     """A link is directed, and other links are not touched."""
-    yield from act(Cut("a", PAIR))
-    heard = yield from tell_numbers("n2", "n1", range(3), heard=3)
-    assert heard == [0, 1, 2], heard
-    yield from lost("relay", "n2", node="n1")
-    yield from lost("relay", "n1", node="n2")  # the answer is what the cut drops
-    assert (yield from ask("relay", "n3", node="n1")) > 0
-    proof = yield from act(Mend("a"))
-    assert proof == {"dropped": 2}, proof
-    assert (yield from there_and_back()) > 0
+    yield from inject(DropLinks("a", N1_TO_N2))
+    received = yield from send_numbers("n2", "n1", range(3), min_received=3)
+    assert received == [0, 1, 2], received
+    yield from expect_info("relay", "n2", node="n1")
+    yield from expect_info("relay", "n1", node="n2")  # the answer is what the cut drops
+    assert (yield from expect_ok("relay", "n3", node="n1")) > 0
+    evidence = yield from inject(HealLinks("a"))
+    assert evidence == {"dropped": 2}, evidence
+    assert (yield from ping_n2_from_n1()) > 0
 
 
-def a_manager_is_an_end_of_links() -> Telling:
+def check_manager_can_be_partitioned() -> ScenarioCoroutine:
     """A manager is reached by its name, and its links can be cut."""
-    assert (yield from ask("relay", "m1", node="n1")) > 0
-    yield from act(Cut("a", (("m1", "n1"),)))
-    yield from lost("relay", "m1", node="n1")
-    assert (yield from ask("relay", "m1", node="n2")) > 0
-    yield from act(Mend("a"))
+    assert (yield from expect_ok("relay", "m1", node="n1")) > 0
+    yield from inject(DropLinks("a", (("m1", "n1"),)))
+    yield from expect_info("relay", "m1", node="n1")
+    assert (yield from expect_ok("relay", "m1", node="n2")) > 0
+    yield from inject(HealLinks("a"))
 
 
-def clients_can_be_cut_off() -> Telling:
+def check_clients_can_be_partitioned() -> ScenarioCoroutine:
     """A link is cut in either direction: a request that is lost does nothing, one whose answer is
     lost takes effect."""
-    yield from act(Cut("in", ((CLIENTS, "n1"),)))
-    yield from lost("put", "unheard", node="n1")
-    yield from ask("echo", node="n2")
-    yield from act(Mend("in"), Cut("out", (("n1", CLIENTS),)))
-    yield from lost("put", "unanswered", node="n1")
-    proof = yield from act(Mend("out"))
-    assert proof == {"dropped": 1}, proof
-    assert (yield from ask("list", node="n1")) == ["unanswered"]
+    yield from inject(DropLinks("in", ((CLIENTS, "n1"),)))
+    yield from expect_info("put", "unheard", node="n1")
+    yield from expect_ok("echo", node="n2")
+    yield from inject(HealLinks("in"), DropLinks("out", (("n1", CLIENTS),)))
+    yield from expect_info("put", "unanswered", node="n1")
+    evidence = yield from inject(HealLinks("out"))
+    assert evidence == {"dropped": 1}, evidence
+    assert (yield from expect_ok("list", node="n1")) == ["unanswered"]
 
 
-def mending_one_tag_leaves_the_other() -> Telling:
+def check_link_faults_heal_independently() -> ScenarioCoroutine:
     """Several disturbances are in force on one link, each until it is mended."""
-    yield from act(Cut("a", PAIR), Cut("b", PAIR), Shape("c", PAIR, duplicate=1.0))
-    yield from act(Mend("a"))
-    assert (yield from tell_numbers("n1", "n2", range(2))) == []
-    proof = yield from act(Mend("b"))
-    assert proof == {"dropped": 2}, proof
-    heard = yield from tell_numbers("n1", "n2", range(2, 3), heard=2)
-    assert heard == [2, 2], heard
-    proof = yield from act(Mend("c"))
-    assert proof == {"duplicated": 1}, proof
+    yield from inject(
+        DropLinks("a", N1_TO_N2), DropLinks("b", N1_TO_N2), ShapeLinks("c", N1_TO_N2, duplicate=1.0)
+    )
+    yield from inject(HealLinks("a"))
+    assert (yield from send_numbers("n1", "n2", range(2))) == []
+    evidence = yield from inject(HealLinks("b"))
+    assert evidence == {"dropped": 2}, evidence
+    received = yield from send_numbers("n1", "n2", range(2, 3), min_received=2)
+    assert received == [2, 2], received
+    evidence = yield from inject(HealLinks("c"))
+    assert evidence == {"duplicated": 1}, evidence
 
 
-def a_delay_slows_its_link() -> Telling:
+def check_delay_increases_latency() -> ScenarioCoroutine:
     """Measured by the clock of the node that waits for the answer; delays of several tags add
     up."""
-    yield from until(lambda took: took < 50 * MS, there_and_back)
-    yield from act(Shape("a", PAIR, delay=60 * MS), Shape("b", PAIR, delay=50 * MS))
-    assert (yield from there_and_back()) >= 110 * MS
-    proof = yield from act(Mend("a"))
-    assert proof == {"delayed": 1}, proof
-    less = yield from until(lambda took: took < 110 * MS, there_and_back)
-    assert less >= 50 * MS, less
-    yield from act(Mend("b"))
-    yield from until(lambda took: took < 50 * MS, there_and_back)
+    yield from poll_until(lambda elapsed: elapsed < 50 * MS, ping_n2_from_n1)
+    yield from inject(
+        ShapeLinks("a", N1_TO_N2, delay=60 * MS), ShapeLinks("b", N1_TO_N2, delay=50 * MS)
+    )
+    assert (yield from ping_n2_from_n1()) >= 110 * MS
+    evidence = yield from inject(HealLinks("a"))
+    assert evidence == {"delayed": 1}, evidence
+    reduced = yield from poll_until(lambda elapsed: elapsed < 110 * MS, ping_n2_from_n1)
+    assert reduced >= 50 * MS, reduced
+    yield from inject(HealLinks("b"))
+    yield from poll_until(lambda elapsed: elapsed < 50 * MS, ping_n2_from_n1)
 
 
-def a_cut_drops_what_is_on_its_way() -> Telling:
+def check_partition_drops_in_flight_messages() -> ScenarioCoroutine:
     """A message that a slow link holds back is lost with all others if the link is cut by then."""
-    yield from act(Shape("slow", PAIR, delay=SECOND))
-    yield [Do("tell", ("n2", [1, 2, 3]), "n1"), Act((Cut("a", PAIR),), after=100 * MS)]
-    yield Rest(2 * SECOND)
-    assert (yield from heard_by_n2()) == []
-    proof = yield from act(Mend("slow"), Mend("a"))
-    assert proof == {"dropped": 3}, proof
+    yield from inject(ShapeLinks("slow", N1_TO_N2, delay=SECOND))
+    yield [
+        RunOp("tell", ("n2", [1, 2, 3]), "n1"),
+        InjectActions((DropLinks("a", N1_TO_N2),), after=100 * MS),
+    ]
+    yield WaitFor(2 * SECOND)
+    assert (yield from received_by_n2()) == []
+    evidence = yield from inject(HealLinks("slow"), HealLinks("a"))
+    assert evidence == {"dropped": 3}, evidence
 
 
-def jitter_keeps_the_order() -> Telling:
+def check_jitter_preserves_order() -> ScenarioCoroutine:
     """A link whose delay varies still delivers in order, as a connection does."""
-    yield from act(Shape("a", PAIR, delay=10 * MS, jitter=10 * MS))
-    heard = yield from tell_numbers("n1", "n2", range(30), heard=30)
-    assert heard == list(range(30)), heard
-    proof = yield from act(Mend("a"))
-    assert proof == {"delayed": 30}, proof
+    yield from inject(ShapeLinks("a", N1_TO_N2, delay=10 * MS, jitter=10 * MS))
+    received = yield from send_numbers("n1", "n2", range(30), min_received=30)
+    assert received == list(range(30)), received
+    evidence = yield from inject(HealLinks("a"))
+    assert evidence == {"delayed": 30}, evidence
 
 
-def loss_loses_and_counts() -> Telling:
+def check_packet_loss_is_applied_and_counted() -> ScenarioCoroutine:
     """About the share that was asked for, and the proof counts exactly what is missing."""
-    yield from act(Shape("a", PAIR, loss=0.5))
-    yield from tell_numbers("n1", "n2", range(100))
-    missing = (yield from act(Mend("a")))["lost"]
-    heard = yield from until(lambda numbers: len(numbers) >= 100 - missing, heard_by_n2)
-    assert heard == sorted(set(heard)) and 20 < len(heard) < 80, heard
-    assert missing == 100 - len(heard), missing
+    yield from inject(ShapeLinks("a", N1_TO_N2, loss=0.5))
+    yield from send_numbers("n1", "n2", range(100))
+    missing = (yield from inject(HealLinks("a")))["lost"]
+    received = yield from poll_until(lambda numbers: len(numbers) >= 100 - missing, received_by_n2)
+    assert received == sorted(set(received)) and 20 < len(received) < 80, received
+    assert missing == 100 - len(received), missing
 
 
-def duplicates_come_twice_and_are_counted() -> Telling:
+def check_duplication_is_applied_and_counted() -> ScenarioCoroutine:
     """Every message is doubled where the probability is one."""
-    yield from act(Shape("a", PAIR, duplicate=1.0))
-    heard = yield from tell_numbers("n1", "n2", range(20), heard=40)
-    assert sorted(heard) == sorted([*range(20), *range(20)]), heard
-    proof = yield from act(Mend("a"))
-    assert proof == {"duplicated": 20}, proof
+    yield from inject(ShapeLinks("a", N1_TO_N2, duplicate=1.0))
+    received = yield from send_numbers("n1", "n2", range(20), min_received=40)
+    assert sorted(received) == sorted([*range(20), *range(20)]), received
+    evidence = yield from inject(HealLinks("a"))
+    assert evidence == {"duplicated": 20}, evidence
 
 
-def reordering_reorders_and_is_counted() -> Telling:
+def check_reordering_is_applied_and_counted() -> ScenarioCoroutine:
     """Some messages overtake others; none is lost."""
-    yield from act(Shape("a", PAIR, reorder=0.3))
-    heard = yield from tell_numbers("n1", "n2", range(100), heard=100)
-    assert sorted(heard) == list(range(100)) != heard, heard
-    proof = yield from act(Mend("a"))
-    assert set(proof) == {"reordered"} and 5 < proof["reordered"] < 60, proof
+    yield from inject(ShapeLinks("a", N1_TO_N2, reorder=0.3))
+    received = yield from send_numbers("n1", "n2", range(100), min_received=100)
+    assert sorted(received) == list(range(100)) != received, received
+    evidence = yield from inject(HealLinks("a"))
+    assert set(evidence) == {"reordered"} and 5 < evidence["reordered"] < 60, evidence
 
 
 # --- nodes
 
 
-def what_was_acknowledged_survives_a_kill() -> Telling:
+def check_acknowledged_writes_survive_kill() -> ScenarioCoroutine:
     """Persisted records are there again in order; one whose fate is unknown may be, others not."""
     acknowledged: set[int] = set()
     for crash in range(5):  # each a little later, when other writes are under way
         values = range(10 * crash, 10 * crash + 4)
-        kill = Act((Kill("n1"),), after=(100 + 300 * crash) * US)
-        ops = yield [*(Do("put", value, "n1") for value in values), kill]
+        kill = InjectActions((KillNode("n1"),), after=(100 + 300 * crash) * US)
+        ops = yield [*(RunOp("put", value, "n1") for value in values), kill]
         done = [op.type == OK for op in ops[:-1]]
         acknowledged |= {value for value, is_ok in zip(values, done, strict=True) if is_ok}
-        yield from act(Start("n1"))
-        records = yield from ask("list", node="n1")
+        yield from inject(StartNode("n1"))
+        records = yield from expect_ok("list", node="n1")
         assert acknowledged <= set(records) and len(records) == len(set(records)), records
         assert set(records) <= {10 * i + j for i in range(crash + 1) for j in range(4)}, records
     yield from restart("n1")
-    assert (yield from ask("list", node="n1")) == records
+    assert (yield from expect_ok("list", node="n1")) == records
 
 
-def a_snapshot_replaces_what_was_persisted() -> Telling:
+def check_snapshot_replaces_earlier_records() -> ScenarioCoroutine:
     """A restarted node is given the snapshot's record and those after it."""
-    yield from ask("put", "old", node="n1")
-    yield from ask("shrink", "snapshot", node="n1")
-    yield from ask("put", "new", node="n1")
+    yield from expect_ok("put", "old", node="n1")
+    yield from expect_ok("shrink", "snapshot", node="n1")
+    yield from expect_ok("put", "new", node="n1")
     yield from restart("n1")
-    assert (yield from ask("list", node="n1")) == ["snapshot", "new"]
+    assert (yield from expect_ok("list", node="n1")) == ["snapshot", "new"]
 
 
-def a_compaction_loses_and_doubles_nothing() -> Telling:
+def check_compaction_preserves_records() -> ScenarioCoroutine:
     """One record stands for all before it, from some time on; nobody sees when, also where the node
     is killed in between."""
     count = 0
     for pause in (0, 0, 20 * US, 200 * US, 2 * MS, 20 * MS):
-        yield from ask("put", count, node="n1")
-        yield from ask("compact", None, node="n1")
-        yield from ask("put", count + 1, node="n1")
+        yield from expect_ok("put", count, node="n1")
+        yield from expect_ok("compact", None, node="n1")
+        yield from expect_ok("put", count + 1, node="n1")
         count += 2
         if pause:
-            yield Rest(pause)
+            yield WaitFor(pause)
             yield from restart("n1")
-        assert (yield from ask("list", node="n1")) == list(range(count))
+        assert (yield from expect_ok("list", node="n1")) == list(range(count))
     yield from restart("n1")
-    assert (yield from ask("list", node="n1")) == list(range(count))
+    assert (yield from expect_ok("list", node="n1")) == list(range(count))
 
 
-def a_wiped_node_starts_with_nothing(unit: str = "records", count: int = 2) -> Telling:
+def check_wiped_node_starts_empty(unit: str = "records", count: int = 2) -> ScenarioCoroutine:
     """The node persists new records again; a second wipe finds nothing."""
-    yield from act(Kill("n1"), Wipe("n1"), Start("n1"))
-    yield from ask("put", 1, node="n1")
-    yield from ask("put", 2, node="n1")
-    yield from ask("put", 1, node="n2")
-    yield from act(Kill("n1"))
-    assert (yield from act(Wipe("n1"))) == {unit: count}
-    assert (yield from act(Wipe("n1"))) == {unit: 0}
-    yield from act(Start("n1"))
-    assert (yield from ask("list", node="n1")) == []
-    yield from ask("put", 3, node="n1")
+    yield from inject(KillNode("n1"), WipeNode("n1"), StartNode("n1"))
+    yield from expect_ok("put", 1, node="n1")
+    yield from expect_ok("put", 2, node="n1")
+    yield from expect_ok("put", 1, node="n2")
+    yield from inject(KillNode("n1"))
+    assert (yield from inject(WipeNode("n1"))) == {unit: count}
+    assert (yield from inject(WipeNode("n1"))) == {unit: 0}
+    yield from inject(StartNode("n1"))
+    assert (yield from expect_ok("list", node="n1")) == []
+    yield from expect_ok("put", 3, node="n1")
     yield from restart("n1")
-    assert (yield from ask("list", node="n1")) == [3]
-    assert (yield from ask("list", node="n2")) == [1]
+    assert (yield from expect_ok("list", node="n1")) == [3]
+    assert (yield from expect_ok("list", node="n2")) == [1]
 
 
-def a_killed_node_forgets_what_it_did_not_persist() -> Telling:
+def check_kill_loses_volatile_state() -> ScenarioCoroutine:
     """The node neither answers while it is down nor remembers afterwards."""
-    yield from tell_numbers("n2", "n1", range(3), heard=3)
-    yield from act(Kill("n1"))
-    yield from lost("echo", node="n1")
-    yield from ask("echo", node="n2")
-    yield from act(Start("n1"))
-    assert (yield from ask("heard", node="n1")) == []
-    assert (yield from ask("count", node="n1")) == 2
+    yield from send_numbers("n2", "n1", range(3), min_received=3)
+    yield from inject(KillNode("n1"))
+    yield from expect_info("echo", node="n1")
+    yield from expect_ok("echo", node="n2")
+    yield from inject(StartNode("n1"))
+    assert (yield from expect_ok("heard", node="n1")) == []
+    assert (yield from expect_ok("count", node="n1")) == 2
 
 
-def timers_fire_once_when_they_are_due() -> Telling:
+def check_timers_fire_once_when_due() -> ScenarioCoroutine:
     """A timer set anew moves its time; a cancelled one never fires."""
-    yield from ask("alarm", 900 * MS, node="n1")
-    yield from ask("alarm", 60 * MS, node="n1")
-    yield from ask("alarm", 800 * MS, node="n1")
-    yield from ask("silence", 800 * MS, node="n1")
-    yield Rest(30 * MS)
-    yield from ask("alarm", 900 * MS, node="n1")
-    alarms = yield from until(lambda alarms: len(alarms) > 1, partial(ask, "alarms", node="n1"))
+    yield from expect_ok("alarm", 900 * MS, node="n1")
+    yield from expect_ok("alarm", 60 * MS, node="n1")
+    yield from expect_ok("alarm", 800 * MS, node="n1")
+    yield from expect_ok("silence", 800 * MS, node="n1")
+    yield WaitFor(30 * MS)
+    yield from expect_ok("alarm", 900 * MS, node="n1")
+    alarms = yield from poll_until(
+        lambda alarms: len(alarms) > 1, partial(expect_ok, "alarms", node="n1")
+    )
     assert [delay for delay, _ in alarms] == [60 * MS, 900 * MS], alarms
-    assert all(delay <= took for delay, took in alarms), alarms
+    assert all(delay <= elapsed for delay, elapsed in alarms), alarms
 
 
-def old_timers_never_fire() -> Telling:
+def check_kill_cancels_timers() -> ScenarioCoroutine:
     """A timer belongs to an incarnation: none of a killed node's fires after its start."""
-    yield from ask("alarm", 150 * MS, node="n1")
-    yield from ask("alarm", 150 * MS, node="n2")
+    yield from expect_ok("alarm", 150 * MS, node="n1")
+    yield from expect_ok("alarm", 150 * MS, node="n2")
     yield from restart("n1")
-    yield from until(lambda alarms: len(alarms) == 1, partial(ask, "alarms", node="n2"))
-    yield Rest(250 * MS)
-    assert (yield from ask("alarms", node="n1")) == []
+    yield from poll_until(lambda alarms: len(alarms) == 1, partial(expect_ok, "alarms", node="n2"))
+    yield WaitFor(250 * MS)
+    assert (yield from expect_ok("alarms", node="n1")) == []
 
 
-def a_paused_node_misses_time_and_keeps_its_state() -> Telling:
+def check_pause_defers_input_and_preserves_state() -> ScenarioCoroutine:
     """The node answers nothing until it is resumed; then its messages arrive, in order, and its
     timers fire."""
-    yield from ask("put", 1, node="n1")
-    yield from ask("alarm", 700 * MS, node="n1")
-    proof = yield from act(Pause("n1"))
-    assert proof == {"state": "stopped"}, proof
-    yield from ask("tell", ("n1", [1, 2, 3]), node="n2")
-    yield from lost("echo", node="n1")
-    assert "n1" in (yield Look()).paused
-    yield from act(Resume("n1"))
-    assert (yield from ask("count", node="n1")) == 4
-    ((_, took),) = yield from until(len, partial(ask, "alarms", node="n1"))
-    assert took >= LIMIT, took
-    heard = yield from until(lambda heard: len(heard) == 3, partial(ask, "heard", node="n1"))
-    assert heard == [1, 2, 3], heard
-    assert (yield from ask("list", node="n1")) == [1]
-    assert not (yield Look()).paused
+    yield from expect_ok("put", 1, node="n1")
+    yield from expect_ok("alarm", 700 * MS, node="n1")
+    evidence = yield from inject(PauseNode("n1"))
+    assert evidence == {"state": "stopped"}, evidence
+    yield from expect_ok("tell", ("n1", [1, 2, 3]), node="n2")
+    yield from expect_info("echo", node="n1")
+    assert "n1" in (yield GetView()).paused
+    yield from inject(ResumeNode("n1"))
+    assert (yield from expect_ok("count", node="n1")) == 4
+    ((_, elapsed),) = yield from poll_until(len, partial(expect_ok, "alarms", node="n1"))
+    assert elapsed >= OP_TIMEOUT, elapsed
+    received = yield from poll_until(
+        lambda received: len(received) == 3, partial(expect_ok, "heard", node="n1")
+    )
+    assert received == [1, 2, 3], received
+    assert (yield from expect_ok("list", node="n1")) == [1]
+    assert not (yield GetView()).paused
 
 
-def a_paused_node_can_be_killed() -> Telling:
+def check_paused_node_can_be_killed() -> ScenarioCoroutine:
     """A killed node is neither up nor paused."""
-    yield from act(Pause("n1"))
-    proof = yield from act(Kill("n1"))
-    assert proof == {"signal": 9}, proof
-    view = yield Look()
+    yield from inject(PauseNode("n1"))
+    evidence = yield from inject(KillNode("n1"))
+    assert evidence == {"signal": 9}, evidence
+    view = yield GetView()
     assert "n1" not in view.up and "n1" not in view.paused
-    yield from act(Start("n1"))
-    yield from ask("echo", node="n1")
-    assert "n1" in (yield Look()).up
+    yield from inject(StartNode("n1"))
+    yield from expect_ok("echo", node="n1")
+    assert "n1" in (yield GetView()).up
 
 
-def a_node_that_is_asked_to_end_ends() -> Telling:
+def check_terminate_stops_node() -> ScenarioCoroutine:
     """It has nothing to put in order first, and comes back from what it had persisted."""
-    proof = yield from act(Terminate("n1"))
-    assert proof == {"signal": 15}, proof
-    assert "n1" not in (yield Look()).up
-    yield from act(Start("n1", serves=True))
-    yield from ask("echo", node="n1")
+    evidence = yield from inject(TerminateNode("n1"))
+    assert evidence == {"signal": 15}, evidence
+    assert "n1" not in (yield GetView()).up
+    yield from inject(StartNode("n1", wait_until_ready=True))
+    yield from expect_ok("echo", node="n1")
 
 
-def actions_that_make_no_sense_are_skipped() -> Telling:
+def check_inapplicable_actions_are_skipped() -> ScenarioCoroutine:
     """Each has a reason in its outcome, and changes nothing."""
-    yield from act(Kill("n1"), Pause("n2"), Cut("a", PAIR))
-    senseless: tuple[Action, ...] = (
-        Kill("n1"), Pause("n1"), Resume("n1"), Start("n2"), Pause("n2"), Resume("n3"),
-        Start("n9"), Mend("b"), Cut("a", PAIR), Cut("c", ()), Cut("d", (("n1", "n9"),)),
-        Terminate("n1"), Terminate("n2"), Wipe("n2"), Wipe("n9"), Administer(invoke("vanish")),
+    yield from inject(KillNode("n1"), PauseNode("n2"), DropLinks("a", N1_TO_N2))
+    inapplicable: tuple[Action, ...] = (
+        KillNode("n1"), PauseNode("n1"), ResumeNode("n1"), StartNode("n2"), PauseNode("n2"), ResumeNode("n3"),
+        StartNode("n9"), HealLinks("b"), DropLinks("a", N1_TO_N2), DropLinks("c", ()), DropLinks("d", (("n1", "n9"),)),
+        TerminateNode("n1"), TerminateNode("n2"), WipeNode("n2"), WipeNode("n9"), RunAdminOp(invoke("vanish")),
     )  # fmt: skip
-    before = yield Look()
-    outcomes = yield Act(senseless)
-    for action, outcome in zip(senseless, outcomes, strict=True):
-        assert not outcome.done and outcome.why, f"{action} was carried out"
-    assert (yield Look()) == before
-    yield from act(Start("n1"), Resume("n2"), Mend("a"))
+    before = yield GetView()
+    outcomes = yield InjectActions(inapplicable)
+    for action, outcome in zip(inapplicable, outcomes, strict=True):
+        assert not outcome.applied and outcome.reason, f"{action} was carried out"
+    assert (yield GetView()) == before
+    yield from inject(StartNode("n1"), ResumeNode("n2"), HealLinks("a"))
 
 
 # --- runs
 
 
-def after_an_unknown_outcome() -> Telling:
+def invoke_after_info() -> ScenarioCoroutine:
     """The next operation of a thread whose last one n1 did not answer; its process is another."""
-    yield from act(Cut("a", ((CLIENTS, "n1"),)))
-    lost = yield Do("echo")
-    yield from act(Mend("a"))
-    fresh = yield Do("echo")
-    assert lost.type == INFO and fresh.process != lost.process, (lost, fresh)
-    return fresh
+    yield from inject(DropLinks("a", ((CLIENTS, "n1"),)))
+    timed_out = yield RunOp("echo")
+    yield from inject(HealLinks("a"))
+    next_op = yield RunOp("echo")
+    assert timed_out.type == INFO and next_op.process != timed_out.process, (timed_out, next_op)
+    return next_op
 
 
-def an_unknown_outcome_retires_the_process() -> Telling:
+def check_info_retires_process() -> ScenarioCoroutine:
     """The next invocation of its thread comes from a new client; any other goes on with its own."""
-    first, second = (yield Do("echo")), (yield Do("echo"))
+    first, second = (yield RunOp("echo")), (yield RunOp("echo"))
     home, _, number = first.session.partition("/")
     assert second.session == f"{home}/{int(number) + 1}", (first, second)
-    fresh = yield from after_an_unknown_outcome()
-    assert fresh.session == "n1/1", fresh
+    next_op = yield from invoke_after_info()
+    assert next_op.session == "n1/1", next_op
 
 
-def processes_share_a_client() -> Telling:
+def check_pipelined_processes_share_client() -> ScenarioCoroutine:
     """With a pipeline of two: threads 0 and 1 are one client, with two operations open at a time,
     which goes on after an unknown outcome; the next two are another."""
-    ops = yield [Do("echo", i) for i in range(4)]
+    ops = yield [RunOp("echo", i) for i in range(4)]
     assert [op.session for op in ops] == ["n1/1", "n1/2", "n2/1", "n2/2"], ops
     assert [op.value for op in ops] == [0, 1, 2, 3], ops
-    fresh = yield from after_an_unknown_outcome()
-    assert fresh.session == "n1/4", fresh
+    next_op = yield from invoke_after_info()
+    assert next_op.session == "n1/4", next_op
 
 
-def what_a_client_observes_is_recorded_in_its_order() -> Telling:
+def check_observations_are_recorded_in_order() -> ScenarioCoroutine:
     """The order also holds around a completion that comes together with events."""
-    yield Do("see", 7)
-    ops = yield Recorded()
+    yield RunOp("see", 7)
+    ops = yield GetNewOps()
     events = [op.value if op.process == "watch" else op.type for op in ops]
     assert events in (
         ["invoke", ["before", 7], "ok"],
         ["invoke", ["before", 7], "ok", ["after", 7]],
     )
-    yield Rest(0)
-    events += [op.value for op in (yield Recorded())]
+    yield WaitFor(0)
+    events += [op.value for op in (yield GetNewOps())]
     assert events == ["invoke", ["before", 7], "ok", ["after", 7]], events
 
 
-def a_thread_has_a_home_among_the_nodes() -> Telling:
+def check_threads_are_assigned_round_robin() -> ScenarioCoroutine:
     """Thread i talks to node i mod n, never to a manager, and operations run side by side."""
-    ops = yield [Do("echo", i) for i in range(5)]
+    ops = yield [RunOp("echo", i) for i in range(5)]
     assert [op.node for op in ops] == ["n1", "n2", "n3", "n1", "n2"], ops
     assert [op.value for op in ops] == [0, 1, 2, 3, 4], ops
 
 
-def the_newest_role_wins() -> Telling:
+def check_role_with_highest_epoch_wins() -> ScenarioCoroutine:
     """The highest epoch counts, a node's older word does not, and a kill clears it. What nodes say
     is in the history, too."""
-    yield from ask("role", ("leader", 1), node="n1")
-    yield from ask("role", ("leader", 3), node="n2")
-    yield from ask("role", ("follower", 2), node="n2")
-    yield from until(lambda seen: seen.with_role("leader") == ("n2",), view)
+    yield from expect_ok("role", ("leader", 1), node="n1")
+    yield from expect_ok("role", ("leader", 3), node="n2")
+    yield from expect_ok("role", ("follower", 2), node="n2")
+    yield from poll_until(lambda snapshot: snapshot.nodes_with_role("leader") == ("n2",), get_view)
     roles: dict[str, list[Any]] = {}
 
-    def recorded() -> Telling:
-        for op in (yield Recorded()):
+    def collect_roles() -> ScenarioCoroutine:
+        for op in (yield GetNewOps()):
             if op.process == "watch":
                 roles.setdefault(str(op.node), []).append(op.value)
         return roles
 
-    two = [["leader", 3], ["follower", 2]]
-    yield from until(lambda roles: roles == {"n1": [["leader", 1]], "n2": two}, recorded)
-    yield from act(Kill("n2"))
-    assert "n2" not in (yield Look()).roles
-    yield from act(Start("n2"))
-    seen = yield Look()
-    assert seen.with_role("leader") == ("n1",) and "n2" not in seen.roles, seen
+    n2_roles = [["leader", 3], ["follower", 2]]
+    yield from poll_until(
+        lambda roles: roles == {"n1": [["leader", 1]], "n2": n2_roles}, collect_roles
+    )
+    yield from inject(KillNode("n2"))
+    assert "n2" not in (yield GetView()).roles
+    yield from inject(StartNode("n2"))
+    snapshot = yield GetView()
+    assert snapshot.nodes_with_role("leader") == ("n1",) and "n2" not in snapshot.roles, snapshot
 
 
-def times_are_since_the_start_and_in_order() -> Telling:
+def check_timestamps_are_relative_and_monotonic() -> ScenarioCoroutine:
     """A driver reports ordered times since the start; a rest lasts at least as long as was
     asked."""
-    yield from ask("echo", 1, node="n1")
-    yield Rest(80 * MS)
-    yield from ask("echo", 2, node="n1")
-    times = [op.time for op in (yield Recorded())]
+    yield from expect_ok("echo", 1, node="n1")
+    yield WaitFor(80 * MS)
+    yield from expect_ok("echo", 2, node="n1")
+    times = [op.time for op in (yield GetNewOps())]
     assert times == sorted(times) and 0 <= times[0] < 60 * SECOND, times
     assert times[2] - times[1] >= 80 * MS, times
 
 
-def what_nodes_held_and_noted_is_kept(has_log: bool = True) -> Telling:
+def check_final_states_and_logs_are_saved(has_log: bool = True) -> ScenarioCoroutine:
     """At the end there is a dump of every node that is up, with what it holds, and none of one that
     is down; what a node noted is in <node>/node.log."""
-    yield from ask("role", ("leader", 41), node="n1")
-    yield from ask("put", "kept", node="n1")
-    yield from ask("put", "kept", node="n2")
-    yield from act(Kill("n3"))
-    outcome = yield Over()
-    ending, folder = outcome.ending, outcome.folder
-    assert sorted(ending.dumps) == ["m1", "n1", "n2"], ending.dumps
-    dump = ending.dumps["n1"]
-    assert dump.state == ["kept"] and dump.log == ["kept"] * has_log and dump == ending.dumps["n2"]
-    assert ending.dumps["m1"].digest != ending.dumps["n1"].digest
-    assert ending.violation is None and not ending.node_failures, ending
-    if folder is not None:
-        text = (folder / "n1" / "node.log").read_text(encoding="utf-8")
+    yield from expect_ok("role", ("leader", 41), node="n1")
+    yield from expect_ok("put", "kept", node="n1")
+    yield from expect_ok("put", "kept", node="n2")
+    yield from inject(KillNode("n3"))
+    run = yield EndRun()
+    result, directory = run.driver_result, run.directory
+    assert sorted(result.node_states) == ["m1", "n1", "n2"], result.node_states
+    state = result.node_states["n1"]
+    assert (
+        state.state == ["kept"]
+        and state.log == ["kept"] * has_log
+        and state == result.node_states["n2"]
+    )
+    assert result.node_states["m1"].digest != result.node_states["n1"].digest
+    assert result.violation is None and not result.node_failures, result
+    if directory is not None:
+        text = (directory / "n1" / "node.log").read_text(encoding="utf-8")
         assert "leader" in text and "41" in text, text
 
 
-PROMISES: Mapping[str, tuple[Promise, ...]] = {
+CONFORMANCE_CHECKS: Mapping[str, tuple[ConformanceCheck, ...]] = {
     "links": (
-        messages_of_a_link_keep_their_order,
-        a_cut_link_delivers_nothing,
-        a_one_way_cut_passes_the_other_way,
-        a_manager_is_an_end_of_links,
-        clients_can_be_cut_off,
-        mending_one_tag_leaves_the_other,
-        a_delay_slows_its_link,
-        a_cut_drops_what_is_on_its_way,
-        jitter_keeps_the_order,
-        loss_loses_and_counts,
-        duplicates_come_twice_and_are_counted,
-        reordering_reorders_and_is_counted,
+        check_link_delivers_in_order,
+        check_partition_drops_messages,
+        check_one_way_partition_allows_reverse_traffic,
+        check_manager_can_be_partitioned,
+        check_clients_can_be_partitioned,
+        check_link_faults_heal_independently,
+        check_delay_increases_latency,
+        check_partition_drops_in_flight_messages,
+        check_jitter_preserves_order,
+        check_packet_loss_is_applied_and_counted,
+        check_duplication_is_applied_and_counted,
+        check_reordering_is_applied_and_counted,
     ),
     "nodes": (
-        what_was_acknowledged_survives_a_kill,
-        a_snapshot_replaces_what_was_persisted,
-        a_compaction_loses_and_doubles_nothing,
-        a_wiped_node_starts_with_nothing,
-        a_killed_node_forgets_what_it_did_not_persist,
-        timers_fire_once_when_they_are_due,
-        old_timers_never_fire,
-        a_paused_node_misses_time_and_keeps_its_state,
-        a_paused_node_can_be_killed,
-        a_node_that_is_asked_to_end_ends,
-        actions_that_make_no_sense_are_skipped,
+        check_acknowledged_writes_survive_kill,
+        check_snapshot_replaces_earlier_records,
+        check_compaction_preserves_records,
+        check_wiped_node_starts_empty,
+        check_kill_loses_volatile_state,
+        check_timers_fire_once_when_due,
+        check_kill_cancels_timers,
+        check_pause_defers_input_and_preserves_state,
+        check_paused_node_can_be_killed,
+        check_terminate_stops_node,
+        check_inapplicable_actions_are_skipped,
     ),
     "clocks": (
-        a_clock_that_is_bumped_shows_so_and_can_be_reset,
-        a_clock_that_strobes_jumps_there_and_back,
-        timers_keep_true_time_whatever_a_clock_shows,
+        check_clock_bump_and_reset,
+        check_clock_strobe_oscillates,
+        check_timers_ignore_clock_bumps,
     ),
     "disks": (
-        faults_of_a_node_begin_and_end_once,
-        a_slow_disk_slows_what_is_persisted_there,
-        a_crash_loses_what_was_not_synced_and_nothing_else,
-        a_torn_write_is_no_record,
-        a_node_whose_disk_is_full_ends,
-        a_node_with_a_damaged_record_does_not_start,
-        a_last_record_that_is_damaged_is_taken_for_torn,
+        check_redundant_node_faults_are_skipped,
+        check_slow_disk_delays_writes,
+        check_power_failure_loses_only_unsynced_writes,
+        check_torn_write_is_discarded,
+        check_node_exits_on_full_disk,
+        check_corrupt_record_prevents_start,
+        check_corrupt_last_record_is_discarded,
     ),
     "runs": (
-        times_are_since_the_start_and_in_order,
-        an_administrator_is_waited_for,
-        an_administrator_that_is_not_answered_gives_up,
-        an_unknown_outcome_retires_the_process,
-        a_thread_has_a_home_among_the_nodes,
-        what_a_client_observes_is_recorded_in_its_order,
-        the_newest_role_wins,
-        the_newest_members_are_seen,
-        what_nodes_held_and_noted_is_kept,
+        check_timestamps_are_relative_and_monotonic,
+        check_admin_op_blocks_next_action,
+        check_unanswered_admin_op_times_out,
+        check_info_retires_process,
+        check_threads_are_assigned_round_robin,
+        check_observations_are_recorded_in_order,
+        check_role_with_highest_epoch_wins,
+        check_view_has_latest_membership,
+        check_final_states_and_logs_are_saved,
     ),
 }
 
 # What is different where nodes are external programs, whichever driver runs them. None: it is not
 # promised.
-OF_PROGRAMS: Mapping[Promise, Promise | None] = {
-    a_wiped_node_starts_with_nothing: partial(a_wiped_node_starts_with_nothing, "files", 1),
-    what_nodes_held_and_noted_is_kept: partial(what_nodes_held_and_noted_is_kept, False),
-    a_node_with_a_damaged_record_does_not_start: None,  # nobody else knows a program's records
-    a_last_record_that_is_damaged_is_taken_for_torn: None,
-    the_newest_role_wins: None,  # programs are asked for their roles, and their last word counts
-    the_newest_members_are_seen: None,  # nobody asks them
+EXTERNAL_PROGRAM_OVERRIDES: Mapping[ConformanceCheck, ConformanceCheck | None] = {
+    check_wiped_node_starts_empty: partial(check_wiped_node_starts_empty, "files", 1),
+    check_final_states_and_logs_are_saved: partial(check_final_states_and_logs_are_saved, False),
+    check_corrupt_record_prevents_start: None,  # nobody else knows a program's records
+    check_corrupt_last_record_is_discarded: None,
+    check_role_with_highest_epoch_wins: None,  # programs are asked for their roles, and their last word counts
+    check_view_has_latest_membership: None,  # nobody asks them
 }

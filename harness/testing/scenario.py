@@ -24,23 +24,23 @@ from msgspec import UNSET, Struct, structs
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.driver import (
-    Command,
     Driver,
-    Ending,
-    Inject,
-    Invoke,
-    Setup,
-    Stop,
+    DriverCommand,
+    DriverConfig,
+    DriverResult,
+    InjectCommand,
+    InvokeCommand,
+    StopCommand,
     SystemSpec,
-    Wake,
+    WakeCommand,
 )
-from weaklink.harness.contracts.nemesis import Action, Outcome, View
-from weaklink.harness.contracts.service_time import NO_COSTS, Costs
+from weaklink.harness.contracts.nemesis import Action, ActionResult, ClusterView
+from weaklink.harness.contracts.service_time import NO_SERVICE_TIMES, ServiceTimes
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
 
 
-class Do(Struct, frozen=True):
+class RunOp(Struct, frozen=True):
     """Run a client operation; answered by its completion."""
 
     f: str
@@ -49,7 +49,7 @@ class Do(Struct, frozen=True):
     key: Any = UNSET
 
 
-class Act(Struct, frozen=True):
+class InjectActions(Struct, frozen=True):
     """Carry out actions, by one nemesis op, `after` so many ns; answered by the list of
     outcomes."""
 
@@ -57,132 +57,141 @@ class Act(Struct, frozen=True):
     after: Nanos = 0
 
 
-class Look(Struct, frozen=True):
+class GetView(Struct, frozen=True):
     """Answered by the View that a nemesis is shown."""
 
 
-class Rest(Struct, frozen=True):
+class WaitFor(Struct, frozen=True):
     """Let this many ns pass."""
 
-    time: Nanos
+    duration: Nanos
 
 
-class Recorded(Struct, frozen=True):
+class GetNewOps(Struct, frozen=True):
     """Answered by the ops that were reported since the last one, or since the start."""
 
 
-class Over(Struct, frozen=True):
-    """End the run; answered by its outcome (`Told`). Nothing may follow."""
+class EndRun(Struct, frozen=True):
+    """End the run; answered by its outcome (`ScenarioResult`). Nothing may follow."""
 
 
-Step = Do | Act | Look | Rest | Recorded | Over | Sequence[Do | Act]
-Story = Callable[[], Generator[Step, Any, None]]
+ScenarioStep = (
+    RunOp | InjectActions | GetView | WaitFor | GetNewOps | EndRun | Sequence[RunOp | InjectActions]
+)
+Scenario = Callable[[], Generator[ScenarioStep, Any, None]]
 
 
-class Told(Struct, frozen=True):
+class ScenarioResult(Struct, frozen=True):
     """The outcome of a story: every op with the time it was reported, the driver's ending, and the
     run's folder."""
 
     ops: list[Op]
-    ending: Ending
-    folder: Path | None = None
+    driver_result: DriverResult
+    directory: Path | None = None
 
 
-class _Verbatim:
+class _ScriptedNemesis:
     """A nemesis whose ops carry their actions, and whose completions carry view and outcomes; as
     pickles, since a driver may have it in another process."""
 
-    asks: frozenset[str] = frozenset()
+    required_operations: frozenset[str] = frozenset()
 
     def __init__(self, needs: frozenset[type]) -> None:
-        self.needs = needs
-        self._view: View | None = None
+        self.required_actions = needs
+        self._view: ClusterView | None = None
 
-    def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         self._view = view
         actions: Sequence[Action] = pickle.loads(op.value)
         return actions
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
-        return structs.replace(op, value=pickle.dumps((self._view, list(outcomes))))
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
+        return structs.replace(op, value=pickle.dumps((self._view, list(results))))
 
 
-class _Teller:
+class _ScenarioInterpreter:
     """Steps of a story: one command or list of commands at a time."""
 
-    def __init__(self, story: Story, concurrency: int) -> None:
-        self.story = story()
+    def __init__(self, scenario: Scenario, concurrency: int) -> None:
+        self.coroutine = scenario()
         self.concurrency = concurrency
         self.ops: list[Op] = []
         self.processes = list(range(concurrency))
-        self.step: Step = Rest(0)
-        self.answers: list[Any] = []
-        self.missing = 0
-        self.heard = 0  # ops that the story was told of
+        self.step: ScenarioStep = WaitFor(0)
+        self.results: list[Any] = []
+        self.pending_count = 0
+        self.reported_count = 0  # ops that the story was told of
 
-    def start(self, now: Nanos) -> Sequence[Command]:
-        return self._go_on(None, now)
+    def start(self, now: Nanos) -> Sequence[DriverCommand]:
+        return self._resume(None, now)
 
-    def woken(self, now: Nanos) -> Sequence[Command]:
-        if isinstance(self.step, Rest):
-            return self._go_on(None, now)
-        late = self.step[-1] if isinstance(self.step, Sequence) else self.step
-        assert isinstance(late, Act)
-        return (self._command(0, Act(late.actions), now),)
+    def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
+        if isinstance(self.step, WaitFor):
+            return self._resume(None, now)
+        delayed = self.step[-1] if isinstance(self.step, Sequence) else self.step
+        assert isinstance(delayed, InjectActions)
+        return (self._make_command(0, InjectActions(delayed.actions), now),)
 
-    def observed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         self._record(structs.replace(op, time=now))
         return ()
 
-    def completed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         view, value = pickle.loads(op.value) if op.process == NEMESIS else (None, op.value)
         op = structs.replace(op, time=now, index=len(self.ops), value=value)
         self.ops.append(op)
         process = op.process
-        place = -1
+        thread = -1
         if isinstance(process, int):
-            place = process % self.concurrency
+            thread = process % self.concurrency
             if op.type == INFO:
-                self.processes[place] = process + self.concurrency
-        answer = op if place >= 0 else view if isinstance(self.step, Look) else value
+                self.processes[thread] = process + self.concurrency
+        result = op if thread >= 0 else view if isinstance(self.step, GetView) else value
         if not isinstance(self.step, Sequence):
-            return self._go_on(answer, now)
-        self.answers[place] = answer  # an Act of a list is its last item
-        self.missing -= 1
-        return self._go_on(self.answers, now) if not self.missing else ()
+            return self._resume(result, now)
+        self.results[thread] = result  # an Act of a list is its last item
+        self.pending_count -= 1
+        return self._resume(self.results, now) if not self.pending_count else ()
 
-    def _go_on(self, answer: Any, now: Nanos) -> Sequence[Command]:
+    def _resume(self, result: Any, now: Nanos) -> Sequence[DriverCommand]:
         try:
-            step = self.step = self.story.send(answer)
-            while isinstance(step, Recorded):
-                news, self.heard = self.ops[self.heard :], len(self.ops)
-                step = self.step = self.story.send(news)
+            step = self.step = self.coroutine.send(result)
+            while isinstance(step, GetNewOps):
+                new_ops, self.reported_count = self.ops[self.reported_count :], len(self.ops)
+                step = self.step = self.coroutine.send(new_ops)
         except StopIteration:
-            return (Stop(),)
-        if isinstance(step, Over):
-            return (Stop(),)
-        if isinstance(step, Rest):
-            return (Wake(now + step.time),)
+            return (StopCommand(),)
+        if isinstance(step, EndRun):
+            return (StopCommand(),)
+        if isinstance(step, WaitFor):
+            return (WakeCommand(now + step.duration),)
         if not isinstance(step, Sequence):
-            return (self._command(0, step, now),)
-        self.missing = len(step)
-        self.answers = [None] * len(step)
-        return [self._command(place, command, now) for place, command in enumerate(step)]
+            return (self._make_command(0, step, now),)
+        self.pending_count = len(step)
+        self.results = [None] * len(step)
+        return [self._make_command(thread, command, now) for thread, command in enumerate(step)]
 
-    def _command(self, place: int, step: Do | Act | Look, now: Nanos) -> Command:
-        if isinstance(step, Do):
+    def _make_command(
+        self, thread: int, step: RunOp | InjectActions | GetView, now: Nanos
+    ) -> DriverCommand:
+        if isinstance(step, RunOp):
             node = step.node if step.node is not None else UNSET
             op = invoke(
-                step.f, step.value, process=self.processes[place], key=step.key, node=node, time=now
+                step.f,
+                step.value,
+                process=self.processes[thread],
+                key=step.key,
+                node=node,
+                time=now,
             )
             self._record(op)
-            return Invoke(place, op)
-        if isinstance(step, Act) and step.after:
-            return Wake(now + step.after)
-        actions = step.actions if isinstance(step, Act) else ()
+            return InvokeCommand(thread, op)
+        if isinstance(step, InjectActions) and step.after:
+            return WakeCommand(now + step.after)
+        actions = step.actions if isinstance(step, InjectActions) else ()
         op = info(invoke("act", actions, process=NEMESIS, time=now), UNSET)
         self._record(op)
-        return Inject(structs.replace(op, value=pickle.dumps(actions)))
+        return InjectCommand(structs.replace(op, value=pickle.dumps(actions)))
 
     def _record(self, op: Op) -> None:
         self.ops.append(structs.replace(op, index=len(self.ops)))
@@ -190,34 +199,45 @@ class _Teller:
 
 def tell(
     driver: Driver,
-    story: Story,
+    scenario: Scenario,
     *,
-    system: str | System = "weaklink.harness.testing.echo:system",
+    system: str | System = "weaklink.harness.testing.echo_system:system",
     seed: int | str = 1,
     concurrency: int = 5,
-    folder: Path | None = None,
+    directory: Path | None = None,
     system_options: Mapping[str, Any] | None = None,
     options: Mapping[str, Any] | None = None,
     pipeline: int = 1,
-    costs: Costs = NO_COSTS,
+    costs: ServiceTimes = NO_SERVICE_TIMES,
     hosts: str | tuple[str, ...] = "local",
-    needs: frozenset[type] = frozenset(),
-) -> Told:
+    required_actions: frozenset[type] = frozenset(),
+) -> ScenarioResult:
     """Run a story on this driver, with three nodes; raises what the story's own assertions raise. A
-    system that is not given by name can only be simulated. `needs` are the actions that the driver
+    system that is not given by name can only be simulated. `required_actions` are the actions that the driver
     has to be made ready for."""
     from weaklink.harness.runner.components import build_system
 
     name = system if isinstance(system, str) else system.name
     spec = SystemSpec(name, 3, system_options or {})
-    built = build_system(spec) if isinstance(system, str) else system
-    nemesis = _Verbatim(needs)
-    teller = _Teller(story, concurrency)
-    setup = Setup(
-        spec, built, nemesis, seed, concurrency, folder, options or {}, pipeline, costs, hosts
+    built_system = build_system(spec) if isinstance(system, str) else system
+    nemesis = _ScriptedNemesis(required_actions)
+    interpreter = _ScenarioInterpreter(scenario, concurrency)
+    config = DriverConfig(
+        spec,
+        built_system,
+        nemesis,
+        seed,
+        concurrency,
+        directory,
+        options or {},
+        pipeline,
+        costs,
+        hosts,
     )
-    outcome = Told(teller.ops, driver.drive(setup, teller, lambda status: None), folder)
-    if isinstance(teller.step, Over):
+    result = ScenarioResult(
+        interpreter.ops, driver.drive(config, interpreter, lambda status: None), directory
+    )
+    if isinstance(interpreter.step, EndRun):
         with suppress(StopIteration):
-            teller.story.send(outcome)
-    return outcome
+            interpreter.coroutine.send(result)
+    return result

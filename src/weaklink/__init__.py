@@ -15,8 +15,12 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from weaklink.checker.api import check as check
-    from weaklink.checker.bounded_staleness import BoundedStaleness as BoundedStaleness
-    from weaklink.checker.linearizability.checker import Linearizable as Linearizable
+    from weaklink.checker.bounded_staleness import (
+        BoundedStalenessChecker as BoundedStalenessChecker,
+    )
+    from weaklink.checker.linearizability.checker import (
+        LinearizabilityChecker as LinearizabilityChecker,
+    )
     from weaklink.checker.models import MODELS as MODELS
     from weaklink.checker.models.base import (
         OBSERVER as OBSERVER,
@@ -25,43 +29,46 @@ if TYPE_CHECKING:
         Model as Model,
     )
     from weaklink.checker.models.collections import (
-        AppendList as AppendList,
-        FifoQueue as FifoQueue,
-        PriorityQueue as PriorityQueue,
-        Set as Set,
-        Stack as Stack,
+        AppendListModel as AppendListModel,
+        FifoQueueModel as FifoQueueModel,
+        PriorityQueueModel as PriorityQueueModel,
+        SetModel as SetModel,
+        StackModel as StackModel,
     )
-    from weaklink.checker.models.counter import Counter as Counter, UniqueIds as UniqueIds
+    from weaklink.checker.models.counter import (
+        CounterModel as CounterModel,
+        UniqueIdsModel as UniqueIdsModel,
+    )
     from weaklink.checker.models.kv import (
-        Kv as Kv,
-        KvAppend as KvAppend,
-        MultiKv as MultiKv,
-        MultiRegister as MultiRegister,
+        KvAppendModel as KvAppendModel,
+        KvModel as KvModel,
+        MultiKvModel as MultiKvModel,
+        MultiRegisterModel as MultiRegisterModel,
     )
     from weaklink.checker.models.lock import (
-        FencedLock as FencedLock,
-        LeasedLock as LeasedLock,
-        Mutex as Mutex,
-        OwnerMutex as OwnerMutex,
-        ReentrantMutex as ReentrantMutex,
-        Semaphore as Semaphore,
+        FencedLockModel as FencedLockModel,
+        LeasedLockModel as LeasedLockModel,
+        MutexModel as MutexModel,
+        OwnerMutexModel as OwnerMutexModel,
+        ReentrantMutexModel as ReentrantMutexModel,
+        SemaphoreModel as SemaphoreModel,
     )
     from weaklink.checker.models.register import (
-        CasRegister as CasRegister,
-        Register as Register,
-        VersionedRegister as VersionedRegister,
+        CasRegisterModel as CasRegisterModel,
+        RegisterModel as RegisterModel,
+        VersionedRegisterModel as VersionedRegisterModel,
     )
-    from weaklink.checker.run.availability import Availability as Availability
-    from weaklink.checker.run.convergence import Convergence as Convergence
-    from weaklink.checker.run.faults import Faults as Faults
-    from weaklink.checker.run.min_coverage import Required as Required
-    from weaklink.checker.run.stats import Stats as Stats
-    from weaklink.checker.transactions import Transactions as Transactions
-    from weaklink.checker.zookeeper import ZooKeeperGuarantee as ZooKeeperGuarantee
-    from weaklink.harness.api import run as run, world as world
-    from weaklink.harness.base.durations import SECOND as SECOND, duration as duration
+    from weaklink.checker.run.availability import AvailabilityChecker as AvailabilityChecker
+    from weaklink.checker.run.convergence import ConvergenceChecker as ConvergenceChecker
+    from weaklink.checker.run.faults_applied import FaultsAppliedChecker as FaultsAppliedChecker
+    from weaklink.checker.run.stats import StatsChecker as StatsChecker
+    from weaklink.checker.run.thresholds import ThresholdChecker as ThresholdChecker
+    from weaklink.checker.transactions import TransactionChecker as TransactionChecker
+    from weaklink.checker.zookeeper import ZooKeeperChecker as ZooKeeperChecker
+    from weaklink.harness.api import run as run, simulation as simulation
+    from weaklink.harness.base.durations import SECOND as SECOND, parse_duration as parse_duration
     from weaklink.harness.base.errors import (
-        InvariantViolated as InvariantViolated,
+        InvariantViolationError as InvariantViolationError,
         PlanDeprecationWarning as PlanDeprecationWarning,
     )
     from weaklink.harness.base.options import (
@@ -69,8 +76,12 @@ if TYPE_CHECKING:
         OptionError as OptionError,
         Options as Options,
     )
-    from weaklink.harness.client.coroutine import Ask as Ask, Script as Script, Sleep as Sleep
-    from weaklink.harness.contracts.checker import Result as Result, Verdict as Verdict
+    from weaklink.harness.client.coroutine import (
+        CoroutineClient as CoroutineClient,
+        SendAndWait as SendAndWait,
+        Sleep as Sleep,
+    )
+    from weaklink.harness.contracts.checker import CheckResult as CheckResult, Verdict as Verdict
     from weaklink.harness.contracts.external_system import (
         ClientLibrary as ClientLibrary,
         ClientSettings as ClientSettings,
@@ -93,31 +104,31 @@ if TYPE_CHECKING:
     from weaklink.harness.contracts.findings import Finding as Finding
     from weaklink.harness.contracts.nemesis import (
         BumpClock as BumpClock,
-        Crash as Crash,
-        Cut as Cut,
+        ClusterView as ClusterView,
+        DropLinks as DropLinks,
         FillDisk as FillDisk,
-        Kill as Kill,
-        Pause as Pause,
+        KillNode as KillNode,
+        PauseNode as PauseNode,
+        PowerFailure as PowerFailure,
         Role as Role,
-        Shape as Shape,
+        ShapeLinks as ShapeLinks,
         SlowDisk as SlowDisk,
         StrobeClock as StrobeClock,
-        View as View,
     )
     from weaklink.harness.contracts.state_machine import (
         CancelTimer as CancelTimer,
-        Core as Core,
-        Note as Note,
+        NodeStateMachine as NodeStateMachine,
         Persist as Persist,
+        ReportState as ReportState,
         Send as Send,
         SetTimer as SetTimer,
-        dump_of as dump_of,
+        make_node_state as make_node_state,
     )
     from weaklink.harness.contracts.system import (
         StateMachineSystem as StateMachineSystem,
         System as System,
         SystemCapabilities as SystemCapabilities,
-        for_plans as for_plans,
+        plugin as plugin,
     )
     from weaklink.harness.contracts.workload import Workload as Workload
     from weaklink.harness.history.history import History as History, dump_jsonl as dump_jsonl
@@ -128,47 +139,50 @@ if TYPE_CHECKING:
         invoke as invoke,
         ok as ok,
     )
-    from weaklink.harness.history.recorder import Recording as Recording
+    from weaklink.harness.history.recorder import HistoryRecorder as HistoryRecorder
     from weaklink.harness.store.history_loader import load as load
 
 _HOMES = {
     "checker.api": "check",
-    "checker.linearizability.checker": "Linearizable",
-    "checker.models.base": "OBSERVER UNKNOWN UPDATE Model",
+    "checker.bounded_staleness": "BoundedStalenessChecker",
+    "checker.linearizability.checker": "LinearizabilityChecker",
     "checker.models": "MODELS",
-    "checker.models.kv": "Kv KvAppend MultiKv MultiRegister",
-    "checker.models.lock": "FencedLock LeasedLock Mutex OwnerMutex ReentrantMutex Semaphore",
-    "checker.models.counter": "Counter UniqueIds",
-    "checker.models.collections": "AppendList FifoQueue PriorityQueue Set Stack",
-    "checker.models.register": "CasRegister Register VersionedRegister",
-    "checker.run.availability": "Availability",
-    "checker.run.convergence": "Convergence",
-    "checker.run.min_coverage": "Required",
-    "checker.run.faults": "Faults",
-    "checker.run.stats": "Stats",
-    "checker.bounded_staleness": "BoundedStaleness",
-    "checker.transactions": "Transactions",
-    "checker.zookeeper": "ZooKeeperGuarantee",
-    "harness.base.durations": "SECOND duration",
-    "harness.contracts.checker": "Result Verdict",
-    "harness.contracts.findings": "Finding",
+    "checker.models.base": "OBSERVER UNKNOWN UPDATE Model",
+    "checker.models.collections": "AppendListModel FifoQueueModel PriorityQueueModel SetModel"
+    " StackModel",
+    "checker.models.counter": "CounterModel UniqueIdsModel",
+    "checker.models.kv": "KvAppendModel KvModel MultiKvModel MultiRegisterModel",
+    "checker.models.lock": "FencedLockModel LeasedLockModel MutexModel OwnerMutexModel"
+    " ReentrantMutexModel SemaphoreModel",
+    "checker.models.register": "CasRegisterModel RegisterModel VersionedRegisterModel",
+    "checker.run.availability": "AvailabilityChecker",
+    "checker.run.convergence": "ConvergenceChecker",
+    "checker.run.faults_applied": "FaultsAppliedChecker",
+    "checker.run.stats": "StatsChecker",
+    "checker.run.thresholds": "ThresholdChecker",
+    "checker.transactions": "TransactionChecker",
+    "checker.zookeeper": "ZooKeeperChecker",
+    "harness.api": "run simulation",
+    "harness.base.durations": "SECOND parse_duration",
+    "harness.base.errors": "InvariantViolationError PlanDeprecationWarning",
+    "harness.base.options": "Duration OptionError Options",
+    "harness.client.coroutine": "CoroutineClient SendAndWait Sleep",
+    "harness.contracts.checker": "CheckResult Verdict",
     "harness.contracts.external_system": "ClientLibrary ClientSettings ExternalCapabilities"
     " ExternalClient ExternalSystem HostRequirement LaunchSpec NodeAddress NodeSettings"
-    " SupportsBackup SupportsMembership SupportsReadiness SupportsRoles SupportsStateDump"
-    " SupportsUrl SupportsVersion SimulationSupport",
-    "harness.contracts.nemesis": "BumpClock Crash Cut FillDisk Kill Pause Role Shape SlowDisk"
-    " StrobeClock View",
-    "harness.contracts.state_machine": "CancelTimer Core Note Persist Send SetTimer dump_of",
-    "harness.contracts.system": "StateMachineSystem System SystemCapabilities for_plans",
+    " SimulationSupport SupportsBackup SupportsMembership SupportsReadiness SupportsRoles"
+    " SupportsStateDump SupportsUrl SupportsVersion",
+    "harness.contracts.findings": "Finding",
+    "harness.contracts.nemesis": "BumpClock ClusterView DropLinks FillDisk KillNode PauseNode"
+    " PowerFailure Role ShapeLinks SlowDisk StrobeClock",
+    "harness.contracts.state_machine": "CancelTimer NodeStateMachine Persist ReportState Send"
+    " SetTimer make_node_state",
+    "harness.contracts.system": "StateMachineSystem System SystemCapabilities plugin",
     "harness.contracts.workload": "Workload",
-    "harness.base.errors": "InvariantViolated PlanDeprecationWarning",
-    "harness.base.options": "Duration OptionError Options",
     "harness.history.history": "History dump_jsonl",
-    "harness.api": "run world",
     "harness.history.op": "Op fail info invoke ok",
+    "harness.history.recorder": "HistoryRecorder",
     "harness.store.history_loader": "load",
-    "harness.history.recorder": "Recording",
-    "harness.client.coroutine": "Ask Script Sleep",
 }
 _HOME = {name: module for module, names in _HOMES.items() for name in names.split()}
 __all__ = sorted(_HOME)

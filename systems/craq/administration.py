@@ -6,7 +6,7 @@
                   are not are on their way
     move-range    the same: all of these are the chain's, and nothing is on its way
 
-Each is asked again until it is so, by an `Administrator`. What was asked for is written into the
+Each is asked again until it is so, by an `CraqAdminClient`. What was asked for is written into the
 layout first, so that a manager that comes after goes on with it.
 """
 
@@ -19,160 +19,203 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.client.coroutine import Ask, Reply, Script, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, Effect, Message
+from weaklink.harness.client.coroutine import CoroutineClient, ReceivedReply, SendAndWait, Sleep
+from weaklink.harness.contracts.state_machine import ClientStateMachine, Effect, Message
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
-from weaklink.systems.craq.cluster_config import SLOTS, Layout, Move
-from weaklink.systems.craq.message import Administer, Administered
+from weaklink.systems.craq.cluster_config import NUM_SLOTS, ClusterLayout, SlotMigration
+from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest
 
-WAIT = 200 * MS  # for an answer, before another manager is asked
-PAUSE = 40 * MS  # between two looks whether it is so yet
+ADMIN_REPLY_TIMEOUT = 200 * MS  # for an answer, before another manager is asked
+ADMIN_POLL_INTERVAL = 40 * MS  # between two looks whether it is so yet
 
 
-class Answer(Struct, frozen=True):
-    """`done`: it is so; the layout to have next, if it has to change; or why it is `refused`.
+class AdminDecision(Struct, frozen=True):
+    """`done`: it is so; the layout to have next, if it has to change; or why it is `error`.
     `value` is what is said of it: the nodes that are in a chain, or the slots that are moving."""
 
     done: bool = False
-    next: Layout | None = None
-    refused: str = ""
+    next_layout: ClusterLayout | None = None
+    error: str = ""
     value: Any = None
 
 
-def answer(layout: Layout, first: Layout, f: str, value: Any) -> Answer:
-    """What to answer to the request `f` under this layout; `first` is the system's first layout."""
-    reply = _ANSWERS[f](layout, first, value) if f in _ANSWERS else Answer(refused=f"what is {f}?")
-    return replace(reply, value=list(layout.members())) if f.endswith("-node") else reply
+def decide_admin_request(
+    layout: ClusterLayout, initial_layout: ClusterLayout, f: str, value: Any
+) -> AdminDecision:
+    """What to answer to the request `f` under this layout; `initial_layout` is the system's first layout."""
+    decision = (
+        _ADMIN_HANDLERS[f](layout, initial_layout, value)
+        if f in _ADMIN_HANDLERS
+        else AdminDecision(error=f"what is {f}?")
+    )
+    return replace(decision, value=list(layout.members())) if f.endswith("-node") else decision
 
 
-def _remove(layout: Layout, first: Layout, node: NodeId) -> Answer:
-    number = layout.number_with(node)
-    if node in layout.out:
-        return Answer(done=number is None)
-    wanted = list(layout.wanted)
-    if number is not None:
-        config = layout.chains[number]
-        if not set(config.chain) - {node, config.joining, *layout.out}:
-            return Answer(refused=f"{node} is the last of its chain")
-        wanted[number] -= 1
-    out = (*layout.out, node)
-    return Answer(next=replace(layout, version=layout.version + 1, wanted=tuple(wanted), out=out))
+def _remove_node(
+    layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId
+) -> AdminDecision:
+    chain_id = layout.chain_id_for_node(node)
+    if node in layout.removed:
+        return AdminDecision(done=chain_id is None)
+    target_lengths = list(layout.target_lengths)
+    if chain_id is not None:
+        config = layout.chains[chain_id]
+        if not set(config.nodes) - {node, config.joining, *layout.removed}:
+            return AdminDecision(error=f"{node} is the last of its chain")
+        target_lengths[chain_id] -= 1
+    removed = (*layout.removed, node)
+    return AdminDecision(
+        next_layout=replace(
+            layout,
+            version=layout.version + 1,
+            target_lengths=tuple(target_lengths),
+            removed=removed,
+        )
+    )
 
 
-def _add(layout: Layout, first: Layout, node: NodeId) -> Answer:
-    number = layout.number_with(node)
-    if node not in layout.out:
-        if number is not None:
-            return Answer(done=layout.chains[number].joining != node)
-        return Answer(done=not any(layout.is_short(n) for n in range(len(layout.chains))))
-    wanted = list(layout.wanted)
-    shrunk = [n for n, most in enumerate(first.wanted) if wanted[n] < most]
+def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId) -> AdminDecision:
+    chain_id = layout.chain_id_for_node(node)
+    if node not in layout.removed:
+        if chain_id is not None:
+            return AdminDecision(done=layout.chains[chain_id].joining != node)
+        return AdminDecision(
+            done=not any(layout.is_under_replicated(n) for n in range(len(layout.chains)))
+        )
+    target_lengths = list(layout.target_lengths)
+    shrunk = [
+        n
+        for n, initial_length in enumerate(initial_layout.target_lengths)
+        if target_lengths[n] < initial_length
+    ]
     if shrunk:  # else it was a spare when it was removed
-        wanted[number if number in shrunk else shrunk[0]] += 1
-    out = tuple(n for n in layout.out if n != node)
-    return Answer(next=replace(layout, version=layout.version + 1, wanted=tuple(wanted), out=out))
+        target_lengths[chain_id if chain_id in shrunk else shrunk[0]] += 1
+    removed = tuple(n for n in layout.removed if n != node)
+    return AdminDecision(
+        next_layout=replace(
+            layout,
+            version=layout.version + 1,
+            target_lengths=tuple(target_lengths),
+            removed=removed,
+        )
+    )
 
 
-def _begin_move(layout: Layout, first: Layout, value: Any) -> Answer:
-    if refused := _wrong(layout, value):
-        return Answer(refused=refused)
+def _begin_move(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any) -> AdminDecision:
+    if error := _validate_slot_range(layout, value):
+        return AdminDecision(error=error)
     low, high, target = value
-    move = layout.move
-    if move is not None:
-        is_ours = move.target == target and low <= move.first and move.end <= high + 1
-        return Answer(done=True, value=_route(move)) if is_ours else Answer()
-    slots = [slot for slot in range(low, high + 1) if layout.owner(slot) != target]
+    migration = layout.migration
+    if migration is not None:
+        is_requested = (
+            migration.target == target
+            and low <= migration.first_slot
+            and migration.end_slot <= high + 1
+        )
+        return (
+            AdminDecision(done=True, value=_describe_migration(migration))
+            if is_requested
+            else AdminDecision()
+        )
+    slots = [slot for slot in range(low, high + 1) if layout.slot_owner(slot) != target]
     if not slots:
-        return Answer(done=True, value=[])
+        return AdminDecision(done=True, value=[])
     start = end = slots[0]
-    while end <= high and layout.owner(end) == layout.owner(start):
+    while end <= high and layout.slot_owner(end) == layout.slot_owner(start):
         end += 1
-    begun = layout.moving(start, end, target)
-    return Answer(next=begun, value=_route(begun.move))
+    next_layout = layout.with_migration_started(start, end, target)
+    return AdminDecision(next_layout=next_layout, value=_describe_migration(next_layout.migration))
 
 
-def _route(move: Move | None) -> list[int]:
+def _describe_migration(migration: SlotMigration | None) -> list[int]:
     """From which slot to which, from which chain to which."""
-    assert move is not None
-    return [move.first, move.end - 1, move.source, move.target]
+    assert migration is not None
+    return [migration.first_slot, migration.end_slot - 1, migration.source, migration.target]
 
 
-def _move_range(layout: Layout, first: Layout, value: Any) -> Answer:
-    reply = _begin_move(layout, first, value)
-    return Answer() if layout.move is not None and not reply.refused else reply
+def _move_range(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any) -> AdminDecision:
+    decision = _begin_move(layout, initial_layout, value)
+    return AdminDecision() if layout.migration is not None and not decision.error else decision
 
 
-def _wrong(layout: Layout, value: Any) -> str:
+def _validate_slot_range(layout: ClusterLayout, value: Any) -> str:
     try:
         low, high, target = value
-        is_right = 0 <= low <= high < SLOTS and 0 <= target < len(layout.chains)
+        is_valid = 0 <= low <= high < NUM_SLOTS and 0 <= target < len(layout.chains)
     except (TypeError, ValueError):
-        is_right = False
-    slots = f"slots 0 to {SLOTS - 1}, chains 0 to {len(layout.chains) - 1}"
-    return "" if is_right else f"expected [first slot, last slot, chain], {slots}, got {value!r}"
+        is_valid = False
+    valid_ranges = f"slots 0 to {NUM_SLOTS - 1}, chains 0 to {len(layout.chains) - 1}"
+    return (
+        ""
+        if is_valid
+        else f"expected [first slot, last slot, chain], {valid_ranges}, got {value!r}"
+    )
 
 
-_ANSWERS: dict[str, Callable[[Layout, Layout, Any], Answer]] = {
-    "remove-node": _remove,
-    "add-node": _add,
+_ADMIN_HANDLERS: dict[str, Callable[[ClusterLayout, ClusterLayout, Any], AdminDecision]] = {
+    "remove-node": _remove_node,
+    "add-node": _add_node,
     "begin-move": _begin_move,
     "move-range": _move_range,
 }
-ADMINISTRATION = frozenset(_ANSWERS)
-MOVES = frozenset({"begin-move", "move-range"})  # of which there are none with a lone chain
+CRAQ_ADMIN_OPERATIONS = frozenset(_ADMIN_HANDLERS)
+# of which there are none with a lone chain
+MIGRATION_OPERATIONS = frozenset({"begin-move", "move-range"})
 
 
-class Administrator:
+class CraqAdminClient:
     """A script that asks the managers for a change until it is made. It completes with what the
     manager says of it: at last, or, where that is nothing any more, when it began."""
 
     def __init__(self, managers: Sequence[NodeId]) -> None:
         self._managers = tuple(managers)
-        self._turn = 0
-        self._id = 0
+        self._manager_index = 0
+        self._request_id = 0
 
-    def run(self, op: Op, now: Nanos) -> Generator[Ask | Sleep, Reply | None, Op]:
+    def run(self, op: Op, now: Nanos) -> Generator[SendAndWait | Sleep, ReceivedReply | None, Op]:
         """Ask until the change is made or refused; see harness.client.coroutine."""
-        begun = None
+        started_value = None
         while True:
-            self._id += 1
-            manager = self._managers[self._turn]
-            reply = yield Ask(manager, Administer(self._id, op.f, op.value), WAIT)
-            answer: Administered | None = None if reply is None else reply.message
-            if answer is None or not answer.leads:
-                self._turn = (self._turn + 1) % len(self._managers)
-            elif answer.refused:
-                return fail(op, ["refused", answer.refused])
-            elif answer.done:
-                return ok(op, answer.value or begun or answer.value, node=manager)
-            elif answer.value:
-                begun = answer.value
-            if answer is not None:
-                yield Sleep(PAUSE)
+            self._request_id += 1
+            manager = self._managers[self._manager_index]
+            reply = yield SendAndWait(
+                manager, CraqAdminRequest(self._request_id, op.f, op.value), ADMIN_REPLY_TIMEOUT
+            )
+            response: CraqAdminReply | None = None if reply is None else reply.message
+            if response is None or not response.is_leader:
+                self._manager_index = (self._manager_index + 1) % len(self._managers)
+            elif response.error:
+                return fail(op, ["refused", response.error])
+            elif response.done:
+                return ok(op, response.value or started_value or response.value, node=manager)
+            elif response.value:
+                started_value = response.value
+            if response is not None:
+                yield Sleep(ADMIN_POLL_INTERVAL)
 
 
-class Administrable:
+class CraqAdminRouter:
     """A client that may also administer. It does one thing at a time, so both scripts may use the
     one timer."""
 
-    def __init__(self, core: ClientCore, administrator: Script) -> None:
-        self._core = core
-        self._administrator = administrator
-        self._present = core
+    def __init__(self, client: ClientStateMachine, admin_client: CoroutineClient) -> None:
+        self._client = client
+        self._admin_client = admin_client
+        self._active = client
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """Begin this operation."""
-        self._present = self._administrator if op.f in ADMINISTRATION else self._core
-        return self._present.invoke(op, now)
+        self._active = self._admin_client if op.f in CRAQ_ADMIN_OPERATIONS else self._client
+        return self._active.invoke(op, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
         """A message has come: to the present operation."""
-        is_administrators = isinstance(message, Administered)
-        if is_administrators != (self._present is self._administrator):
+        is_admin_reply = isinstance(message, CraqAdminReply)
+        if is_admin_reply != (self._active is self._admin_client):
             return ()
-        return self._present.receive(source, message, now)
+        return self._active.receive(source, message, now)
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """The timer has fired."""
-        return self._present.timer(name, now)
+        return self._active.on_timer(name, now)

@@ -18,82 +18,102 @@ from collections.abc import Sequence
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist, Send
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.chain import Replica
-from weaklink.systems.craq.message import Copied, Copy, Entry, Hello, Sync, Truncated
-from weaklink.systems.craq.read_path import Reading
+from weaklink.systems.craq.chain_replica import ChainReplica
+from weaklink.systems.craq.message import (
+    CatchUpReply,
+    CatchUpRequest,
+    ChainEntry,
+    LogSyncReply,
+    LogSyncRequest,
+    TruncateRecord,
+)
+from weaklink.systems.craq.read_path import CraqReadPath
 
-CHUNK = 256  # entries a joining node copies at a time
-NEAR = 64  # a spare that lacks no more entries than this is ready to join
+MAX_CATCH_UP_ENTRIES = 256  # entries a joining node copies at a time
+MAX_JOIN_LAG = 64  # a spare that lacks no more entries than this is ready to join
 
 
-class Joining:
+class ReplicaCatchUp:
     """What a node does to get the log it lacks, and to give its neighbours what they lack."""
 
-    def __init__(self, node: Replica, reading: Reading) -> None:
+    def __init__(self, node: ChainReplica, read_path: CraqReadPath) -> None:
         self.node = node
-        self.reading = reading
-        self.target = 0  # while not synced: the seq from which it is
-        self.early: Hello | None = None  # the successor's, while not synced
-        self.ticket = node.life  # of the copy that is asked for
-        self.near_epoch = 0  # a spare: the epoch whose tail it has caught up with
+        self.read_path = read_path
+        self.target_seq = 0  # while not synced: the seq from which it is
+        self.deferred_sync: LogSyncRequest | None = None  # the successor's, while not synced
+        self.request_id = node.incarnation  # of the copy that is asked for
+        self.caught_up_epoch = 0  # a spare: the epoch whose tail it has caught up with
 
     @property
-    def is_ready(self) -> bool:
+    def is_caught_up(self) -> bool:
         """Whether a spare may join, or a node that joins lacks nothing any more."""
         node = self.node
-        return node.synced if node.place.inside else self.near_epoch == node.epoch > 0
+        return node.is_synced if node.position.is_member else self.caught_up_epoch == node.epoch > 0
 
-    def ask(self) -> list[Effect]:
+    def request_missing(self) -> list[Effect]:
         """Ask for what is still missing: where the logs part, or the next stretch."""
         node = self.node
-        if node.place.pred and not node.greeted:
-            return [Send(node.place.pred, Hello(node.epoch, node.life, node.store.stretches()))]
-        return [self._copy_request()] if self._copies else []
+        if node.position.predecessor and not node.has_compared_logs:
+            return [
+                Send(
+                    node.position.predecessor,
+                    LogSyncRequest(node.epoch, node.incarnation, node.store.epoch_ends()),
+                )
+            ]
+        return [self._make_catch_up_request()] if self._needs_state_transfer else []
 
-    def finish(self, now: Nanos) -> list[Effect]:
+    def finish_if_caught_up(self, now: Nanos) -> list[Effect]:
         """A node that joins lacks nothing once it has all up to the target."""
         node = self.node
-        if node.synced or not node.greeted or node.store.last < self.target:
+        if node.is_synced or not node.has_compared_logs or node.store.last_seq < self.target_seq:
             return []
         return self._become_synced(now)
 
     # -- neighbours agree on where their logs part --
 
-    def hello(self, source: NodeId, hello: Hello, now: Nanos) -> list[Effect]:
+    def on_log_sync_request(
+        self, source: NodeId, request: LogSyncRequest, now: Nanos
+    ) -> list[Effect]:
         """The successor starts: it gets what it lacks before anything new. A node that joins may
         still have less than its successor, and answers it later."""
         node = self.node
-        if source != node.place.succ:
+        if source != node.position.successor:
             return []
-        if not node.synced:
-            self.early = hello
+        if not node.is_synced:
+            self.deferred_sync = request
             return []
         assert node.link is not None
         store = node.store
-        base = store.common(hello.stretches)
-        node.link.open(base, now)
-        have = _length(hello.stretches)
-        sync = Sync(node.epoch, hello.life, have, base, store.last)
-        return [Send(source, sync), *node.link.pump(store.log)]
+        common_seq = store.common_prefix_length(request.epoch_ends)
+        node.link.open(common_seq, now)
+        successor_last_seq = _log_length(request.epoch_ends)
+        reply = LogSyncReply(
+            node.epoch, request.incarnation, successor_last_seq, common_seq, store.last_seq
+        )
+        return [Send(source, reply), *node.link.send_backlog(store.log)]
 
-    def sync(self, source: NodeId, sync: Sync, now: Nanos) -> list[Effect]:
+    def on_log_sync_reply(self, source: NodeId, reply: LogSyncReply, now: Nanos) -> list[Effect]:
         """The predecessor's answer. Only a node that joins may have to drop entries; a member's
         are a prefix of its predecessor's."""
         node = self.node
-        if node.greeted or sync.life != node.life or sync.have != node.store.last:
+        if (
+            node.has_compared_logs
+            or reply.incarnation != node.incarnation
+            or reply.successor_last_seq != node.store.last_seq
+        ):
             return []
-        node.greeted, self.target = True, sync.last
-        return [*self._cut_back(sync.base), *self.finish(now)]
+        node.has_compared_logs, self.target_seq = True, reply.last_seq
+        return [*self._truncate_log(reply.common_seq), *self.finish_if_caught_up(now)]
 
-    def _cut_back(self, base: int) -> list[Effect]:
+    def _truncate_log(self, common_seq: int) -> list[Effect]:
         node, store = self.node, self.node.store
-        if base >= store.last:
+        if common_seq >= store.last_seq:
             return []
-        lost = f"{node.me} would lose entries {base + 1} to {store.last}"
-        assert not node.synced and base >= store.committed, lost
-        store.truncate(base)
-        self.reading.begin(base)
-        return [Persist(Truncated(base))]
+        message = f"{node.node_id} would lose entries {common_seq + 1} to {store.last_seq}"
+        assert not node.is_synced and common_seq >= store.committed_seq, message
+        store.truncate(common_seq)
+        self.read_path.reset(common_seq)
+        return [Persist(TruncateRecord(common_seq))]
 
     def _become_synced(self, now: Nanos) -> list[Effect]:
         """A joining node has all that its predecessor had when that stopped sending to another, or
@@ -101,67 +121,91 @@ class Joining:
         and answered by this very node, before it lost its log: so nothing is fresh enough before
         it knows all of it to be committed."""
         node = self.node
-        node.synced = True
-        self.reading.begin(node.store.last)
-        effects = [*node.ping(now), *node.commit_all(now)]
-        early, self.early = self.early, None
-        return effects + self.hello(node.place.succ, early, now) if early else effects
+        node.is_synced = True
+        self.read_path.reset(node.store.last_seq)
+        effects = [*node.request_lease(now), *node.commit_at_tail(now)]
+        deferred, self.deferred_sync = self.deferred_sync, None
+        return (
+            effects + self.on_log_sync_request(node.position.successor, deferred, now)
+            if deferred
+            else effects
+        )
 
     # -- a spare copies from the tail; a joining head from its successor --
 
     @property
-    def _copies(self) -> bool:
+    def _needs_state_transfer(self) -> bool:
         """Whether this node gets its log by copying: outside, or at the head while it joins."""
         node = self.node
-        return bool(node.epoch and not node.place.pred and not node.synced)
+        return bool(node.epoch and not node.position.predecessor and not node.is_synced)
 
-    def _copy_request(self) -> Effect:
-        node, place = self.node, self.node.place
-        source = place.succ if place.inside else place.tail
-        return Send(source, Copy(node.epoch, self.ticket, node.store.stretches()))
+    def _make_catch_up_request(self) -> Effect:
+        node, position = self.node, self.node.position
+        source = position.successor if position.is_member else position.tail
+        return Send(source, CatchUpRequest(node.epoch, self.request_id, node.store.epoch_ends()))
 
-    def copy(self, source: NodeId, copy: Copy, now: Nanos) -> list[Effect]:
+    def on_catch_up_request(
+        self, source: NodeId, request: CatchUpRequest, now: Nanos
+    ) -> list[Effect]:
         """Send the next stretch: at the tail, of what is committed; at the successor of a head that
         joins, of everything. Its log grows no more before that head orders something."""
-        node, store, place = self.node, self.node.store, self.node.place
-        is_head = source == place.pred == place.config.joining and source == place.head
-        if is_head and node.synced:
-            end = store.last
-        elif place.is_tail and node.is_serving(now):
-            end = store.committed
+        node, store, position = self.node, self.node.store, self.node.position
+        is_joining_head = (
+            source == position.predecessor == position.config.joining and source == position.head
+        )
+        if is_joining_head and node.is_synced:
+            end_seq = store.last_seq
+        elif position.is_tail and node.is_serving(now):
+            end_seq = store.committed_seq
         else:
             return []
-        base = store.common(copy.stretches)
-        entries = self._carried(store.log[base : min(base + CHUNK, end)])
-        return [Send(source, Copied(node.epoch, copy.ticket, base, entries, end, store.committed))]
+        common_seq = store.common_prefix_length(request.epoch_ends)
+        entries = self._select_entries(
+            store.log[common_seq : min(common_seq + MAX_CATCH_UP_ENTRIES, end_seq)]
+        )
+        return [
+            Send(
+                source,
+                CatchUpReply(
+                    node.epoch,
+                    request.request_id,
+                    common_seq,
+                    entries,
+                    end_seq,
+                    store.committed_seq,
+                ),
+            )
+        ]
 
-    def _carried(self, entries: Sequence[Entry]) -> tuple[Entry, ...]:
+    def _select_entries(self, entries: Sequence[ChainEntry]) -> tuple[ChainEntry, ...]:
         """What a copy carries: the latest clean versions, and all dirty ones."""
         return tuple(entries)
 
-    def copied(self, source: NodeId, copied: Copied, now: Nanos) -> list[Effect]:
+    def on_catch_up_reply(self, source: NodeId, reply: CatchUpReply, now: Nanos) -> list[Effect]:
         """Take what comes; a second answer about the log as it was before counts for nothing."""
         node, store = self.node, self.node.store
-        if not self._copies or copied.ticket != self.ticket:
+        if not self._needs_state_transfer or reply.request_id != self.request_id:
             return []
-        effects = self._cut_back(copied.base)
-        store.extend(copied.entries)
-        store.commit(min(copied.committed, store.last))
-        if copied.entries:
-            effects += node.persist(copied.entries, now)
+        effects = self._truncate_log(reply.common_seq)
+        store.extend(reply.entries)
+        store.commit(min(reply.committed_seq, store.last_seq))
+        if reply.entries:
+            effects += node.persist(reply.entries, now)
         if effects:
-            self.ticket += 1
-        if node.place.inside:
-            is_all = store.last >= copied.last
-            return effects + (self._become_synced(now) if is_all else [self._copy_request()])
-        if copied.last - store.last > NEAR:
-            return [*effects, self._copy_request()]
-        if self.near_epoch != node.epoch:
-            self.near_epoch = node.epoch
-            effects += node.ping(now)
+            self.request_id += 1
+        if node.position.is_member:
+            is_complete = store.last_seq >= reply.last_seq
+            return effects + (
+                self._become_synced(now) if is_complete else [self._make_catch_up_request()]
+            )
+        if reply.last_seq - store.last_seq > MAX_JOIN_LAG:
+            return [*effects, self._make_catch_up_request()]
+        if self.caught_up_epoch != node.epoch:
+            self.caught_up_epoch = node.epoch
+            effects += node.request_lease(now)
         return effects
 
 
-def _length(stretches: Sequence[tuple[int, int]]) -> int:
+def _log_length(epoch_ends: Sequence[tuple[int, int]]) -> int:
     """The length of the log that these describe."""
-    return stretches[-1][1] if stretches else 0
+    return epoch_ends[-1][1] if epoch_ends else 0

@@ -23,58 +23,78 @@ from itertools import combinations
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Note, Persist, Send, SetTimer
+from weaklink.harness.contracts.state_machine import Effect, Persist, ReportState, Send, SetTimer
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.administration import Answer, answer
-from weaklink.systems.craq.cluster_config import TAIL, Config, Layout, Times, joined
-from weaklink.systems.craq.message import Administer, Administered, Grant, Ping
+from weaklink.systems.craq.administration import AdminDecision, decide_admin_request
+from weaklink.systems.craq.cluster_config import (
+    TAIL,
+    ChainConfig,
+    ClusterLayout,
+    CraqTimeouts,
+    insert_node,
+)
+from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest, LeaseGrant, LeaseRequest
 
-TICK: Nanos = 50 * MS
-BOOT: Nanos = 3 * SECOND  # how long nodes that start for the first time may take to be heard
+TICK_INTERVAL: Nanos = 50 * MS
+# how long nodes that start for the first time may take to be heard
+STARTUP_GRACE_PERIOD: Nanos = 3 * SECOND
 
 
-class Manager:
+class ChainManager:
     """The core of a manager that is alone, and keeps the layout on its own disk. It begins with
-    `first`; `nodes` are all, spares too."""
+    `initial_layout`; `nodes` are all, spares too."""
 
-    boot: Nanos = BOOT
-    join: str = TAIL  # where in its chain
+    startup_grace_period: Nanos = STARTUP_GRACE_PERIOD
+    join_position: str = TAIL  # where in its chain
 
-    def __init__(self, me: NodeId, nodes: Sequence[NodeId], first: Layout, times: Times) -> None:
-        self.me = me
+    def __init__(
+        self,
+        node_id: NodeId,
+        nodes: Sequence[NodeId],
+        initial_layout: ClusterLayout,
+        timeouts: CraqTimeouts,
+    ) -> None:
+        self.node_id = node_id
         self.nodes = tuple(nodes)
-        self.first = first
-        self.times = times
-        self.layout = Layout()
-        self.granted: dict[NodeId, Nanos] = {}  # when its lease was last renewed
-        self.well: dict[NodeId, Nanos] = {}  # when it was last known to hear us and be heard
-        self.pings: dict[NodeId, Ping] = {}  # the last of each
-        self.leaving: frozenset[NodeId] = frozenset()  # not renewed, to be left out
-        self.ticked: Nanos = 0
+        self.initial_layout = initial_layout
+        self.timeouts = timeouts
+        self.layout = ClusterLayout()
+        self.last_granted_at: dict[NodeId, Nanos] = {}  # when its lease was last renewed
+        # when it was last known to hear us and be heard
+        self.last_healthy_at: dict[NodeId, Nanos] = {}
+        self.lease_requests: dict[NodeId, LeaseRequest] = {}  # the last of each
+        self.evicting: frozenset[NodeId] = frozenset()  # not renewed, to be left out
+        self.last_tick_at: Nanos = 0
 
-    def start(self, stored: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+    def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
         """Go on with the last layout."""
-        self.ticked = now
-        self.granted = dict.fromkeys(self.nodes, now)
-        self.well = dict.fromkeys(self.nodes, now)
-        if stored:
-            self.layout = stored[-1]
-            return [*self._news(), SetTimer("tick", TICK)]
-        self.well = dict.fromkeys(self.nodes, now + self.boot)
-        return [*self.change(self.first, now), SetTimer("tick", TICK)]
+        self.last_tick_at = now
+        self.last_granted_at = dict.fromkeys(self.nodes, now)
+        self.last_healthy_at = dict.fromkeys(self.nodes, now)
+        if records:
+            self.layout = records[-1]
+            return [*self._announce(), SetTimer("tick", TICK_INTERVAL)]
+        self.last_healthy_at = dict.fromkeys(self.nodes, now + self.startup_grace_period)
+        return [*self.publish_layout(self.initial_layout, now), SetTimer("tick", TICK_INTERVAL)]
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Pings, and what an administrator asks for."""
-        if isinstance(message, Ping):
-            return self._ping(source, message, now)
-        return self._asked(source, message, now) if isinstance(message, Administer) else ()
+        if isinstance(message, LeaseRequest):
+            return self._on_lease_request(source, message, now)
+        return (
+            self._on_admin_request(source, message, now)
+            if isinstance(message, CraqAdminRequest)
+            else ()
+        )
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Look whether the chain has to change."""
-        late, self.ticked = now - self.ticked > self.times.detect, now
-        if late:  # it was this manager that stood still: nobody could be heard
-            self.well = {node: max(at, now) for node, at in self.well.items()}
-        return [SetTimer("tick", TICK), *self._review(now)]
+        was_paused, self.last_tick_at = now - self.last_tick_at > self.timeouts.failure_timeout, now
+        if was_paused:  # it was this manager that stood still: nobody could be heard
+            self.last_healthy_at = {
+                node: max(healthy_at, now) for node, healthy_at in self.last_healthy_at.items()
+            }
+        return [SetTimer("tick", TICK_INTERVAL), *self._reconfigure(now)]
 
     def dump(self) -> None:
         """A manager holds no replica."""
@@ -82,134 +102,161 @@ class Manager:
 
     # -- leases --
 
-    def _ping(self, node: NodeId, ping: Ping, now: Nanos) -> list[Effect]:
-        self.pings[node] = ping
-        if ping.sent - ping.answered < self.times.detect:
-            self.well[node] = now
-        effects = [*self._settled(node, ping, now), *self._moved(ping, now)]
-        lease = self.lease_for(node, now)
+    def _on_lease_request(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
+        self.lease_requests[node] = request
+        if request.sent_at - request.last_acked_at < self.timeouts.failure_timeout:
+            self.last_healthy_at[node] = now
+        effects = [
+            *self._maybe_finish_join(node, request, now),
+            *self._maybe_finish_migration(request, now),
+        ]
+        lease = self.lease_duration_for(node, now)
         if lease:
-            self.granted[node] = now
-        return [*effects, Send(node, Grant(self.layout, ping.life, ping.sent, lease))]
+            self.last_granted_at[node] = now
+        return [
+            *effects,
+            Send(node, LeaseGrant(self.layout, request.incarnation, request.sent_at, lease)),
+        ]
 
-    def lease_for(self, node: NodeId, now: Nanos) -> Nanos:
+    def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
         """The lease that a node may have now, from when it asked; 0 for none."""
-        is_inside = self.layout.number_with(node) is not None
-        return self.times.lease if is_inside and node not in self.leaving else 0
+        is_member = self.layout.chain_id_for_node(node) is not None
+        return self.timeouts.lease if is_member and node not in self.evicting else 0
 
-    def _settled(self, node: NodeId, ping: Ping, now: Nanos) -> list[Effect]:
+    def _maybe_finish_join(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
         """The joining node lacks nothing any more."""
-        if not ping.ready:
+        if not request.is_caught_up:
             return []
-        for number, config in enumerate(self.layout.chains):
-            if node == config.joining and ping.epoch == config.epoch:
-                return self.change(self.layout.settled(number), now)
+        for chain_id, config in enumerate(self.layout.chains):
+            if node == config.joining and request.epoch == config.epoch:
+                return self.publish_layout(self.layout.with_join_finished(chain_id), now)
         return []
 
-    def _moved(self, ping: Ping, now: Nanos) -> list[Effect]:
+    def _maybe_finish_migration(self, request: LeaseRequest, now: Nanos) -> list[Effect]:
         """The target of the move that is under way has taken all."""
-        move = self.layout.move
-        if move is None or ping.moved != move.number:
+        migration = self.layout.migration
+        if migration is None or request.finished_migration != migration.id:
             return []
-        return self.change(self.layout.moved(), now)
+        return self.publish_layout(self.layout.with_migration_finished(), now)
 
     # -- administration --
 
-    def _asked(self, source: NodeId, request: Administer, now: Nanos) -> list[Effect]:
+    def _on_admin_request(
+        self, source: NodeId, request: CraqAdminRequest, now: Nanos
+    ) -> list[Effect]:
         """Do what an administrator asks for, one step at a time, and say how far it is."""
         if request.f.endswith("-node") and request.value not in self.nodes:
-            reply = Answer(refused=f"there is no node {request.value}")
+            decision = AdminDecision(error=f"there is no node {request.value}")
         else:
-            reply = answer(self.layout, self.first, request.f, request.value)
-        effects = self.change(reply.next, now) if reply.next else []
-        answered = Administered(request.id, True, reply.done, reply.refused, reply.value)
-        return [*effects, Send(source, answered)]
+            decision = decide_admin_request(
+                self.layout, self.initial_layout, request.f, request.value
+            )
+        effects = self.publish_layout(decision.next_layout, now) if decision.next_layout else []
+        reply = CraqAdminReply(request.id, True, decision.done, decision.error, decision.value)
+        return [*effects, Send(source, reply)]
 
     # -- layouts --
 
-    def _review(self, now: Nanos) -> list[Effect]:
+    def _reconfigure(self, now: Nanos) -> list[Effect]:
         """Fence who is lost, then leave them out; let spares in where nobody is lost. One change at
         a time."""
         layout = self.layout
-        stays = [self._stay(config, now) for config in layout.chains]
-        self.leaving = frozenset(
+        survivors_by_chain = [self._select_survivors(config, now) for config in layout.chains]
+        self.evicting = frozenset(
             node
-            for config, stay in zip(layout.chains, stays, strict=True)
-            for node in config.chain
-            if node not in stay
+            for config, survivors in zip(layout.chains, survivors_by_chain, strict=True)
+            for node in config.nodes
+            if node not in survivors
         )
-        for number, stay in enumerate(stays):
-            if next_ := self._next(number, stay, now):
-                return self.change(next_, now)
+        for chain_id, survivors in enumerate(survivors_by_chain):
+            if next_layout := self._next_layout(chain_id, survivors, now):
+                return self.publish_layout(next_layout, now)
         return []
 
-    def _next(self, number: int, stay: tuple[NodeId, ...], now: Nanos) -> Layout | None:
+    def _next_layout(
+        self, chain_id: int, survivors: tuple[NodeId, ...], now: Nanos
+    ) -> ClusterLayout | None:
         """The next layout for what a chain needs now, if it is time for it."""
-        config = self.layout.chains[number]
-        if stay == config.chain:
-            return self._admit(number, now)
-        lost = self.leaving.intersection(config.chain)
-        if any(now < self.granted[node] + self.times.fence for node in lost):
+        config = self.layout.chains[chain_id]
+        if survivors == config.nodes:
+            return self._admit_spare(chain_id, now)
+        evicted = self.evicting.intersection(config.nodes)
+        if any(
+            now < self.last_granted_at[node] + self.timeouts.lease_expiry_wait for node in evicted
+        ):
             return None
-        return self.layout.changed(number, stay, config.joining if config.joining in stay else "")
+        return self.layout.with_new_epoch(
+            chain_id, survivors, config.joining if config.joining in survivors else ""
+        )
 
-    def _stay(self, config: Config, now: Nanos) -> tuple[NodeId, ...]:
+    def _select_survivors(self, config: ChainConfig, now: Nanos) -> tuple[NodeId, ...]:
         """Who of a chain may stay: the largest set, in chain order, that all hear one another and
         one of whom lacks nothing. Without those that an administrator has taken out, unless no
         other can go on. The whole chain where there is no such set."""
-        well = tuple(node for node in config.chain if self._is_well(node, now))
-        staying = tuple(node for node in well if node not in self.layout.out)
-        return self._largest(staying, config) or self._largest(well, config) or config.chain
+        healthy = tuple(node for node in config.nodes if self._is_healthy(node, now))
+        staying = tuple(node for node in healthy if node not in self.layout.removed)
+        return (
+            self._largest_connected_subset(staying, config)
+            or self._largest_connected_subset(healthy, config)
+            or config.nodes
+        )
 
-    def _largest(self, nodes: Sequence[NodeId], config: Config) -> tuple[NodeId, ...]:
+    def _largest_connected_subset(
+        self, nodes: Sequence[NodeId], config: ChainConfig
+    ) -> tuple[NodeId, ...]:
         for size in range(len(nodes), 0, -1):
-            for some in combinations(nodes, size):
-                if some != (config.joining,) and self._all_hear(some):
-                    return some
+            for subset in combinations(nodes, size):
+                if subset != (config.joining,) and self._are_fully_connected(subset):
+                    return subset
         return ()
 
-    def _is_well(self, node: NodeId, now: Nanos) -> bool:
-        return now - self.well[node] < self.times.detect
+    def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
+        return now - self.last_healthy_at[node] < self.timeouts.failure_timeout
 
-    def _all_hear(self, nodes: Sequence[NodeId]) -> bool:
+    def _are_fully_connected(self, nodes: Sequence[NodeId]) -> bool:
         """Whether each of these hears all others, by what they last said."""
         for node in nodes:
-            ping = self.pings.get(node)
-            if ping and any(o != node and o in self.pings and o not in ping.hears for o in nodes):
+            request = self.lease_requests.get(node)
+            if request and any(
+                peer != node and peer in self.lease_requests and peer not in request.reachable_peers
+                for peer in nodes
+            ):
                 return False
         return True
 
-    def _admit(self, number: int, now: Nanos) -> Layout | None:
+    def _admit_spare(self, chain_id: int, now: Nanos) -> ClusterLayout | None:
         """A spare that has caught up with a chain that is short joins it; one at a time."""
-        config = self.layout.chains[number]
-        if config.joining or not self.layout.is_short(number):
+        config = self.layout.chains[chain_id]
+        if config.joining or not self.layout.is_under_replicated(chain_id):
             return None
         for node in self.nodes:
-            ping = self.pings.get(node)
-            if ping is None or not ping.ready or ping.epoch != config.epoch:
+            request = self.lease_requests.get(node)
+            if request is None or not request.is_caught_up or request.epoch != config.epoch:
                 continue
-            is_called = self.layout.place_of(node, self.nodes) == number
-            if node in config.chain or not is_called:
+            is_assigned = self.layout.assigned_chain_id(node, self.nodes) == chain_id
+            if node in config.nodes or not is_assigned:
                 continue
-            if self._is_well(node, now) and self._all_hear((*config.chain, node)):
-                return self.layout.changed(number, joined(config.chain, node, self.join), node)
+            if self._is_healthy(node, now) and self._are_fully_connected((*config.nodes, node)):
+                return self.layout.with_new_epoch(
+                    chain_id, insert_node(config.nodes, node, self.join_position), node
+                )
         return None
 
-    def change(self, layout: Layout, now: Nanos) -> list[Effect]:
+    def publish_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:
         """The next layout: written down, then told to all."""
-        self._begin(layout)
-        return [Persist(layout), *self._news()]
+        self._adopt_layout(layout)
+        return [Persist(layout), *self._announce()]
 
-    def _begin(self, layout: Layout) -> None:
+    def _adopt_layout(self, layout: ClusterLayout) -> None:
         self.layout = layout
-        self.leaving = self.leaving.intersection(layout.members())
+        self.evicting = self.evicting.intersection(layout.members())
 
-    def _news(self, role: str = "manager") -> list[Effect]:
+    def _announce(self, role: str = "manager") -> list[Effect]:
         """For the harness, and, as a manager, for all nodes."""
         version = self.layout.version
-        members = [node for node in self.nodes if node not in self.layout.out]  # spares, too
-        effects: list[Effect] = [Note("role", {"role": role, "epoch": version})]
+        members = [node for node in self.nodes if node not in self.layout.removed]  # spares, too
+        effects: list[Effect] = [ReportState("role", {"role": role, "epoch": version})]
         if role == "manager":
-            effects.append(Note("members", {"members": members, "epoch": version}))
-            effects += [Send(node, Grant(self.layout)) for node in self.nodes]
+            effects.append(ReportState("members", {"members": members, "epoch": version}))
+            effects += [Send(node, LeaseGrant(self.layout)) for node in self.nodes]
         return effects

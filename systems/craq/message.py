@@ -13,12 +13,12 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.cluster_config import Layout
+from weaklink.systems.craq.cluster_config import ClusterLayout
 
-ELSEWHERE = -1  # no version
+KEY_MIGRATED = -1  # no version
 
 
-class Write(Struct, frozen=True, gc=False, array_like=True):
+class VersionedWrite(Struct, frozen=True, gc=False, array_like=True):
     """`key` gets `value` as its `version`."""
 
     key: Any
@@ -29,79 +29,79 @@ class Write(Struct, frozen=True, gc=False, array_like=True):
 BEGIN, PREPARE, COMMIT, ABORT = "begin", "prepare", "commit", "abort"
 
 
-class Stage(Struct, frozen=True, gc=False, array_like=True):
+class TxnPhase(Struct, frozen=True, gc=False, array_like=True):
     """What an entry is in a transaction over several chains, which its client and id name.
 
-    The chain `home` decides on it. There it begins, with all its `parts`, of which each is for the
+    The chain `coordinator` decides on it. There it begins, with all its `micro_ops`, of which each is for the
     chain of that place in `chains`, and ends (COMMIT or ABORT) with the same `chains`. In the
     others it is prepared, and ends likewise.
     """
 
-    what: str
-    home: int
+    kind: str
+    coordinator: int
     chains: tuple[int, ...] = ()
-    parts: tuple[Any, ...] = ()
+    micro_ops: tuple[Any, ...] = ()
 
     @property
     def is_open(self) -> bool:
         """Whether nothing is decided yet: the entry's keys are locked, and its writes are not to be
         answered with, nor the older versions either."""
-        return self.what in (BEGIN, PREPARE)
+        return self.kind in (BEGIN, PREPARE)
 
 
-class Done(Struct, frozen=True, gc=False, array_like=True):
-    """The last request of a client that a chain has done, and what the client `is_told`, if it is
+class CompletedRequest(Struct, frozen=True, gc=False, array_like=True):
+    """The last request of a client that a chain has done, and what the client `has_reply`, if it is
     this chain that tells it."""
 
     client: str
     id: int
-    is_told: bool
+    has_reply: bool
     value: Any = None
     version: int = 0
     error: str = ""
 
 
-class Handover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """These slots are this chain's no more, and the target of the move of this `number` may take
+class SlotHandover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """These slots are this chain's no more, and the target of the move of this `migration_id` may take
     them."""
 
-    number: int
-    first: int
-    end: int
+    migration_id: int
+    first_slot: int
+    end_slot: int
 
 
-class Takeover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+class SlotTakeover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """A part of what the source had, from 1: its entry writes the keys as they were there, and
-    these requests count as done. With the `last` part the slots are this chain's."""
+    these requests count as done. With the `is_last` part the slots are this chain's."""
 
-    number: int
-    first: int
-    end: int
-    part: int
-    last: bool
-    done: tuple[Done, ...]
+    migration_id: int
+    first_slot: int
+    end_slot: int
+    chunk_number: int
+    is_last: bool
+    completed_requests: tuple[CompletedRequest, ...]
 
 
-class Entry(Struct, frozen=True, gc=False, array_like=True):
+class ChainEntry(Struct, frozen=True, gc=False, array_like=True):
     """One update, in the order the head gave it (`seq`, from 1, in `epoch`).
 
     Its `writes` take effect together; of no key is there more than one. (`client`, `id`) name the
     request, so the log is also the table of requests already done: `value`, `version` and `error`
     are what the client is told. Where `error` is not "" the update was refused, and writes nothing.
-    Of an entry without a `client` nobody is told, nor of one with a `stage`, except of its end at
-    home. With a `move` it is the chain's part in a move of slots; see systems.craq.moving.
+    Of an entry without a `client` nobody is told, nor of one with a `txn_phase`, except of its end at
+    home. With a `migration` it is the chain's part in a move of slots; see systems.craq.moving.
     """
 
     seq: int
     epoch: int
     client: str
     id: int
-    writes: tuple[Write, ...]
+    writes: tuple[VersionedWrite, ...]
     value: Any = None
     version: int = 0
     error: str = ""
-    stage: Stage | None = None
-    move: Handover | Takeover | None = None
+    txn_phase: TxnPhase | None = None
+    migration: SlotHandover | SlotTakeover | None = None
 
 
 # Clients and nodes
@@ -129,11 +129,11 @@ class Reply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     version: int = 0
 
 
-class Moved(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+class Redirect(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """wrong-epoch: nothing was done; ask again under this layout."""
 
     id: int
-    layout: Layout
+    layout: ClusterLayout
 
 
 class NotReady(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
@@ -146,7 +146,7 @@ class NotReady(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 # Administration
 
 
-class Administer(Struct, frozen=True, tag=str.lower, array_like=True):
+class CraqAdminRequest(Struct, frozen=True, tag=str.lower, array_like=True):
     """An administrator to a manager: see that it is so; see systems.craq.administration."""
 
     id: int
@@ -154,13 +154,13 @@ class Administer(Struct, frozen=True, tag=str.lower, array_like=True):
     value: Any
 
 
-class Administered(Struct, frozen=True, tag=str.lower, array_like=True):
+class CraqAdminReply(Struct, frozen=True, tag=str.lower, array_like=True):
     """The answer: whether this manager leads, and if so, whether it is so, or why it cannot be."""
 
     id: int
-    leads: bool
+    is_leader: bool
     done: bool = False
-    refused: str = ""
+    error: str = ""
     value: Any = None
 
 
@@ -171,40 +171,40 @@ class Update(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """Down the chain: the next entries. With none it only asks for an Ack."""
 
     epoch: int
-    entries: tuple[Entry, ...]
+    entries: tuple[ChainEntry, ...]
 
 
 class Ack(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Up the chain: all up to `committed` is at the tail; I have all up to `have`, and if `again`
+    """Up the chain: all up to `committed_seq` is at the tail; I have all up to `last_seq`, and if `has_gap`
     is set I lack what comes next."""
 
     epoch: int
-    committed: int
-    have: int
-    again: bool = False
+    committed_seq: int
+    last_seq: int
+    has_gap: bool = False
 
 
-class Hello(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Up the chain, at the start of an epoch or incarnation: what is my log? `stretches` are
+class LogSyncRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """Up the chain, at the start of an epoch or incarnation: what is my log? `epoch_ends` are
     (epoch, last seq of that epoch), oldest first."""
 
     epoch: int
-    life: int
-    stretches: tuple[tuple[int, int], ...]
+    incarnation: int
+    epoch_ends: tuple[tuple[int, int], ...]
 
 
-class Sync(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The answer to Hello: your log (of length `have`) is mine up to `base`; mine ends at `last`.
-    What follows `base` comes next, before anything new."""
+class LogSyncReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The answer to Hello: your log (of length `successor_last_seq`) is mine up to `common_seq`; mine ends at `last_seq`.
+    What follows `common_seq` comes next, before anything new."""
 
     epoch: int
-    life: int
-    have: int
-    base: int
-    last: int
+    incarnation: int
+    successor_last_seq: int
+    common_seq: int
+    last_seq: int
 
 
-class Query(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+class VersionQuery(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """To the tail: which version of this key is committed? For the read (client, id)."""
 
     epoch: int
@@ -213,7 +213,7 @@ class Query(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     key: Any
 
 
-class Version(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+class VersionReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """The tail's answer to a Query; ELSEWHERE where the key is another chain's by now."""
 
     epoch: int
@@ -225,33 +225,33 @@ class Version(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 # Between the heads of chains. All of it says what is committed in a log, so it needs no epoch.
 
 
-class Prepare(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """To the head of the chain `to`: take part in the transaction (client, id) of the chain `home`,
+class TxnPrepare(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """To the head of the chain `target_chain`: take part in the transaction (client, id) of the chain `coordinator`,
     with these parts."""
 
-    to: int
+    target_chain: int
     client: str
     id: int
-    home: int
-    parts: tuple[Any, ...]
+    coordinator: int
+    micro_ops: tuple[Any, ...]
 
 
-class Vote(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The answer, to the head of the home: it is prepared in `chain`, where its parts were `told`
+class TxnVote(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The answer, to the head of the home: it is prepared in `participant`, where its parts were `results`
     this; or it cannot be, for the reason `error`."""
 
-    to: int
+    target_chain: int
     client: str
     id: int
-    chain: int
+    participant: int
     error: str = ""
-    told: Any = None
+    results: Any = None
 
 
-class Decided(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """To the head of the chain `to`: the transaction is to be committed, or aborted for `error`."""
+class TxnDecision(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """To the head of the chain `target_chain`: the transaction is to be committed, or aborted for `error`."""
 
-    to: int
+    target_chain: int
     client: str
     id: int
     error: str = ""
@@ -260,129 +260,129 @@ class Decided(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 # Slots that move from chain to chain
 
 
-class Deliver(Struct, frozen=True, tag=str.lower, array_like=True):
+class MigrationChunk(Struct, frozen=True, tag=str.lower, array_like=True):
     """The source's head to the target's: a part of what was handed over."""
 
-    version: int
-    takeover: Takeover
-    writes: tuple[Write, ...]
+    layout_version: int
+    takeover: SlotTakeover
+    writes: tuple[VersionedWrite, ...]
 
 
-class Delivered(Struct, frozen=True, tag=str.lower, array_like=True):
+class MigrationAck(Struct, frozen=True, tag=str.lower, array_like=True):
     """The answer: so many parts are in the target's log."""
 
-    version: int
-    number: int
-    parts: int
+    layout_version: int
+    migration_id: int
+    chunks_received: int
 
 
 # Joining
 
 
-class Copy(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+class CatchUpRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """From a node outside the chain to the tail, or from a head that joins to its successor: send
-    me what I lack. `ticket` is another one each time the log has changed."""
+    me what I lack. `request_id` is another one each time the log has changed."""
 
     epoch: int
-    ticket: int
-    stretches: tuple[tuple[int, int], ...]
+    request_id: int
+    epoch_ends: tuple[tuple[int, int], ...]
 
 
-class Copied(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The answer to the Copy of this ticket: entries after `base`, up to where your log is mine.
-    All of mine that you are to have ends at `last`, and is committed up to `committed`: to a node
+class CatchUpReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The answer to the Copy of this ticket: entries after `common_seq`, up to where your log is mine.
+    All of mine that you are to have ends at `last_seq`, and is committed up to `committed_seq`: to a node
     outside only what is committed is sent, to a head that joins what is dirty, too."""
 
     epoch: int
-    ticket: int
-    base: int
-    entries: tuple[Entry, ...]
-    last: int
-    committed: int
+    request_id: int
+    common_seq: int
+    entries: tuple[ChainEntry, ...]
+    last_seq: int
+    committed_seq: int
 
 
 # Leases and liveness
 
 
-class Ping(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """To the manager: renew my lease. `sent` is on my clock, of incarnation `life`; `answered` is
-    the `sent` of the last ping that was answered; `hears` are the nodes heard of late; `ready`:
-    I am outside and have caught up with the tail, or am joining and now lack nothing; `moved`: my
+class LeaseRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """To the manager: renew my lease. `sent_at` is on my clock, of incarnation `incarnation`; `last_acked_at` is
+    the `sent_at` of the last ping that was answered; `reachable_peers` are the nodes heard of late; `is_caught_up`:
+    I am outside and have caught up with the tail, or am joining and now lack nothing; `finished_migration`: my
     chain has taken over all of the move of this number."""
 
     epoch: int
-    life: int
-    sent: Nanos
-    answered: Nanos
-    hears: tuple[NodeId, ...]
-    ready: bool
-    moved: int = 0
+    incarnation: int
+    sent_at: Nanos
+    last_acked_at: Nanos
+    reachable_peers: tuple[NodeId, ...]
+    is_caught_up: bool
+    finished_migration: int = 0
 
 
-class Grant(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """From the manager: the layout, and a lease of `lease` ns (0: none) that counts from the
-    `sent` of the ping it answers. As news nobody asked for, `life` is 0."""
+class LeaseGrant(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """From the manager: the layout, and a lease of `duration` ns (0: none) that counts from the
+    `requested_at` of the ping it answers. As news nobody asked for, `incarnation` is 0."""
 
-    layout: Layout
-    life: int = 0
-    sent: Nanos = 0
-    lease: Nanos = 0
+    layout: ClusterLayout
+    incarnation: int = 0
+    requested_at: Nanos = 0
+    duration: Nanos = 0
 
 
-class Beat(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+class PeerHeartbeat(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """From node to node, also of other chains: I am here, and follow this version."""
 
-    version: int
+    layout_version: int
 
 
-Message = (
+CraqMessage = (
     Request
     | Reply
-    | Moved
+    | Redirect
     | NotReady
-    | Administer
-    | Administered
+    | CraqAdminRequest
+    | CraqAdminReply
     | Update
     | Ack
-    | Hello
-    | Sync
-    | Query
-    | Version
-    | Prepare
-    | Vote
-    | Decided
-    | Copy
-    | Copied
-    | Deliver
-    | Delivered
-    | Ping
-    | Grant
-    | Beat
+    | LogSyncRequest
+    | LogSyncReply
+    | VersionQuery
+    | VersionReply
+    | TxnPrepare
+    | TxnVote
+    | TxnDecision
+    | CatchUpRequest
+    | CatchUpReply
+    | MigrationChunk
+    | MigrationAck
+    | LeaseRequest
+    | LeaseGrant
+    | PeerHeartbeat
 )
 
 
 # Written down
 
 
-class Appended(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Entries at the end of the log; all up to `committed` was known to be committed."""
+class AppendRecord(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """Entries at the end of the log; all up to `committed_seq` was known to be committed."""
 
-    entries: tuple[Entry, ...]
-    committed: int
-
-
-class Truncated(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The log was cut back to `last` (a node that joins again drops what was never committed)."""
-
-    last: int
+    entries: tuple[ChainEntry, ...]
+    committed_seq: int
 
 
-class Followed(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+class TruncateRecord(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
+    """The log was cut back to `last_seq` (a node that joins again drops what was never committed)."""
+
+    last_seq: int
+
+
+class LayoutVersionRecord(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
     """The node follows this version; an older one it never will again. Its log is that of this
     chain: it drops one of another chain's."""
 
-    version: int
-    chain: int
+    layout_version: int
+    chain_id: int
 
 
-Record = Appended | Truncated | Followed | Layout
+CraqRecord = AppendRecord | TruncateRecord | LayoutVersionRecord | ClusterLayout

@@ -40,277 +40,320 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Note, Persist, Send, SetTimer
-from weaklink.harness.history.node_state import Dump, NodeId
-from weaklink.systems.craq.catch_up import Joining
-from weaklink.systems.craq.chain import Replica
-from weaklink.systems.craq.cluster_config import NOWHERE, Config, Layout, Place, Times
+from weaklink.harness.contracts.state_machine import Effect, Persist, ReportState, Send, SetTimer
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.systems.craq.catch_up import ReplicaCatchUp
+from weaklink.systems.craq.chain_replica import ChainReplica
+from weaklink.systems.craq.cluster_config import (
+    NO_CHAIN,
+    ChainConfig,
+    ChainPosition,
+    ClusterLayout,
+    CraqTimeouts,
+)
 from weaklink.systems.craq.message import (
     Ack,
-    Appended,
-    Beat,
-    Copied,
-    Copy,
-    Entry,
-    Followed,
-    Grant,
-    Hello,
-    Moved,
+    AppendRecord,
+    CatchUpReply,
+    CatchUpRequest,
+    ChainEntry,
+    LayoutVersionRecord,
+    LeaseGrant,
+    LeaseRequest,
+    LogSyncReply,
+    LogSyncRequest,
     NotReady,
-    Ping,
-    Query,
+    PeerHeartbeat,
+    Redirect,
     Request,
-    Sync,
-    Truncated,
+    TruncateRecord,
     Update,
-    Version,
+    VersionQuery,
+    VersionReply,
 )
-from weaklink.systems.craq.operation import TXN
-from weaklink.systems.craq.read_path import Freshness, Reading, Tolerance
-from weaklink.systems.craq.shard_migration import DELIVERIES, Moving
-from weaklink.systems.craq.two_phase_commit import ACROSS, Across
+from weaklink.systems.craq.read_path import CraqReadPath, StalenessBound, StalenessTracker
+from weaklink.systems.craq.shard_migration import MIGRATION_MESSAGES, SlotMigrator
+from weaklink.systems.craq.two_phase_commit import TXN_MESSAGES, TwoPhaseCommit
+from weaklink.systems.craq.update_evaluation import TXN
 
-REFETCH: Nanos = 20 * MS  # at least so long between two pings out of turn
+MIN_REFRESH_INTERVAL: Nanos = 20 * MS  # at least so long between two pings out of turn
 
 
-class Node(Replica):
+class CraqNode(ChainReplica):
     """The core of one replica; see the module for its states."""
 
-    freshness_type: type[Freshness] = Freshness
-    moving_type: type[Moving] = Moving
-    reading_type: type[Reading] = Reading
-    joining_type: type[Joining] = Joining
-    across_type: type[Across] = Across
+    staleness_type: type[StalenessTracker] = StalenessTracker
+    migration_type: type[SlotMigrator] = SlotMigrator
+    read_path_type: type[CraqReadPath] = CraqReadPath
+    catch_up_type: type[ReplicaCatchUp] = ReplicaCatchUp
+    two_phase_commit_type: type[TwoPhaseCommit] = TwoPhaseCommit
 
     def __init__(
         self,
-        me: NodeId,
-        members: Sequence[NodeId],
+        node_id: NodeId,
+        all_nodes: Sequence[NodeId],
         managers: Sequence[NodeId],
-        times: Times,
+        timeouts: CraqTimeouts,
         rng: Random,
         *,
         apportioned: bool = True,
-        tolerance: Tolerance | None = None,
+        staleness_bound: StalenessBound | None = None,
     ) -> None:
-        super().__init__(me, times, rng)
-        self.members = tuple(members)
-        self.others = tuple(m for m in members if m != me)
+        super().__init__(node_id, timeouts, rng)
+        self.all_nodes = tuple(all_nodes)
+        self.peers = tuple(node for node in all_nodes if node != node_id)
         self.managers = tuple(managers)
-        self.floor = 0  # the highest version ever followed
-        self.heard: dict[NodeId, Nanos] = {}
-        self.pinged = self.answered = 0
-        freshness = self.freshness_type(tolerance, times.drift) if tolerance else None
-        self.moving = self.moving_type(self)
-        self.reading = self.reading_type(self, self.moving, freshness, apportioned=apportioned)
-        self.joining = self.joining_type(self, self.reading)
-        self.across = self.across_type(self, self.moving)
+        self.min_layout_version = 0  # the highest version ever followed
+        self.last_heard_at: dict[NodeId, Nanos] = {}
+        self.last_lease_request_at = self.last_acked_at = 0
+        staleness = (
+            self.staleness_type(staleness_bound, timeouts.drift) if staleness_bound else None
+        )
+        self.migrator = self.migration_type(self)
+        self.read_path = self.read_path_type(
+            self, self.migrator, staleness, apportioned=apportioned
+        )
+        self.catch_up = self.catch_up_type(self, self.read_path)
+        self.two_phase_commit = self.two_phase_commit_type(self, self.migrator)
         self._handlers: dict[type, Callable[[NodeId, Any, Nanos], list[Effect]]] = {
-            Update: self._update,
-            Ack: self._ack,
-            Query: self.reading.query,
-            Version: self.reading.version,
-            Hello: self.joining.hello,
-            Sync: self.joining.sync,
-            Copy: self.joining.copy,
-            Copied: self.joining.copied,
+            Update: self._on_update,
+            Ack: self._on_ack,
+            VersionQuery: self.read_path.on_version_query,
+            VersionReply: self.read_path.on_version_reply,
+            LogSyncRequest: self.catch_up.on_log_sync_request,
+            LogSyncReply: self.catch_up.on_log_sync_reply,
+            CatchUpRequest: self.catch_up.on_catch_up_request,
+            CatchUpReply: self.catch_up.on_catch_up_reply,
         }
 
     # -- the core's contract --
 
-    def start(self, stored: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+    def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
         """Read the log back; who is in the chain, only the manager can say."""
-        log: list[Entry] = []
-        committed = 0
-        for record in stored:
-            if type(record) is Appended:
+        log: list[ChainEntry] = []
+        committed_seq = 0
+        for record in records:
+            if type(record) is AppendRecord:
                 log.extend(record.entries)
-                committed = max(committed, record.committed)
-            elif type(record) is Truncated:
-                del log[record.last :]
-                committed = min(committed, record.last)
+                committed_seq = max(committed_seq, record.committed_seq)
+            elif type(record) is TruncateRecord:
+                del log[record.last_seq :]
+                committed_seq = min(committed_seq, record.last_seq)
             else:
-                self.floor = record.version
-                if record.chain != self.log_of:
-                    self._turn_to(record.chain)
-                    log, committed = [], 0
-        self.store.restore(log, committed)
-        self.reading.begin(self.store.last)
-        self.heard = dict.fromkeys(self.others, now)
-        self.answered = now - 1  # not yet; but a ping sent now may be
-        return self.timer("tick", now)
+                self.min_layout_version = record.layout_version
+                if record.chain_id != self.log_chain_id:
+                    self._switch_chain(record.chain_id)
+                    log, committed_seq = [], 0
+        self.store.restore(log, committed_seq)
+        self.read_path.reset(self.store.last_seq)
+        self.last_heard_at = dict.fromkeys(self.peers, now)
+        self.last_acked_at = now - 1  # not yet; but a ping sent now may be
+        return self.on_timer("tick", now)
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Dispatch on the message's type, after its epoch."""
         kind = type(message)
         if kind is Request:
-            return self._request(message, now)
-        if kind is Grant:
-            return self._grant(message, now)
-        self.heard[source] = now
-        if kind is Beat:
-            return self._refetch(now) if message.version > self.layout.version else ()
-        if kind in ACROSS:
-            return self.across.receive(message, now)
-        if kind in DELIVERIES:
-            if message.version > self.layout.version:
-                return self._refetch(now)
-            return self.moving.receive(source, message, now)
+            return self._on_request(message, now)
+        if kind is LeaseGrant:
+            return self._on_lease_grant(message, now)
+        self.last_heard_at[source] = now
+        if kind is PeerHeartbeat:
+            return self._refresh_layout(now) if message.layout_version > self.layout.version else ()
+        if kind in TXN_MESSAGES:
+            return self.two_phase_commit.receive(message, now)
+        if kind in MIGRATION_MESSAGES:
+            if message.layout_version > self.layout.version:
+                return self._refresh_layout(now)
+            return self.migrator.receive(source, message, now)
         if message.epoch == self.epoch:
             return self._handlers[kind](source, message, now)
-        return self._refetch(now) if message.epoch > self.epoch else ()
+        return self._refresh_layout(now) if message.epoch > self.epoch else ()
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """Every `ping`: renew the lease, and see that nothing is stuck."""
-        beat = Beat(self.layout.version)
+        heartbeat = PeerHeartbeat(self.layout.version)
         effects: list[Effect] = [
-            SetTimer("tick", self.times.ping),
-            *self.ping(now),
-            *(Send(other, beat) for other in self.others),
-            *self.joining.ask(),
+            SetTimer("tick", self.timeouts.heartbeat),
+            *self.request_lease(now),
+            *(Send(peer, heartbeat) for peer in self.peers),
+            *self.catch_up.request_missing(),
         ]
         if self.link is not None:
-            effects += self.link.tick(self.store.log, self.store.committed, now)
-        if self.store.pending and self.leads:
-            effects += self.across.tick(now)
-        return effects + self.moving.go_on(now) if self.layout.move else effects
+            effects += self.link.tick(self.store.log, self.store.committed_seq, now)
+        if self.store.open_txns and self.is_active_head:
+            effects += self.two_phase_commit.tick(now)
+        return effects + self.migrator.advance(now) if self.layout.migration else effects
 
-    def dump(self) -> Dump:
+    def dump(self) -> NodeState:
         """The committed log and state; to be the same as that of others in its chain."""
-        number = self.place.number
-        return replace(self.store.dump(), group=f"{self.me}" if number == NOWHERE else f"{number}")
+        chain_id = self.position.chain_id
+        return replace(
+            self.store.dump(), group=f"{self.node_id}" if chain_id == NO_CHAIN else f"{chain_id}"
+        )
 
     # -- a client's request --
 
-    def _request(self, request: Request, now: Nanos) -> list[Effect]:
-        if request.f == "read" and self.reading.is_fresh(request, now):
-            return [self.reading.answer_clean(request)]
+    def _on_request(self, request: Request, now: Nanos) -> list[Effect]:
+        if request.f == "read" and self.read_path.can_read_locally(request, now):
+            return [self.read_path.reply_with_clean_version(request)]
         if request.epoch != self.epoch or not self.epoch:
-            return self._other_epoch(request, now)
+            return self._on_epoch_mismatch(request, now)
         if request.f == "read":
-            return self.reading.read(request, now)
-        return self._write(request, now)
+            return self.read_path.on_read(request, now)
+        return self._on_write(request, now)
 
-    def _other_epoch(self, request: Request, now: Nanos) -> list[Effect]:
+    def _on_epoch_mismatch(self, request: Request, now: Nanos) -> list[Effect]:
         """Tell the client what is known here; ask the manager if the client knows more."""
         if not self.layout.version:
             return [Send(request.client, NotReady(request.id, 0))]
-        effects = self._refetch(now) if request.epoch > self.layout.version else []
-        return [*effects, Send(request.client, Moved(request.id, self.layout))]
+        effects = self._refresh_layout(now) if request.epoch > self.layout.version else []
+        return [*effects, Send(request.client, Redirect(request.id, self.layout))]
 
-    def _write(self, request: Request, now: Nanos) -> list[Effect]:
+    def _on_write(self, request: Request, now: Nanos) -> list[Effect]:
         """At the head: give a new request its place in the log."""
-        if not self.place.is_head:
-            return [Send(self.place.head, request)]
-        if not self.synced:
+        if not self.position.is_head:
+            return [Send(self.position.head, request)]
+        if not self.is_synced:
             return [Send(request.client, NotReady(request.id, self.epoch))]
-        done = self.store.done.get(request.client)
-        if done is not None and request.id <= done.id:
-            return self._again(request, done)
-        if self.is_sharded and not self.moving.may_write(request):
-            return [self.moving.elsewhere(request)]
-        if self.store.locks and self.across.blocks(request):
-            self.across.hold(request)
+        last_request = self.store.last_requests.get(request.client)
+        if last_request is not None and request.id <= last_request.id:
+            return self._on_duplicate_request(request, last_request)
+        if self.is_sharded and not self.migrator.can_accept_write(request):
+            return [self.migrator.redirect(request)]
+        if self.store.locks and self.two_phase_commit.is_blocked(request):
+            self.two_phase_commit.defer(request)
             return []
         if request.f == TXN:
-            chains = self.across.chains_of(request.value)
-            if any(chain != self.place.number for chain in chains):
-                return self.across.begin(request, chains, now)
-        return self.add(self._entry(request), now)
+            chains = self.two_phase_commit.chain_ids_for(request.value)
+            if any(chain != self.position.chain_id for chain in chains):
+                return self.two_phase_commit.begin(request, chains, now)
+        return self.append_entry(self._request_to_entry(request), now)
 
-    def _again(self, request: Request, done: Entry) -> list[Effect]:
+    def _on_duplicate_request(self, request: Request, last_request: ChainEntry) -> list[Effect]:
         """A request that is in the log already: its first answer, if there is one. Else the tail
         will give it."""
-        if request.id == done.id and done.seq <= self.store.committed and self._is_told(done):
-            return [self._reply(done)]
+        if (
+            request.id == last_request.id
+            and last_request.seq <= self.store.committed_seq
+            and self._needs_reply(last_request)
+        ):
+            return [self._make_reply(last_request)]
         return []
 
     # -- what the chain does brings more to do --
 
-    def _update(self, source: NodeId, update: Update, now: Nanos) -> list[Effect]:
+    def _on_update(self, source: NodeId, update: Update, now: Nanos) -> list[Effect]:
         """Updates also bring a node that joins what it lacked."""
-        effects = super()._update(source, update, now)
-        return effects if self.synced else effects + self.joining.finish(now)
+        effects = super()._on_update(source, update, now)
+        return effects if self.is_synced else effects + self.catch_up.finish_if_caught_up(now)
 
-    def persist(self, entries: tuple[Entry, ...], now: Nanos) -> list[Effect]:
+    def persist(self, entries: tuple[ChainEntry, ...], now: Nanos) -> list[Effect]:
         """Write entries down; the read modes want to know when they came."""
-        self.reading.came(entries, now)
+        self.read_path.record_arrival(entries, now)
         return super().persist(entries, now)
 
-    def _after_commit(self, fresh: Sequence[Entry], now: Nanos) -> list[Effect]:
+    def _after_commit(self, committed: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
         """The head tells other chains of their transactions, a move goes on, and the tail answers
         questions that waited."""
         effects: list[Effect] = []
-        if not self.place.pred:
-            for entry in fresh:
-                if entry.stage is not None:
-                    effects += self.across.committed(entry, entry.stage, now)
-        if self.layout.move:
-            effects += self.moving.go_on(now)
-        return effects + self.reading.answer_asked(now) if self.reading.asked else effects
+        if not self.position.predecessor:
+            for entry in committed:
+                if entry.txn_phase is not None:
+                    effects += self.two_phase_commit.on_phase_committed(entry, entry.txn_phase, now)
+        if self.layout.migration:
+            effects += self.migrator.advance(now)
+        return (
+            effects + self.read_path.answer_deferred_queries(now)
+            if self.read_path.deferred_queries
+            else effects
+        )
 
     # -- the manager: leases and configurations --
 
-    def ping(self, now: Nanos) -> list[Effect]:
+    def request_lease(self, now: Nanos) -> list[Effect]:
         """To all managers: the one that leads will answer."""
-        self.pinged = now
-        since = now - self.times.detect
-        hears = tuple(other for other, at in self.heard.items() if at > since)
-        ready, moved = self.joining.is_ready, self.moving.has_moved()
-        ping = Ping(self.epoch, self.life, now, self.answered, hears, ready, moved)
-        return [Send(manager, ping) for manager in self.managers]
+        self.last_lease_request_at = now
+        cutoff = now - self.timeouts.failure_timeout
+        reachable = tuple(
+            peer for peer, heard_at in self.last_heard_at.items() if heard_at > cutoff
+        )
+        is_caught_up, finished_migration = (
+            self.catch_up.is_caught_up,
+            self.migrator.finished_migration_id(),
+        )
+        request = LeaseRequest(
+            self.epoch,
+            self.incarnation,
+            now,
+            self.last_acked_at,
+            reachable,
+            is_caught_up,
+            finished_migration,
+        )
+        return [Send(manager, request) for manager in self.managers]
 
-    def _refetch(self, now: Nanos) -> list[Effect]:
+    def _refresh_layout(self, now: Nanos) -> list[Effect]:
         """Somebody knows a newer epoch: ask the manager, not too often."""
-        return self.ping(now) if now - self.pinged >= REFETCH else []
+        return (
+            self.request_lease(now)
+            if now - self.last_lease_request_at >= MIN_REFRESH_INTERVAL
+            else []
+        )
 
-    def _grant(self, grant: Grant, now: Nanos) -> list[Effect]:
+    def _on_lease_grant(self, grant: LeaseGrant, now: Nanos) -> list[Effect]:
         """A lease counts from when it was asked for, not from when it came."""
-        effects = self._learn(grant.layout, now)
-        if grant.life == self.life and grant.sent > self.answered:
-            self.answered = grant.sent
-            if grant.lease and grant.layout.version == self.layout.version:
-                self.lease_until = max(self.lease_until, grant.sent + grant.lease)
-                effects += self.commit_all(now)
+        effects = self._adopt_layout(grant.layout, now)
+        if grant.incarnation == self.incarnation and grant.requested_at > self.last_acked_at:
+            self.last_acked_at = grant.requested_at
+            if grant.duration and grant.layout.version == self.layout.version:
+                self.lease_expiry = max(self.lease_expiry, grant.requested_at + grant.duration)
+                effects += self.commit_at_tail(now)
         return effects
 
-    def _learn(self, layout: Layout, now: Nanos) -> list[Effect]:
+    def _adopt_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:
         """Take up a newer layout."""
-        if layout.version <= self.layout.version or layout.version < self.floor:
+        if layout.version <= self.layout.version or layout.version < self.min_layout_version:
             return []
-        self.floor, self.layout = layout.version, layout
-        place = Place(self.me, layout, self.members)
-        if place.number != NOWHERE:
-            self._turn_to(place.number)
-        effects: list[Effect] = [Persist(Followed(layout.version, self.log_of))]
-        if place.epoch != self.epoch:
-            effects += self._follow(place.config, now)
-        self.place = place
-        return effects + self.moving.go_on(now) if layout.move else effects
+        self.min_layout_version, self.layout = layout.version, layout
+        position = ChainPosition(self.node_id, layout, self.all_nodes)
+        if position.chain_id != NO_CHAIN:
+            self._switch_chain(position.chain_id)
+        effects: list[Effect] = [Persist(LayoutVersionRecord(layout.version, self.log_chain_id))]
+        if position.epoch != self.epoch:
+            effects += self._enter_epoch(position.config, now)
+        self.position = position
+        return effects + self.migrator.advance(now) if layout.migration else effects
 
-    def _turn_to(self, number: int) -> None:
+    def _switch_chain(self, chain_id: int) -> None:
         """The log is to be this chain's: one of another's has nothing in common with it."""
-        if number != self.log_of:
-            self.log_of = number
+        if chain_id != self.log_chain_id:
+            self.log_chain_id = chain_id
             self.store.truncate(0)
-            self.joining.ticket += 1
-            self.reading.begin(0)
+            self.catch_up.request_id += 1
+            self.read_path.reset(0)
 
-    def _follow(self, config: Config, now: Nanos) -> list[Effect]:
+    def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
         """Take up a new epoch of this node's chain, or that of another chain."""
         self.epoch = config.epoch
-        place = self.place = Place(self.me, self.layout, self.members)
-        self.synced = place.inside and config.joining != self.me
-        self.greeted = False
-        self.joining.early = None
-        self.link = self.link_type(place.succ, self.epoch) if place.succ else None
+        position = self.position = ChainPosition(self.node_id, self.layout, self.all_nodes)
+        self.is_synced = position.is_member and config.joining != self.node_id
+        self.has_compared_logs = False
+        self.catch_up.deferred_sync = None
+        self.link = self.link_type(position.successor, self.epoch) if position.successor else None
         # Reads that wait for the old tail's answer, and updates of locked keys, are asked again.
-        waiting = [*self.reading.give_back(), *self.across.give_back()]
-        effects: list[Effect] = [
-            Note("role", {"role": place.role, "epoch": self.layout.version, "group": place.number}),
-            *(Send(r.client, Moved(r.id, self.layout)) for r in waiting),
-            *self.joining.ask(),
+        waiting = [
+            *self.read_path.take_pending_reads(),
+            *self.two_phase_commit.take_blocked_requests(),
         ]
-        if config.joining == self.me:
-            effects.append(Note("state", {"state": "joining"}))
-        return effects + self.commit_all(now)
+        effects: list[Effect] = [
+            ReportState(
+                "role",
+                {"role": position.role, "epoch": self.layout.version, "group": position.chain_id},
+            ),
+            *(Send(r.client, Redirect(r.id, self.layout)) for r in waiting),
+            *self.catch_up.request_missing(),
+        ]
+        if config.joining == self.node_id:
+            effects.append(ReportState("state", {"state": "joining"}))
+        return effects + self.commit_at_tail(now)

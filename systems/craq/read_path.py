@@ -4,7 +4,7 @@
     it is dirty               ask the tail which version is committed, and answer that
     it may be elsewhere       ask the tail whether its slot has moved to another chain
 
-That is strong reading. In the other read modes (`Freshness`) a replica may answer from its own
+That is strong reading. In the other read modes (`StalenessTracker`) a replica may answer from its own
 store although it is behind. What a replica knows, it knows of its log as a whole. While it is a
 member of the chain under a lease, whatever is committed has passed it. So a key that is clean here
 is the newest there is, now or (without a lease) as of when the lease ended; and one that is dirty
@@ -23,16 +23,24 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import Effect, Send
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.chain import Replica
-from weaklink.systems.craq.message import ELSEWHERE, Entry, NotReady, Query, Reply, Request, Version
-from weaklink.systems.craq.shard_migration import Moving
-from weaklink.systems.craq.store import Cell
+from weaklink.systems.craq.chain_replica import ChainReplica
+from weaklink.systems.craq.message import (
+    KEY_MIGRATED,
+    ChainEntry,
+    NotReady,
+    Reply,
+    Request,
+    VersionQuery,
+    VersionReply,
+)
+from weaklink.systems.craq.shard_migration import SlotMigrator
+from weaklink.systems.craq.versioned_store import KeyVersions
 
 NEVER: Nanos = -(1 << 62)
 STRONG, EVENTUAL, BOUNDED = ("strong", "eventual", "bounded")
 
 
-class Tolerance(Struct, frozen=True):
+class StalenessBound(Struct, frozen=True):
     """What a read may be behind: `time` ns, and `versions` of its key, of those committed when it
     began. What is None is no bound; with neither, reads are eventual."""
 
@@ -40,7 +48,7 @@ class Tolerance(Struct, frozen=True):
     versions: int | None = None
 
 
-class Freshness:
+class StalenessTracker:
     """When entries came that are not committed yet, and whether a clean value is fresh enough.
 
     A replica never answers with an older version than before: neither than one of which the tail
@@ -48,202 +56,219 @@ class Freshness:
     knew to be committed. It does not know how far that was, so all of its log has to be first.
     """
 
-    def __init__(self, tolerance: Tolerance, drift: float) -> None:
-        self.is_bounded = tolerance != Tolerance()
-        self._versions = tolerance.versions
-        self._time = None if tolerance.time is None else round(tolerance.time / (1 + drift))
-        self._resumed = 0
-        self._told: dict[Any, int] = {}  # key -> a version, not clean here, that was answered
-        self._came: deque[tuple[int, Nanos]] = deque()  # (seq, when), oldest first
+    def __init__(self, bound: StalenessBound, drift: float) -> None:
+        self.is_bounded = bound != StalenessBound()
+        self._max_versions = bound.versions
+        self._max_age = None if bound.time is None else round(bound.time / (1 + drift))
+        self._resume_seq = 0
+        # key -> a version, not clean here, that was answered
+        self._served_versions: dict[Any, int] = {}
+        self._arrivals: deque[tuple[int, Nanos]] = deque()  # (seq, when), oldest first
 
-    def begin(self, last: int) -> None:
+    def reset(self, last_seq: int) -> None:
         """The log ends here, and nothing is known of when its entries came."""
-        self._resumed = last
-        self._told.clear()
-        self._came.clear()
+        self._resume_seq = last_seq
+        self._served_versions.clear()
+        self._arrivals.clear()
 
-    def answered(self, key: Any, version: int) -> None:
+    def record_served(self, key: Any, version: int) -> None:
         """This version was answered, and is not clean here."""
-        self._told[key] = version
+        self._served_versions[key] = version
 
-    def is_back(self, key: Any, cell: Cell | None) -> bool:
+    def would_regress(self, key: Any, versions: KeyVersions | None) -> bool:
         """Whether the clean version is older than what was answered before."""
-        version = self._told.get(key)
+        version = self._served_versions.get(key)
         if version is None:
             return False
-        if cell is not None and cell.version >= version:
-            del self._told[key]
+        if versions is not None and versions.version >= version:
+            del self._served_versions[key]
             return False
         return True
 
-    def came(self, last: int, committed: int, now: Nanos) -> None:
-        """Entries up to the seq `last` have come; at NEVER, if they may have been committed before
+    def record_arrival(self, last_seq: int, committed_seq: int, now: Nanos) -> None:
+        """Entries up to the seq `last_seq` have come; at NEVER, if they may have been committed before
         that elsewhere."""
-        self._came.append((last, now))
-        self._forget(committed)
+        self._arrivals.append((last_seq, now))
+        self._drop_committed(committed_seq)
 
-    def allows(self, cell: Cell | None, committed: int, known_until: Nanos, now: Nanos) -> bool:
+    def is_within_bound(
+        self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
+    ) -> bool:
         """Whether the clean version may be answered. `known_until`: whatever was committed before
         then has passed this node."""
-        if committed < self._resumed:
+        if committed_seq < self._resume_seq:
             return False
-        if self._versions is not None:
-            behind = cell.latest - cell.version if cell else 0
-            if known_until < now or behind > self._versions:
+        if self._max_versions is not None:
+            versions_behind = versions.latest_version - versions.version if versions else 0
+            if known_until < now or versions_behind > self._max_versions:
                 return False
-        if self._time is None:
+        if self._max_age is None:
             return True
-        since = known_until
-        if cell and cell.dirty:
-            self._forget(committed)
-            since = min(since, min((at for _, at in self._came), default=NEVER))
-        return now - since < self._time
+        fresh_at = known_until
+        if versions and versions.dirty:
+            self._drop_committed(committed_seq)
+            fresh_at = min(
+                fresh_at, min((arrived_at for _, arrived_at in self._arrivals), default=NEVER)
+            )
+        return now - fresh_at < self._max_age
 
-    def _forget(self, committed: int) -> None:
-        while self._came and self._came[0][0] <= committed:
-            self._came.popleft()
+    def _drop_committed(self, committed_seq: int) -> None:
+        while self._arrivals and self._arrivals[0][0] <= committed_seq:
+            self._arrivals.popleft()
 
 
-class Reading:
-    """How a node answers reads. `freshness` is None where all are strong; with `apportioned` False
+class CraqReadPath:
+    """How a node answers reads. `staleness` is None where all are strong; with `apportioned` False
     (plain chain replication) only the tail answers."""
 
     def __init__(
-        self, node: Replica, moving: Moving, freshness: Freshness | None, *, apportioned: bool
+        self,
+        node: ChainReplica,
+        migrator: SlotMigrator,
+        staleness: StalenessTracker | None,
+        *,
+        apportioned: bool,
     ) -> None:
         self.node = node
-        self.moving = moving
-        self.freshness = freshness
+        self.migrator = migrator
+        self.staleness = staleness
         self.apportioned = apportioned
-        self.waiting: dict[str, Request] = {}  # client -> its read that asked the tail
-        self.asked: dict[tuple[NodeId, str], Query] = {}  # the tail: of keys that are not decided
+        self.pending_reads: dict[str, Request] = {}  # client -> its read that asked the tail
+        # the tail: of keys that are not decided
+        self.deferred_queries: dict[tuple[NodeId, str], VersionQuery] = {}
 
     # -- what the replica has to remember of its log --
 
-    def begin(self, last: int) -> None:
-        """The log ends at `last` now, and nothing is known of when its entries came."""
-        if self.freshness:
-            self.freshness.begin(last)
+    def reset(self, last_seq: int) -> None:
+        """The log ends at `last_seq` now, and nothing is known of when its entries came."""
+        if self.staleness:
+            self.staleness.reset(last_seq)
 
-    def came(self, entries: Sequence[Entry], now: Nanos) -> None:
+    def record_arrival(self, entries: Sequence[ChainEntry], now: Nanos) -> None:
         """These entries have come, and are the last of the log."""
-        if self.freshness:
+        if self.staleness:
             node = self.node
-            is_late = not node.synced or any(entry.stage is not None for entry in entries)
-            self.freshness.came(node.store.last, node.store.committed, NEVER if is_late else now)
+            may_be_committed = not node.is_synced or any(
+                entry.txn_phase is not None for entry in entries
+            )
+            self.staleness.record_arrival(
+                node.store.last_seq, node.store.committed_seq, NEVER if may_be_committed else now
+            )
 
     # -- a client's read --
 
-    def is_fresh(self, request: Request, now: Nanos) -> bool:
+    def can_read_locally(self, request: Request, now: Nanos) -> bool:
         """Whether the read mode lets this node answer from its own store. It may have missed newer
         epochs; of one that the client has missed the client is told first. A spare, whose log may
         be shorter than it was, has nothing to say."""
-        node, freshness = self.node, self.freshness
-        if freshness is None or not node.synced or request.epoch < node.epoch:
+        node, staleness = self.node, self.staleness
+        if staleness is None or not node.is_synced or request.epoch < node.epoch:
             return False
-        if node.place.number != node.layout.number_of(request.key):
+        if node.position.chain_id != node.layout.chain_id_for_key(request.key):
             return False
-        if node.is_sharded and not self.moving.is_settled_here(request.key):
+        if node.is_sharded and not self.migrator.owns_key_committed(request.key):
             return False
-        if request.key in node.store.locks and freshness.is_bounded:
+        if request.key in node.store.locks and staleness.is_bounded:
             return False
-        cell = node.store.cells.get(request.key)
-        if freshness.is_back(request.key, cell):
+        versions = node.store.versions_by_key.get(request.key)
+        if staleness.would_regress(request.key, versions):
             return False
-        known_until = min(now, node.lease_until) if node.lease_until else NEVER
-        return freshness.allows(cell, node.store.committed, known_until, now)
+        known_until = min(now, node.lease_expiry) if node.lease_expiry else NEVER
+        return staleness.is_within_bound(versions, node.store.committed_seq, known_until, now)
 
-    def answer_clean(self, request: Request) -> Send:
+    def reply_with_clean_version(self, request: Request) -> Send:
         """Answer with the newest version that is known here to be committed."""
-        cell = self.node.store.cell(request.key)
-        return self._answer(request, cell.value, cell.version)
+        versions = self.node.store.versions_for(request.key)
+        return self._make_reply(request, versions.value, versions.version)
 
-    def read(self, request: Request, now: Nanos) -> list[Effect]:
+    def on_read(self, request: Request, now: Nanos) -> list[Effect]:
         """Answer with the newest version there is, or ask the tail which one that is."""
-        node, place = self.node, self.node.place
-        if not self.apportioned and not place.is_tail:
-            return [Send(place.tail, request)]
+        node, position = self.node, self.node.position
+        if not self.apportioned and not position.is_tail:
+            return [Send(position.tail, request)]
         if not node.is_serving(now):
             return [Send(request.client, NotReady(request.id, node.epoch))]
-        if node.is_sharded and not self.moving.is_settled_here(request.key):
-            if self.moving.is_settled(request.key):
-                return [self.moving.elsewhere(request)]
-            return self._ask_tail(request)
-        cell = node.store.cells.get(request.key)
-        if cell is None:
+        if node.is_sharded and not self.migrator.owns_key_committed(request.key):
+            if self.migrator.is_ownership_committed(request.key):
+                return [self.migrator.redirect(request)]
+            return self._query_tail(request)
+        versions = node.store.versions_by_key.get(request.key)
+        if versions is None:
             return [Send(request.client, Reply(request.id, node.epoch))]
-        if not cell.dirty:
-            return [self._answer(request, cell.value, cell.version)]
-        return self._ask_tail(request)
+        if not versions.dirty:
+            return [self._make_reply(request, versions.value, versions.version)]
+        return self._query_tail(request)
 
-    def _answer(self, request: Request, value: Any, version: int) -> Send:
+    def _make_reply(self, request: Request, value: Any, version: int) -> Send:
         return Send(request.client, Reply(request.id, self.node.epoch, "", value, version))
 
     # -- which version is committed? --
 
-    def _ask_tail(self, request: Request) -> list[Effect]:
+    def _query_tail(self, request: Request) -> list[Effect]:
         node = self.node
-        self.waiting[request.client] = request
-        query = Query(node.epoch, request.client, request.id, request.key)
-        if node.place.is_tail:
-            self.asked[node.me, request.client] = query
+        self.pending_reads[request.client] = request
+        query = VersionQuery(node.epoch, request.client, request.id, request.key)
+        if node.position.is_tail:
+            self.deferred_queries[node.node_id, request.client] = query
             return []
-        return [Send(node.place.tail, query)]
+        return [Send(node.position.tail, query)]
 
-    def query(self, source: NodeId, query: Query, now: Nanos) -> list[Effect]:
+    def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
         """At the tail, where a key's committed version is its clean one; it is dirty while a
         transaction over several chains is not decided."""
         node = self.node
-        if not node.place.is_tail or not node.is_serving(now):
+        if not node.position.is_tail or not node.is_serving(now):
             return []
-        cell = node.store.cells.get(query.key)
-        version = cell.version if cell else 0
-        if node.is_sharded and not self.moving.is_here(query.key):
-            version = ELSEWHERE
-        elif cell and cell.dirty:
-            self.asked[source, query.client] = query
+        versions = node.store.versions_by_key.get(query.key)
+        version = versions.version if versions else 0
+        if node.is_sharded and not self.migrator.owns_key(query.key):
+            version = KEY_MIGRATED
+        elif versions and versions.dirty:
+            self.deferred_queries[source, query.client] = query
             return []
-        return [Send(source, Version(node.epoch, query.client, query.id, version))]
+        return [Send(source, VersionReply(node.epoch, query.client, query.id, version))]
 
-    def answer_asked(self, now: Nanos) -> list[Effect]:
+    def answer_deferred_queries(self, now: Nanos) -> list[Effect]:
         """Something was committed: the tail answers the questions that waited for it."""
-        asked, self.asked = self.asked, {}
+        deferred, self.deferred_queries = self.deferred_queries, {}
         effects: list[Effect] = []
-        for (source, client), query in asked.items():
-            if source != self.node.me:
-                effects += self.query(source, query, now)
-            elif request := self.waiting.pop(client, None):
-                effects += self.read(request, now)
+        for (source, client), query in deferred.items():
+            if source != self.node.node_id:
+                effects += self.on_version_query(source, query, now)
+            elif request := self.pending_reads.pop(client, None):
+                effects += self.on_read(request, now)
         return effects
 
-    def version(self, source: NodeId, version: Version, now: Nanos) -> list[Effect]:
+    def on_version_reply(self, source: NodeId, reply: VersionReply, now: Nanos) -> list[Effect]:
         """The tail has said: answer that version, or a newer one that is clean by now.
 
         The newer one was committed after the tail answered and before now, hence while the read was
         open; so neither needs a lease here.
         """
-        request = self.waiting.get(version.client)
-        if request is None or request.id != version.id:
+        request = self.pending_reads.get(reply.client)
+        if request is None or request.id != reply.id:
             return []
-        del self.waiting[version.client]
-        if version.version == ELSEWHERE:
-            return [self.moving.elsewhere(request)]
+        del self.pending_reads[reply.client]
+        if reply.version == KEY_MIGRATED:
+            return [self.migrator.redirect(request)]
         store = self.node.store
-        cell = store.cell(request.key)
-        if cell.version >= version.version:
-            return [self._answer(request, cell.value, cell.version)]
-        if store.slots and version.version not in cell.dirty:
-            return [self.moving.elsewhere(request)]  # the slot has gone from here since
-        if self.freshness:
-            self.freshness.answered(request.key, version.version)
-        return [self._answer(request, self._dirty(cell, version.version), version.version)]
+        versions = store.versions_for(request.key)
+        if versions.version >= reply.version:
+            return [self._make_reply(request, versions.value, versions.version)]
+        if store.migrated_slots and reply.version not in versions.dirty:
+            return [self.migrator.redirect(request)]  # the slot has gone from here since
+        if self.staleness:
+            self.staleness.record_served(request.key, reply.version)
+        return [
+            self._make_reply(request, self._dirty_value(versions, reply.version), reply.version)
+        ]
 
-    def _dirty(self, cell: Cell, version: int) -> Any:
+    def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
         """The value of a version that is not clean here."""
-        return cell.dirty[version]
+        return versions.dirty[version]
 
-    def give_back(self) -> list[Request]:
+    def take_pending_reads(self) -> list[Request]:
         """The reads that wait for the tail's answer, which are to be asked again."""
-        waiting, self.waiting = [*self.waiting.values()], {}
-        self.asked.clear()
-        return waiting
+        pending, self.pending_reads = [*self.pending_reads.values()], {}
+        self.deferred_queries.clear()
+        return pending

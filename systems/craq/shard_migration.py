@@ -25,185 +25,213 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import Effect, Send
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.craq.chain import Replica
-from weaklink.systems.craq.cluster_config import Move, first_owner, slot_of
+from weaklink.systems.craq.chain_replica import ChainReplica
+from weaklink.systems.craq.cluster_config import SlotMigration, initial_slot_owner, key_to_slot
 from weaklink.systems.craq.message import (
-    Deliver,
-    Delivered,
-    Entry,
-    Handover,
-    Moved,
+    ChainEntry,
+    MigrationAck,
+    MigrationChunk,
     NotReady,
+    Redirect,
     Request,
-    Takeover,
+    SlotHandover,
+    SlotTakeover,
 )
-from weaklink.systems.craq.operation import keys_of
-from weaklink.systems.craq.store import Handed
+from weaklink.systems.craq.update_evaluation import request_keys
+from weaklink.systems.craq.versioned_store import HandoverState
 
-DELIVERIES = (Deliver, Delivered)
+MIGRATION_MESSAGES = (MigrationChunk, MigrationAck)
 
 
-class Moving:
+class SlotMigrator:
     """What a node does for the move that is under way, and what it knows of the slots' places."""
 
-    size = 32  # keys or requests of a part
+    chunk_size = 32  # keys or requests of a part
 
-    def __init__(self, node: Replica) -> None:
+    def __init__(self, node: ChainReplica) -> None:
         self.node = node
-        self.delivered = (0, 0)  # the number of a move, and how many parts its target has
-        self.reported = 0  # the number of the last move of which the manager was told at once
+        self.acked_progress = (0, 0)  # the number of a move, and how many parts its target has
+        # the number of the last move of which the manager was told at once
+        self.reported_migration = 0
 
     # -- where a key is --
 
-    def is_here(self, key: Any) -> bool:
+    def owns_key(self, key: Any) -> bool:
         """Whether a key is this chain's, by the log as far as it goes."""
-        slot = slot_of(key)
-        moved = self.node.store.slots.get(slot)
-        if moved is not None:
-            return moved.is_here
-        return first_owner(slot, len(self.node.layout.chains)) == self.node.log_of
+        slot = key_to_slot(key)
+        ownership = self.node.store.migrated_slots.get(slot)
+        if ownership is not None:
+            return ownership.is_owned
+        return initial_slot_owner(slot, len(self.node.layout.chains)) == self.node.log_chain_id
 
-    def is_settled(self, key: Any) -> bool:
+    def is_ownership_committed(self, key: Any) -> bool:
         """Whether the entry that says where a key is now is known to be committed."""
-        moved = self.node.store.slots.get(slot_of(key))
-        return moved is None or moved.seq <= self.node.store.committed
+        ownership = self.node.store.migrated_slots.get(key_to_slot(key))
+        return ownership is None or ownership.seq <= self.node.store.committed_seq
 
-    def is_settled_here(self, key: Any) -> bool:
+    def owns_key_committed(self, key: Any) -> bool:
         """Whether a key is this chain's, and that is known to be committed."""
-        return self.is_here(key) and self.is_settled(key)
+        return self.owns_key(key) and self.is_ownership_committed(key)
 
-    def may_take(self, key: Any) -> bool:
+    def can_write_key(self, key: Any) -> bool:
         """At the head: whether a key is this chain's, and not about to go."""
-        move = self.node.layout.move
-        if move is not None and move.source == self.node.place.number:
-            return self.is_here(key) and not move.moves(slot_of(key))
-        return self.is_here(key)
+        migration = self.node.layout.migration
+        if migration is not None and migration.source == self.node.position.chain_id:
+            return self.owns_key(key) and not migration.includes_slot(key_to_slot(key))
+        return self.owns_key(key)
 
-    def may_write(self, request: Request) -> bool:
+    def can_accept_write(self, request: Request) -> bool:
         """At the head: whether its first key is this chain's to write, and so are all others that
         no other chain is asked for."""
-        first, *others = keys_of(request.f, request.key, request.value)
-        number_of, number = self.node.layout.number_of, self.node.place.number
-        here = (key for key in others if number_of(key) == number)
-        return number_of(first) == number and all(map(self.may_take, (first, *here)))
+        first_key, *other_keys = request_keys(request.f, request.key, request.value)
+        chain_id_for_key, chain_id = self.node.layout.chain_id_for_key, self.node.position.chain_id
+        local_keys = (key for key in other_keys if chain_id_for_key(key) == chain_id)
+        return chain_id_for_key(first_key) == chain_id and all(
+            map(self.can_write_key, (first_key, *local_keys))
+        )
 
-    def elsewhere(self, request: Request) -> Send:
+    def redirect(self, request: Request) -> Send:
         """Where the (first) key is now, or that it is nowhere yet."""
         node, client = self.node, request.client
-        key = keys_of(request.f, request.key, request.value)[0]
-        if node.layout.number_of(key) != node.place.number:
-            return Send(client, Moved(request.id, node.layout))
+        key = request_keys(request.f, request.key, request.value)[0]
+        if node.layout.chain_id_for_key(key) != node.position.chain_id:
+            return Send(client, Redirect(request.id, node.layout))
         return Send(client, NotReady(request.id, node.epoch))
 
     # -- the move that is under way --
 
-    def go_on(self, now: Nanos) -> list[Effect]:
+    def advance(self, now: Nanos) -> list[Effect]:
         """What this node has to do for it: once it knows of it, of what is committed, and again
         and again."""
-        move = self.node.layout.move
-        assert move is not None
-        if move.source == self.node.place.number and self.node.leads:
-            return self._hand_over(move, now)
-        if self.has_moved() == move.number != self.reported:
-            self.reported = move.number
-            return self.node.ping(now)
+        migration = self.node.layout.migration
+        assert migration is not None
+        if migration.source == self.node.position.chain_id and self.node.is_active_head:
+            return self._hand_over(migration, now)
+        if self.finished_migration_id() == migration.id != self.reported_migration:
+            self.reported_migration = migration.id
+            return self.node.request_lease(now)
         return []
 
-    def receive(self, source: NodeId, message: Deliver | Delivered, now: Nanos) -> list[Effect]:
+    def receive(
+        self, source: NodeId, message: MigrationChunk | MigrationAck, now: Nanos
+    ) -> list[Effect]:
         """Take a message of the other chain's head: a part, or that one has come."""
-        move = self.node.layout.move
-        if move is None:
+        migration = self.node.layout.migration
+        if migration is None:
             return []
-        if isinstance(message, Deliver):
-            return self._take_over(move, source, message, now)
-        return self._delivered(move, message, now)
+        if isinstance(message, MigrationChunk):
+            return self._on_migration_chunk(migration, source, message, now)
+        return self._on_migration_ack(migration, message, now)
 
-    def has_moved(self) -> int:
+    def finished_migration_id(self) -> int:
         """The number of the present move, if this chain is its target and has taken all."""
-        last = self.last_part()
-        if last is None or last.seq > self.node.store.committed:
+        entry = self.final_takeover_entry()
+        if entry is None or entry.seq > self.node.store.committed_seq:
             return 0
-        assert isinstance(last.move, Takeover)
-        return last.move.number
+        assert isinstance(entry.migration, SlotTakeover)
+        return entry.migration.migration_id
 
-    def last_part(self) -> Entry | None:
+    def final_takeover_entry(self) -> ChainEntry | None:
         """Where this chain is the target of the present move: its last part, once it is in the
         log."""
-        move = self.node.layout.move
-        if move is None or move.target != self.node.log_of:
+        migration = self.node.layout.migration
+        if migration is None or migration.target != self.node.log_chain_id:
             return None
-        entry = self.node.store.taken.get(move.number)
-        part = entry.move if entry else None
-        return entry if isinstance(part, Takeover) and part.last else None
+        entry = self.node.store.takeovers.get(migration.id)
+        takeover = entry.migration if entry else None
+        return entry if isinstance(takeover, SlotTakeover) and takeover.is_last else None
 
     # -- the source's head --
 
-    def _hand_over(self, move: Move, now: Nanos) -> list[Effect]:
+    def _hand_over(self, migration: SlotMigration, now: Nanos) -> list[Effect]:
         """End the slots' part of this log, and deliver it once it is committed: the next part, or
         the last again until the manager knows."""
         node = self.node
-        if move.number not in node.store.handed:
-            handover = Handover(move.number, move.first, move.end)
-            entry = Entry(node.store.last + 1, node.epoch, "", 0, (), move=handover)
-            return node.add(entry, now) if self._may_hand_over(move) else []
-        handed = self._due(move)
-        if handed is None:
+        if migration.id not in node.store.handovers:
+            handover = SlotHandover(migration.id, migration.first_slot, migration.end_slot)
+            entry = ChainEntry(node.store.last_seq + 1, node.epoch, "", 0, (), migration=handover)
+            return node.append_entry(entry, now) if self._can_hand_over(migration) else []
+        state = self._committed_handover(migration)
+        if state is None:
             return []
-        parts = self.delivered[1] if self.delivered[0] == move.number else 0
-        deliver = self.delivery(move, handed, min(parts + 1, self._parts_of(handed)))
-        return [Send(node.layout.chains[move.target].chain[0], deliver)]
+        chunks_received = self.acked_progress[1] if self.acked_progress[0] == migration.id else 0
+        chunk = self.make_chunk(
+            migration, state, min(chunks_received + 1, self._count_chunks(state))
+        )
+        return [Send(node.layout.chains[migration.target].nodes[0], chunk)]
 
-    def _may_hand_over(self, move: Move) -> bool:
+    def _can_hand_over(self, migration: SlotMigration) -> bool:
         """Whether no transaction over several chains has one of its keys."""
-        return not any(move.moves(slot_of(key)) for key in self.node.store.locks)
+        return not any(migration.includes_slot(key_to_slot(key)) for key in self.node.store.locks)
 
-    def _due(self, move: Move) -> Handed | None:
+    def _committed_handover(self, migration: SlotMigration) -> HandoverState | None:
         """What is to be delivered, if it is known that the Handover is committed."""
-        handed = self.node.store.handed.get(move.number)
-        return handed if handed is not None and handed.seq <= self.node.store.committed else None
+        state = self.node.store.handovers.get(migration.id)
+        return state if state is not None and state.seq <= self.node.store.committed_seq else None
 
-    def _parts_of(self, handed: Handed) -> int:
-        return max(1, -(-(len(handed.writes) + len(handed.done)) // self.size))
+    def _count_chunks(self, state: HandoverState) -> int:
+        return max(1, -(-(len(state.writes) + len(state.completed_requests)) // self.chunk_size))
 
-    def delivery(self, move: Move, handed: Handed, part: int) -> Deliver:
+    def make_chunk(
+        self, migration: SlotMigration, state: HandoverState, chunk_number: int
+    ) -> MigrationChunk:
         """A part, from 1, of what is handed over: the keys first, then the requests."""
-        start, end, keys = (part - 1) * self.size, part * self.size, len(handed.writes)
-        writes = handed.writes[start:end]
-        done = handed.done[max(0, start - keys) : max(0, end - keys)]
-        last = part == self._parts_of(handed)
-        takeover = Takeover(move.number, move.first, move.end, part, last, done)
-        return Deliver(self.node.layout.version, takeover, writes)
+        start, end, num_keys = (
+            (chunk_number - 1) * self.chunk_size,
+            chunk_number * self.chunk_size,
+            len(state.writes),
+        )
+        writes = state.writes[start:end]
+        requests = state.completed_requests[max(0, start - num_keys) : max(0, end - num_keys)]
+        is_last = chunk_number == self._count_chunks(state)
+        takeover = SlotTakeover(
+            migration.id, migration.first_slot, migration.end_slot, chunk_number, is_last, requests
+        )
+        return MigrationChunk(self.node.layout.version, takeover, writes)
 
-    def _delivered(self, move: Move, delivered: Delivered, now: Nanos) -> list[Effect]:
+    def _on_migration_ack(
+        self, migration: SlotMigration, ack: MigrationAck, now: Nanos
+    ) -> list[Effect]:
         """The target has so many parts: go on with the next one."""
-        if move.number != delivered.number:
+        if migration.id != ack.migration_id:
             return []
-        before, self.delivered = self.delivered, (delivered.number, delivered.parts)
-        if self.delivered <= before:
+        previous, self.acked_progress = self.acked_progress, (ack.migration_id, ack.chunks_received)
+        if self.acked_progress <= previous:
             return []  # a copy: to answer each, whose answer is copied, too, would never end
-        handed = self.node.store.handed.get(move.number)
-        is_all = handed is not None and delivered.parts >= self._parts_of(handed)
-        return [] if is_all else self.go_on(now)
+        state = self.node.store.handovers.get(migration.id)
+        is_complete = state is not None and ack.chunks_received >= self._count_chunks(state)
+        return [] if is_complete else self.advance(now)
 
     # -- the target's head --
 
-    def _take_over(self, move: Move, source: NodeId, deliver: Deliver, now: Nanos) -> list[Effect]:
+    def _on_migration_chunk(
+        self, migration: SlotMigration, source: NodeId, chunk: MigrationChunk, now: Nanos
+    ) -> list[Effect]:
         """Take the next part, and say how many there are."""
-        node, part = self.node, deliver.takeover
-        is_mine = move.target == node.place.number and node.leads
-        if not is_mine or move.number != part.number:
+        node, takeover = self.node, chunk.takeover
+        is_target_head = migration.target == node.position.chain_id and node.is_active_head
+        if not is_target_head or migration.id != takeover.migration_id:
             return []
         effects: list[Effect] = []
-        if self._is_next(part):
-            entry = Entry(node.store.last + 1, node.epoch, "", 0, deliver.writes, move=part)
-            effects = node.add(entry, now)
-        parts = self.parts_taken(part.number)
-        return [*effects, Send(source, Delivered(node.layout.version, part.number, parts))]
+        if self._is_next_chunk(takeover):
+            entry = ChainEntry(
+                node.store.last_seq + 1, node.epoch, "", 0, chunk.writes, migration=takeover
+            )
+            effects = node.append_entry(entry, now)
+        chunks_received = self.count_received_chunks(takeover.migration_id)
+        return [
+            *effects,
+            Send(source, MigrationAck(node.layout.version, takeover.migration_id, chunks_received)),
+        ]
 
-    def _is_next(self, part: Takeover) -> bool:
-        return part.part == self.parts_taken(part.number) + 1
+    def _is_next_chunk(self, takeover: SlotTakeover) -> bool:
+        return takeover.chunk_number == self.count_received_chunks(takeover.migration_id) + 1
 
-    def parts_taken(self, number: int) -> int:
+    def count_received_chunks(self, migration_id: int) -> int:
         """How many parts of a move are in the log."""
-        entry = self.node.store.taken.get(number)
-        return entry.move.part if entry and isinstance(entry.move, Takeover) else 0
+        entry = self.node.store.takeovers.get(migration_id)
+        return (
+            entry.migration.chunk_number
+            if entry and isinstance(entry.migration, SlotTakeover)
+            else 0
+        )

@@ -17,40 +17,46 @@ from weaklink.harness.base.options import (
     Options,
     Period,
 )
-from weaklink.harness.client.coroutine import Ask, Running, Script, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore, Core
+from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait, Sleep
+from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.contracts.system import (
-    MOST,
-    Carries,
-    Invariants,
+    MAX_NODES,
+    CarriedOperations,
+    InvariantChecker,
     StateMachineSystem,
     SystemCapabilities,
     node_names,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, ok
-from weaklink.systems.craq.administration import ADMINISTRATION, MOVES, Administrable, Administrator
-from weaklink.systems.craq.cluster_config import (
-    NOWHERE,
-    SLOTS,
-    Layout,
-    Times,
-    first_layout,
+from weaklink.systems.craq.administration import (
+    CRAQ_ADMIN_OPERATIONS,
+    MIGRATION_OPERATIONS,
+    CraqAdminClient,
+    CraqAdminRouter,
 )
-from weaklink.systems.craq.coordination import ElectedManager, Registered
+from weaklink.systems.craq.cluster_config import (
+    NO_CHAIN,
+    NUM_SLOTS,
+    ClusterLayout,
+    CraqTimeouts,
+    initial_layout,
+)
 from weaklink.systems.craq.invariants import ChainInvariants
-from weaklink.systems.craq.manager import Manager
-from weaklink.systems.craq.message import Message, Moved, Record, Reply, Request
-from weaklink.systems.craq.node import Node
-from weaklink.systems.craq.operation import TXN
-from weaklink.systems.craq.read_path import BOUNDED, STRONG, Tolerance
-from weaklink.systems.zookeeper.server import Server
-from weaklink.systems.zookeeper.state_machine import Machine
-from weaklink.systems.zookeeper.system import TICKS, ZooKeeper
+from weaklink.systems.craq.manager import ChainManager
+from weaklink.systems.craq.message import CraqMessage, CraqRecord, Redirect, Reply, Request
+from weaklink.systems.craq.node import CraqNode
+from weaklink.systems.craq.read_path import BOUNDED, STRONG, StalenessBound
+from weaklink.systems.craq.update_evaluation import TXN
+from weaklink.systems.craq.zookeeper_coordination import ElectedManager, RegisteredCraqNode
+from weaklink.systems.zookeeper.server import ZooKeeperServer
+from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
+from weaklink.systems.zookeeper.system import TICKS_PER_SESSION_TIMEOUT, BundledZooKeeper
 
 OPERATIONS = frozenset({"read", "write", "cas", "append", "increment", "txn"})
-PATIENT = 4  # times the timeout of other operations: how long an administrator's may take
-BREATH: Nanos = 20 * MS  # between two tries that found nobody ready
+# times the timeout of other operations: how long an administrator's may take
+ADMIN_TIMEOUT_FACTOR = 4
+RETRY_BACKOFF: Nanos = 20 * MS  # between two tries that found nobody ready
 
 
 class CraqOptions(Options):
@@ -77,7 +83,7 @@ class CraqOptions(Options):
         bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
     """
 
-    chains: Annotated[int, Meta(ge=1, le=SLOTS)] = 1
+    chains: Annotated[int, Meta(ge=1, le=NUM_SLOTS)] = 1
     spares: Annotated[int, Meta(ge=0)] = 0
     join: Literal["tail", "middle", "head"] = "tail"
     apportioned: bool = True
@@ -90,15 +96,18 @@ class CraqOptions(Options):
     failure_timeout: Period = 500 * MS
     drift: Annotated[float, Meta(ge=0, lt=1)] = 0.1
     lease_margin: Duration = 50 * MS
-    managers: Annotated[int, Meta(ge=1, le=MOST)] = 2
-    ensemble: Annotated[int, Meta(ge=0, le=MOST)] = 3
+    managers: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 2
+    ensemble: Annotated[int, Meta(ge=0, le=MAX_NODES)] = 3
     session_timeout: Period = 1500 * MS
     bug: str | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
-        return (OptionError((key,), why, OptionCode.CONFLICT) for key, why in self._conflicts())
+        return (
+            OptionError((key,), message, OptionCode.CONFLICT)
+            for key, message in self._find_conflicts()
+        )
 
-    def _conflicts(self) -> Iterator[tuple[str, str]]:
+    def _find_conflicts(self) -> Iterator[tuple[str, str]]:
         if not self.ensemble and self.managers > 1:
             yield "managers", "must be 1 if `ensemble` is 0"
         bounds = [name for name in ("bound", "bound_versions") if getattr(self, name) is not None]
@@ -138,16 +147,16 @@ class Craq(StateMachineSystem):
 
     name = "craq"
     roles: frozenset[str] = frozenset({"head", "middle", "tail", "manager"})
-    supports = OPERATIONS | ADMINISTRATION
+    supports = OPERATIONS | CRAQ_ADMIN_OPERATIONS
     capabilities = SystemCapabilities(
         states=frozenset({"joining"}),
         carried_operations={
-            Request: Carries("f", OPERATIONS),
-            **ZooKeeper.capabilities.carried_operations,
+            Request: CarriedOperations("f", OPERATIONS),
+            **BundledZooKeeper.capabilities.carried_operations,
         },
     )
-    message = Message | ZooKeeper.message
-    record = Record | ZooKeeper.record
+    message = CraqMessage | BundledZooKeeper.message
+    record = CraqRecord | BundledZooKeeper.record
 
     def __init__(self, nodes: int = 3, options: CraqOptions = CraqOptions()) -> None:
         chains, spares, ensemble = options.chains, options.spares, options.ensemble
@@ -155,24 +164,26 @@ class Craq(StateMachineSystem):
             message = f"{nodes} nodes are too few for {chains} chains and {spares} spares"
             raise OptionError(("spares" if spares else "chains",), message, OptionCode.CONFLICT)
         self.nodes = node_names(nodes)
-        self.first = first_layout(self.nodes, chains, spares)
-        hints = dict.fromkeys(MOVES, "`chains: 2` or more") if chains == 1 else {}
+        self.initial_layout = initial_layout(self.nodes, chains, spares)
+        hints = dict.fromkeys(MIGRATION_OPERATIONS, "`chains: 2` or more") if chains == 1 else {}
         self.supports = self.supports.difference(hints)
         self.capabilities = replace(self.capabilities, shards=chains, enabling_options=hints)
-        self.join = options.join
-        self.deciders = node_names(options.managers, "m")
-        self.servers = node_names(ensemble, "z")
-        self.managers = (*self.deciders, *self.servers)
+        self.join_position = options.join
+        self.manager_nodes = node_names(options.managers, "m")
+        self.zookeeper_servers = node_names(ensemble, "z")
+        self.managers = (*self.manager_nodes, *self.zookeeper_servers)
         if ensemble:
-            self.roles = self.roles | ZooKeeper.roles
-        self.node_type: type[Any] = Registered if ensemble else Node
-        self.manager_type: type[Any] = ElectedManager if ensemble else Manager
-        self.session = options.session_timeout
+            self.roles = self.roles | BundledZooKeeper.roles
+        self.node_type: type[Any] = RegisteredCraqNode if ensemble else CraqNode
+        self.manager_type: type[Any] = ElectedManager if ensemble else ChainManager
+        self.session_timeout = options.session_timeout
         self.apportioned = options.apportioned
         is_strong = options.read_mode == STRONG
-        self.tolerance = None if is_strong else Tolerance(options.bound, options.bound_versions)
+        self.staleness_bound = (
+            None if is_strong else StalenessBound(options.bound, options.bound_versions)
+        )
         self.timeout = options.timeout
-        self.times = Times(
+        self.timeouts = CraqTimeouts(
             options.heartbeat,
             options.lease,
             options.failure_timeout,
@@ -180,37 +191,53 @@ class Craq(StateMachineSystem):
             options.lease_margin,
         )
 
-    def node(self, me: NodeId, rng: Random) -> Core:
+    def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
         """A fresh replica, manager, or server of the ensemble."""
-        if me in self.servers:
-            return self._server(me, rng)
-        if me in self.deciders:
-            elected = (self.servers, self.session) if self.servers else ()
-            manager: Any = self.manager_type(me, self.nodes, self.first, self.times, *elected)
-            manager.join = self.join
-            core: Core = manager
-            return core
-        common = (me, self.nodes, self.deciders, self.times, rng)
-        registers = {"servers": self.servers, "session": self.session} if self.servers else {}
-        reads = {"apportioned": self.apportioned, "tolerance": self.tolerance}
-        replica: Core = self.node_type(*common, **reads, **registers)
+        if node_id in self.zookeeper_servers:
+            return self._make_zookeeper_server(node_id, rng)
+        if node_id in self.manager_nodes:
+            election_args = (
+                (self.zookeeper_servers, self.session_timeout) if self.zookeeper_servers else ()
+            )
+            manager: Any = self.manager_type(
+                node_id, self.nodes, self.initial_layout, self.timeouts, *election_args
+            )
+            manager.join_position = self.join_position
+            manager_node: NodeStateMachine = manager
+            return manager_node
+        args = (node_id, self.nodes, self.manager_nodes, self.timeouts, rng)
+        zookeeper_options = (
+            {"servers": self.zookeeper_servers, "session": self.session_timeout}
+            if self.zookeeper_servers
+            else {}
+        )
+        read_options = {"apportioned": self.apportioned, "tolerance": self.staleness_bound}
+        replica: NodeStateMachine = self.node_type(*args, **read_options, **zookeeper_options)
         return replica
 
-    def _server(self, me: NodeId, rng: Random) -> Core:
-        return Server(me, self.servers, Machine(), rng, tick=self.session // TICKS)
+    def _make_zookeeper_server(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
+        return ZooKeeperServer(
+            node_id,
+            self.zookeeper_servers,
+            ZooKeeperStateMachine(),
+            rng,
+            tick=self.session_timeout // TICKS_PER_SESSION_TIMEOUT,
+        )
 
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """A client that may also administer."""
-        script = Client(me, home, self.nodes, self.timeout, apportioned=self.apportioned)
-        patient = Script(Administrator(self.deciders).run, timeout=PATIENT * self.timeout)
-        return Administrable(Script(script.run, timeout=self.timeout), patient)
+        client = CraqClient(client_id, home, self.nodes, self.timeout, apportioned=self.apportioned)
+        admin_client = CoroutineClient(
+            CraqAdminClient(self.manager_nodes).run, timeout=ADMIN_TIMEOUT_FACTOR * self.timeout
+        )
+        return CraqAdminRouter(CoroutineClient(client.run, timeout=self.timeout), admin_client)
 
-    def invariants(self) -> Invariants:
+    def invariants(self) -> InvariantChecker:
         """A fresh watcher."""
         return ChainInvariants()
 
 
-class Client:
+class CraqClient:
     """Learns the layout as it goes, and asks the right node.
 
     Reads go to the home node (plain chain replication: to the tail), updates to the head; who
@@ -228,94 +255,94 @@ class Client:
 
     def __init__(
         self,
-        me: NodeId,
+        client_id: NodeId,
         home: NodeId,
         nodes: tuple[NodeId, ...],
         timeout: Nanos,
         *,
         apportioned: bool,
     ) -> None:
-        self.me = me
+        self.client_id = client_id
         self.nodes = nodes
-        self.home = nodes.index(home)
-        self.turn = self.home  # whose turn it is to be asked
-        self.wait = timeout // 4
+        self.home_index = nodes.index(home)
+        self.node_index = self.home_index  # whose turn it is to be asked
+        self.attempt_timeout = timeout // 4
         self.apportioned = apportioned
-        self.layout = Layout()
-        self.id = 0
+        self.layout = ClusterLayout()
+        self.request_id = 0
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> ClientCoroutine:
         """One operation; see harness.client.coroutine."""
-        self.id += 1
-        f, key, value = _asked(op)
-        routed = value[0][1] if f == TXN and value else key
-        first = True
+        self.request_id += 1
+        f, key, value = _op_to_request_fields(op)
+        routing_key = value[0][1] if f == TXN and value else key
+        is_first_attempt = True
         while True:
-            config = self.layout.chain_of(routed)
-            named = self._pinned(op.node, routed) if op.node else ""
-            asked = named or self._whom(f, config.chain, first)
-            request = Request(self.me, self.id, config.epoch, f, key, value)
-            reply = yield Ask(asked, request, self.wait)
+            config = self.layout.chain_for_key(routing_key)
+            pinned = self._resolve_pinned_node(op.node, routing_key) if op.node else ""
+            target = pinned or self._choose_node(f, config.nodes, is_first_attempt)
+            request = Request(self.client_id, self.request_id, config.epoch, f, key, value)
+            reply = yield SendAndWait(target, request, self.attempt_timeout)
             message = None if reply is None else reply.message
             if reply is not None and type(message) is Reply:
-                return _completion(op, message, asked if op.node else reply.source)
-            if isinstance(message, Moved) and self._learn(message.layout):
-                first = True
+                return _make_completion(op, message, target if op.node else reply.source)
+            if isinstance(message, Redirect) and self._adopt_layout(message.layout):
+                is_first_attempt = True
                 continue
-            first = False
-            self._pass_over(asked)
+            is_first_attempt = False
+            self._skip_node(target)
             if message is not None:
-                yield Sleep(BREATH)
+                yield Sleep(RETRY_BACKOFF)
 
-    def _whom(self, f: str, chain: Sequence[NodeId], first: bool) -> NodeId:
+    def _choose_node(self, f: str, chain: Sequence[NodeId], is_first_attempt: bool) -> NodeId:
         """The node that should know best, at the first try; then one after another."""
-        if first and chain:
+        if is_first_attempt and chain:
             if f != "read":
                 return chain[0]
             if not self.apportioned:
                 return chain[-1]
-            if self.nodes[self.turn] not in chain:
-                return chain[self.turn % len(chain)]
-        return self.nodes[self.turn]
+            if self.nodes[self.node_index] not in chain:
+                return chain[self.node_index % len(chain)]
+        return self.nodes[self.node_index]
 
-    def _pinned(self, node: NodeId, key: Any) -> NodeId:
+    def _resolve_pinned_node(self, node: NodeId, key: Any) -> NodeId:
         """The node that was named, or who stands in for it in another chain."""
-        number = self.layout.number_of(key)
-        if number == NOWHERE or self.layout.place_of(node, self.nodes) == number:
+        chain_id = self.layout.chain_id_for_key(key)
+        if chain_id == NO_CHAIN or self.layout.assigned_chain_id(node, self.nodes) == chain_id:
             return node
-        chain = self.layout.chains[number].chain
+        chain = self.layout.chains[chain_id].nodes
         return chain[self.nodes.index(node) % len(chain)]
 
-    def _pass_over(self, asked: NodeId) -> None:
-        if asked == self.nodes[self.turn]:
-            self.turn = (self.turn + 1) % len(self.nodes)
+    def _skip_node(self, target: NodeId) -> None:
+        if target == self.nodes[self.node_index]:
+            self.node_index = (self.node_index + 1) % len(self.nodes)
 
-    def _learn(self, layout: Layout) -> bool:
+    def _adopt_layout(self, layout: ClusterLayout) -> bool:
         """Whether this layout is newer than ours; if so home is asked first again."""
         if layout.version <= self.layout.version:
             return False
         self.layout = layout
-        if any(self.nodes[self.home] in config.chain for config in layout.chains):
-            self.turn = self.home
+        if any(self.nodes[self.home_index] in config.nodes for config in layout.chains):
+            self.node_index = self.home_index
         return True
 
 
-def _asked(op: Op) -> tuple[str, Any, Any]:
+def _op_to_request_fields(op: Op) -> tuple[str, Any, Any]:
     """What a request is to say of an operation: f, key and value."""
     if op.f == TXN and len(op.value) == 1 and op.value[0][0] == "r":
         return "read", op.value[0][1], None
     return op.f, None if op.key is UNSET else op.key, op.value
 
 
-def _completion(op: Op, answer: Reply, node: NodeId) -> Op:
+def _make_completion(op: Op, reply: Reply, node: NodeId) -> Op:
     fields: dict[str, Any] = {"node": node}
-    f, key, _ = _asked(op)
+    f, key, _ = _op_to_request_fields(op)
     if op.f == TXN:
-        value = [["r", key, answer.value]] if f == "read" else answer.value
-        return fail(op, answer.error, **fields) if answer.error else ok(op, value, **fields)
-    fields["position"] = answer.version
-    if not answer.error:
-        return ok(op, answer.value if op.f in ("read", "increment") else op.value, **fields)
-    if answer.error == "precondition-failed":
-        fields["observed"] = answer.value
-    return fail(op, answer.error, **fields)
+        value = [["r", key, reply.value]] if f == "read" else reply.value
+        return fail(op, reply.error, **fields) if reply.error else ok(op, value, **fields)
+    fields["position"] = reply.version
+    if not reply.error:
+        return ok(op, reply.value if op.f in ("read", "increment") else op.value, **fields)
+    if reply.error == "precondition-failed":
+        fields["observed"] = reply.value
+    return fail(op, reply.error, **fields)

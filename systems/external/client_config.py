@@ -10,14 +10,26 @@ from msgspec import Meta, field, json
 
 from weaklink.harness.base.options import OptionCode, OptionError, Options
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.requests import Command, HttpRequest, check_one_of
-from weaklink.systems.external.clients.http import ByHttp, check_http_requests
-from weaklink.systems.external.clients.jsonl_process import ByLines
-from weaklink.systems.external.clients.outcome import Heard, Way
-from weaklink.systems.external.clients.redis import ByRedis
-from weaklink.systems.external.clients.sql import BySql, SqlClientOptions, check_statements
-from weaklink.systems.external.clients.template import ClientOperation, check_placeholders, example
-from weaklink.systems.external.clients.text_protocol import ByText, TextRequest, check_text_requests
+from weaklink.harness.contracts.requests import CommandArgv, HttpRequest, check_one_of
+from weaklink.systems.external.clients.http import HttpClientFactory, check_http_requests
+from weaklink.systems.external.clients.jsonl_process import JsonlClientFactory
+from weaklink.systems.external.clients.outcome import ClassifyingClientFactory, ClientFactory
+from weaklink.systems.external.clients.redis import RedisClientFactory
+from weaklink.systems.external.clients.sql import (
+    SqlClientFactory,
+    SqlClientOptions,
+    check_statements,
+)
+from weaklink.systems.external.clients.template import (
+    ClientOperation,
+    check_placeholders,
+    example_placeholders,
+)
+from weaklink.systems.external.clients.text_protocol import (
+    TextClientFactory,
+    TextRequest,
+    check_text_requests,
+)
 
 _NOT_EMPTY = Meta(min_length=1)
 HttpRequests = HttpRequest | Annotated[list[HttpRequest], _NOT_EMPTY]
@@ -46,7 +58,7 @@ class ClientOptions(Options):
     redis: dict[ClientOperation, Annotated[list[Any], _NOT_EMPTY]] | None = None
     text: dict[ClientOperation, TextRequests] | None = None
     sql: SqlClientOptions | None = None
-    command: Command | None = None
+    command: CommandArgv | None = None
     operations: list[ClientOperation] = field(default_factory=list)
     headers: Mapping[str, str] = {}
     follow_redirects: bool | str = False
@@ -60,39 +72,43 @@ class ClientOptions(Options):
     def check_placeholders(self) -> Iterator[OptionError]:
         """Yield an error for each placeholder that is unknown in the request that uses it."""
         for f, http in (self.http or {}).items():
-            yield from check_http_requests(("http", f), http, example(f))
+            yield from check_http_requests(("http", f), http, example_placeholders(f))
         for f, command in (self.redis or {}).items():
-            yield from check_placeholders(("redis", f), command, example(f))
+            yield from check_placeholders(("redis", f), command, example_placeholders(f))
         for f, text in (self.text or {}).items():
             yield from check_text_requests(("text", f), text, f)
         for f, statements in self.sql.statements.items() if self.sql else ():
-            yield from check_statements(("sql", f), statements, example(f))
+            yield from check_statements(("sql", f), statements, example_placeholders(f))
         yield from check_placeholders(("command",), self.command, ("node", "address", "client"))
         for name, value in self.headers.items():
             yield from check_placeholders(("headers", name), value, ())
 
 
-def client_factory(
-    options: ClientOptions, find: Callable[[str], NodeAddress | None] = lambda name: None
-) -> Way:
+def make_client_factory(
+    options: ClientOptions, resolve_node: Callable[[str], NodeAddress | None] = lambda name: None
+) -> ClientFactory:
     """Return the factory of the clients that `options` describes.
 
     Args:
         options: The program's `client` option.
-        find: Returns the address of the node that has a given name or address, to follow redirects.
+        resolve_node: Returns the address of the node that has a given name or address, to follow redirects.
     """
     if options.http:
-        return Heard(ByHttp(options.http, options.headers, options.follow_redirects, find))
+        return ClassifyingClientFactory(
+            HttpClientFactory(options.http, options.headers, options.follow_redirects, resolve_node)
+        )
     if options.redis:
-        return Heard(ByRedis(options.redis, bool(options.follow_redirects), find))
+        return ClassifyingClientFactory(
+            RedisClientFactory(options.redis, bool(options.follow_redirects), resolve_node)
+        )
     if options.text:
-        return Heard(ByText(options.text))
+        return ClassifyingClientFactory(TextClientFactory(options.text))
     if options.sql:
-        return Heard(BySql(options.sql, find))
-    return Heard(ByLines(options.command or [], options.operations))
+        return ClassifyingClientFactory(SqlClientFactory(options.sql, resolve_node))
+    return ClassifyingClientFactory(JsonlClientFactory(options.command or [], options.operations))
 
 
-def keyless_operations(options: ClientOptions) -> frozenset[str]:
+def find_keyless_operations(options: ClientOptions) -> frozenset[str]:
     """Return the operations whose requests do not contain `{key}`."""
     statements = options.sql.statements if options.sql else {}
     requests = options.http or options.redis or options.text or statements

@@ -19,12 +19,12 @@ from weaklink.harness.base.options import (
     OsString,
     Period,
     PositiveDuration,
-    Scalar,
+    ScalarType,
     convert_value,
 )
 
-Positive = Annotated[int, Meta(ge=1)]
-NonNegative = Annotated[int, Meta(ge=0)]
+PositiveInt = Annotated[int, Meta(ge=1)]
+NonNegativeInt = Annotated[int, Meta(ge=0)]
 ServerSetting = bool | int | float | str
 NATS_DEFAULT_SYNC_INTERVAL = "2m"
 
@@ -43,7 +43,7 @@ _SYNC_INTERVAL_SCHEMA = {
     "minimum": 0.001,
 }
 SyncInterval = Annotated[
-    str, Scalar("always, or a duration such as 2m", _SYNC_INTERVAL_SCHEMA, _parse_sync_interval)
+    str, ScalarType("always, or a duration such as 2m", _SYNC_INTERVAL_SCHEMA, _parse_sync_interval)
 ]
 
 
@@ -67,8 +67,8 @@ class EtcdOptions(Options):
     lock_timeout: PositiveDuration = 10 * SECOND
     heartbeat: PositiveDuration = 50 * MS
     election_timeout: PositiveDuration = 300 * MS
-    lease: Positive = 2
-    snapshot_every: Positive = 100_000
+    lease: PositiveInt = 2
+    snapshot_every: PositiveInt = 100_000
     binary: OsString = "etcd"
 
 
@@ -108,8 +108,8 @@ class RedisOptions(Options):
     down_after: PositiveDuration = SECOND
     failover_timeout: PositiveDuration = 5 * SECOND
     fsync: Literal["always", "everysec", "no"] = "everysec"
-    min_replicas: NonNegative = 0
-    lag: NonNegative = 10
+    min_replicas: NonNegativeInt = 0
+    lag: NonNegativeInt = 10
 
 
 class NatsOptions(Options):
@@ -138,7 +138,7 @@ class RabbitMQOptions(Options):
     queue: Literal["quorum", "classic", "mirrored"] = "quorum"
     partitions: Literal["ignore", "autoheal", "pause_minority"] = "ignore"
     timeout: PositiveDuration = 3 * SECOND
-    tick: Positive = 5
+    tick: PositiveInt = 5
 
 
 class SqlOptions(Options):

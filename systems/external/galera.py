@@ -31,25 +31,25 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
 )
-from weaklink.harness.drivers.live.hosts.probe import GALERA
+from weaklink.harness.drivers.live.hosts.capability_probe import GALERA_LIBRARY
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
 from weaklink.systems.external.database_options import GaleraOptions
 
-WORDS = sql.Words(
-    text="mediumtext",
-    instead="on duplicate key update v = values(v)",
-    behind="on duplicate key update v = concat(v, values(v))",
+MARIADB_DIALECT = sql.SqlDialect(
+    text_type="mediumtext",
+    overwrite_clause="on duplicate key update v = values(v)",
+    append_clause="on duplicate key update v = concat(v, values(v))",
 )
-UNDONE = {  # errors that say that the transaction was rolled back, or never begun; and our codes
+ROLLBACK_ERRORS = {  # errors that say that the transaction was rolled back, or never begun; and our codes
     1020: "busy",  # its snapshot is older than a row that it changes
     1047: "unavailable",  # the node is not in the primary component
     1213: "busy",  # deadlock, or refused at certification
 }
-CLUSTER = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # any UUID, the same for all nodes
-QUICK = """evs.keepalive_period=PT0.3S; evs.inactive_check_period=PT0.3S; evs.suspect_timeout=PT1S;
+CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # any UUID, the same for all nodes
+FAST_FAILURE_DETECTION = """evs.keepalive_period=PT0.3S; evs.inactive_check_period=PT0.3S; evs.suspect_timeout=PT1S;
 evs.inactive_timeout=PT3S; evs.install_timeout=PT3S"""  # how soon a lost node is given up
-START = """
+START_SCRIPT = """
 mkdir -p tmp
 if test -e first; then
   plain="--no-defaults --tmpdir=$PWD/tmp --datadir=$PWD/data --innodb-log-file-size=16M"
@@ -64,16 +64,16 @@ exec mariadbd --defaults-file=my.cnf ${at:+--wsrep-start-position=$at}
 """
 
 
-class Galera(sql.SqlDatabase):
+class GaleraSystem(sql.SqlDatabase):
     """A MariaDB Galera cluster."""
 
     name = "galera"
-    words = WORDS
+    dialect = MARIADB_DIALECT
     capabilities = ExternalCapabilities(reads_anywhere=True)
     node_settings = NodeSettings(
         requirements=(
             HostRequirement("mariadbd", "mariadb-server"),
-            HostRequirement(str(GALERA), "galera-4"),
+            HostRequirement(str(GALERA_LIBRARY), "galera-4"),
             HostRequirement("rsync", "rsync"),
         ),
         ports={"client": 3306, "group": 4567, "ist": 4568, "sst": 4444},
@@ -92,11 +92,11 @@ class Galera(sql.SqlDatabase):
     ) -> None:
         super().__init__(nodes, options)
         self._isolation = options.isolation
-        self._begun: set[NodeId] = set()
+        self._initialized: set[NodeId] = set()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Start a server. The first start also creates the user and the initial cluster state."""
-        members = ",".join(member.at("group") for member in addresses.values())
+        members = ",".join(member.endpoint("group") for member in addresses.values())
         settings = {
             "datadir": f"{directory}/data",
             "tmpdir": f"{directory}/tmp",
@@ -111,30 +111,30 @@ class Galera(sql.SqlDatabase):
             "binlog_format": "row",
             "transaction_isolation": self._isolation.replace(" ", "-"),
             "wsrep_on": "on",
-            "wsrep_provider": str(GALERA),
+            "wsrep_provider": str(GALERA_LIBRARY),
             "wsrep_cluster_name": "weaklink",
             "wsrep_cluster_address": f"gcomm://{members}",
             "wsrep_node_name": node.name,
-            "wsrep_node_address": node.at("group"),
+            "wsrep_node_address": node.endpoint("group"),
             "wsrep_sst_method": "rsync",
-            "wsrep_sst_receive_address": node.at("sst"),
-            "wsrep_provider_options": f'"gmcast.listen_addr=tcp://{node.at("group")}; '
-            f'ist.recv_addr={node.at("ist")}; gcache.size=32M; {" ".join(QUICK.split())}"',
+            "wsrep_sst_receive_address": node.endpoint("sst"),
+            "wsrep_provider_options": f'"gmcast.listen_addr=tcp://{node.endpoint("group")}; '
+            f'ist.recv_addr={node.endpoint("ist")}; gcache.size=32M; {" ".join(FAST_FAILURE_DETECTION.split())}"',
             **self._settings,
         }
         files = {"my.cnf": "\n".join(["[mysqld]", *(f"{k}={v}" for k, v in settings.items()), ""])}
-        if node.name not in self._begun:
-            self._begun.add(node.name)
-            files |= self._first(node.name)
-        return LaunchSpec(("sh", "-c", START), files)
+        if node.name not in self._initialized:
+            self._initialized.add(node.name)
+            files |= self._first_start_files(node.name)
+        return LaunchSpec(("sh", "-c", START_SCRIPT), files)
 
     def url(self, node: NodeAddress) -> str:
         """Return the URL of the clients' database."""
-        return f"mysql://weaklink:{self._password}@{node.at('client')}/weaklink"
+        return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
 
-    def _first(self, name: NodeId) -> dict[str, str]:
+    def _first_start_files(self, name: NodeId) -> dict[str, str]:
         """The files of a node that was down together with all others, before any transaction."""
-        ids = {node: f"{at:08x}-0000-11f0-8000-{at:012x}" for at, node in enumerate(self.nodes, 1)}
+        ids = {node: f"{i:08x}-0000-11f0-8000-{i:012x}" for i, node in enumerate(self.nodes, 1)}
         members = "".join(f"member: {member} 0\n" for member in ids.values())
         return {
             "first": "use mysql;\nflush privileges;\n"
@@ -142,7 +142,7 @@ class Galera(sql.SqlDatabase):
             f"create user weaklink@'%' identified by '{self._password}';\n"
             "grant all on weaklink.* to weaklink@'%';\n",
             "data/grastate.dat": "# GALERA saved state\nversion: 2.1\n"
-            f"uuid:    {CLUSTER}\nseqno:   0\nsafe_to_bootstrap: 0\n",
+            f"uuid:    {CLUSTER_UUID}\nseqno:   0\nsafe_to_bootstrap: 0\n",
             "data/gvwstate.dat": f"my_uuid: {ids[name]}\n#vwbeg\n"
             f"view_id: 3 {ids[self.nodes[0]]} 1\nbootstrap: 0\n{members}#vwend\n",
         }
@@ -150,11 +150,11 @@ class Galera(sql.SqlDatabase):
     async def ready(self, node: NodeAddress) -> bool:
         """Check that the node is in sync with the whole cluster, and has the tables."""
         with closing(await self.connect(node)) as session:
-            state = dict(await session.run("show status like 'wsrep%%'"))
+            state = dict(await session.execute("show status like 'wsrep%%'"))
             if state["wsrep_ready"] != "ON" or state["wsrep_cluster_size"] != str(len(self.nodes)):
                 return False
             if node.name == self.nodes[0]:
-                await self.prepare(session)
+                await self.run_setup(session)
             return await self.has_tables(session)
 
     async def open_client(
@@ -167,29 +167,29 @@ class Galera(sql.SqlDatabase):
         pinned: bool,
     ) -> ExternalClient:
         """Create a client of one node."""
-        return sql.SqlClient(node, WORDS, lambda: self.connect(addresses[node]))
+        return sql.SqlClient(node, MARIADB_DIALECT, lambda: self.connect(addresses[node]))
 
-    async def connect(self, place: NodeAddress) -> Session:
+    async def connect(self, node: NodeAddress) -> MySqlSession:
         """A connection to this node."""
-        return await Session.connect(self.url(place), place)
+        return await MySqlSession.connect(self.url(node), node)
 
 
-class Session:
+class MySqlSession:
     """A connection to MariaDB or MySQL, or to what speaks as they do."""
 
-    def __init__(self, place: NodeAddress, connection: Any) -> None:
-        self.node, self._connection = place.name, connection
-        self.changed: int | None = None
+    def __init__(self, node: NodeAddress, connection: Any) -> None:
+        self.node, self._connection = node.name, connection
+        self.rows_affected: int | None = None
 
     @classmethod
-    async def connect(cls, url: str, place: NodeAddress) -> Session:
+    async def connect(cls, url: str, node: NodeAddress) -> MySqlSession:
         """Connect; what stands behind `?` are options of asyncmy, such as init_command. Raises
         Failed."""
         import asyncmy
         from asyncmy.constants.CLIENT import FOUND_ROWS
 
         parts = urlsplit(url)
-        with failures():
+        with translate_errors():
             try:
                 connection = await asyncmy.connect(
                     host=parts.hostname,
@@ -198,23 +198,23 @@ class Session:
                     password=unquote(parts.password or ""),
                     database=unquote(parts.path.strip("/")) or None,
                     autocommit=True,
-                    connect_timeout=sql.CONNECTING,
+                    connect_timeout=sql.CONNECT_TIMEOUT_S,
                     client_flag=FOUND_ROWS,  # a row that is as it should be counts as changed
                     **dict(parse_qsl(parts.query)),
                 )
             except RuntimeError as error:  # of a connection that is lost as soon as it is made
                 raise OSError(str(error)) from error
-        return cls(place, connection)
+        return cls(node, connection)
 
-    async def run(self, statement: str, *values: Any) -> Sequence[Any]:
+    async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
         """The rows that a statement returns. Raises Failed."""
-        plain = (str, int, float, type(None))
-        given = [v if isinstance(v, plain) else json.encode(v).decode() for v in values]
-        with failures():
+        scalar_types = (str, int, float, type(None))
+        parameters = [v if isinstance(v, scalar_types) else json.encode(v).decode() for v in values]
+        with translate_errors():
             async with self._connection.cursor() as cursor:
-                await cursor.execute(statement, given)
+                await cursor.execute(statement, parameters)
                 rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
-                self.changed = None if cursor.description else cursor.rowcount
+                self.rows_affected = None if cursor.description else cursor.rowcount
                 return rows
 
     def close(self) -> None:
@@ -223,16 +223,16 @@ class Session:
 
 
 @contextmanager
-def failures() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Makes Failed of what the library raises."""
     from asyncmy.errors import MySQLError
 
     try:
         yield
     except (MySQLError, OSError, EOFError) as error:
-        raise sql.Failed(error, definite(error)) from error
+        raise sql.SqlStatementError(error, definite_error_code(error)) from error
 
 
-def definite(error: Exception) -> str | None:
+def definite_error_code(error: Exception) -> str | None:
     """Our code for an error that says that the transaction is undone, even at its COMMIT."""
-    return UNDONE.get(error.args[0]) if error.args else None
+    return ROLLBACK_ERRORS.get(error.args[0]) if error.args else None

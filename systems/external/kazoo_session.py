@@ -29,14 +29,20 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness.contracts.external_system import ObservationCallback
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import seen as line
+from weaklink.harness.history.op import observation as line
 
-LOG = logging.getLogger("weaklink.kazoo")
-LOG.addHandler(logging.NullHandler())
-LOG.propagate = False  # kazoo logs every request and every lost connection
-LOG.propagate = False
-RETRY = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_jitter": 0.0, "max_delay": 0.05}
-EVENTS = {
+KAZOO_LOGGER = logging.getLogger("weaklink.kazoo")
+KAZOO_LOGGER.addHandler(logging.NullHandler())
+KAZOO_LOGGER.propagate = False  # kazoo logs every request and every lost connection
+KAZOO_LOGGER.propagate = False
+CONNECTION_RETRY = {
+    "max_tries": -1,
+    "delay": 0.05,
+    "backoff": 1,
+    "max_jitter": 0.0,
+    "max_delay": 0.05,
+}
+WATCH_EVENT_NAMES = {
     EventType.CREATED: "created",
     EventType.DELETED: "deleted",
     EventType.CHANGED: "changed",
@@ -44,7 +50,7 @@ EVENTS = {
 }
 
 
-class Reply(Struct, frozen=True):
+class KazooReply(Struct, frozen=True):
     """The outcome of a request: a value or one of kazoo's exceptions; the zxid of the state that
     answered it (0 if unknown); the session and the server."""
 
@@ -55,7 +61,7 @@ class Reply(Struct, frozen=True):
     node: NodeId
 
 
-class Bye(wire.Close):  # type: ignore[misc]
+class CloseSessionRequest(wire.Close):  # type: ignore[misc]
     """The end of a session, whose answer is waited for: kazoo tells nobody of a request that is
     false, as an empty tuple is."""
 
@@ -67,19 +73,19 @@ class Bye(wire.Close):  # type: ignore[misc]
         """Nothing to read: the answer is empty."""
 
 
-class SetWatches:
+class SetWatchesRequest:
     """Sets the watches of a lost connection again at another server, which fires those that were
     missed since `zxid`."""
 
     type = 101
 
     def __init__(self, zxid: int, data: Sequence[str], exists: Sequence[str], child: Sequence[str]):
-        self._zxid, self._lists = zxid, (data, exists, child)
+        self._zxid, self._path_lists = zxid, (data, exists, child)
 
     def serialize(self) -> bytes:
         """The zxid and three lists of paths, as bytes."""
         packet = bytearray(wire.long_struct.pack(self._zxid))
-        for paths in self._lists:
+        for paths in self._path_lists:
             packet += wire.int_struct.pack(len(paths))
             for path in paths:
                 packet += wire.write_string(path)
@@ -90,7 +96,7 @@ class SetWatches:
         """Nothing to read: the answer is empty."""
 
 
-class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
+class _InlineCallbackHandler(SequentialThreadingHandler):  # type: ignore[misc]
     """Callbacks are made where they come up, in the connection's own thread: in order."""
 
     def start(self) -> None:
@@ -103,22 +109,22 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
         callback.func(*callback.args)
 
 
-class _Pending:
+class _FutureResult:
     """Takes an answer in kazoo's thread, and hands it to a future of the loop."""
 
-    def __init__(self, session: Session, future: asyncio.Future[Reply]) -> None:
+    def __init__(self, session: KazooSession, future: asyncio.Future[KazooReply]) -> None:
         self._session, self._future = session, future
 
     def set(self, value: Any = None) -> None:
         """Hand over the answer."""
-        self._session.settle(self._future, value, None)
+        self._session.deliver_reply(self._future, value, None)
 
     def set_exception(self, error: BaseException) -> None:
         """Hand over the error."""
-        self._session.settle(self._future, None, error)
+        self._session.deliver_reply(self._future, None, error)
 
 
-class _Forgotten:
+class _IgnoredResult:
     """Takes an answer that nobody waits for."""
 
     def set(self, value: Any = None) -> None:
@@ -128,34 +134,34 @@ class _Forgotten:
         """Ignore the error."""
 
 
-class Session:
+class KazooSession:
     """One session, at the first of `hosts` ("address:port": node) that takes it, later at others.
 
     `seen` is told in the loop of watch events, and of the session: opened, moved, expired, closed.
     """
 
     def __init__(
-        self, hosts: Mapping[str, NodeId], timeout_s: float, seen: ObservationCallback
+        self, hosts: Mapping[str, NodeId], timeout_s: float, on_observation: ObservationCallback
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self._nodes, self._seen = hosts, seen
+        self._nodes, self._on_observation = hosts, on_observation
         self._connected = asyncio.Event()
         self._watches: dict[tuple[str, str], Any] = {}  # kind and path: those that are set
         self._node = next(iter(hosts.values()))
-        self._opened = ""
+        self._session_id = ""
         self._kazoo = KazooClient(
             ",".join(hosts),
             timeout=timeout_s,
-            handler=_Handler(),
+            handler=_InlineCallbackHandler(),
             randomize_hosts=False,
-            connection_retry=dict(RETRY),
+            connection_retry=dict(CONNECTION_RETRY),
             command_retry={"max_tries": 0},
-            logger=LOG,
+            logger=KAZOO_LOGGER,
         )
-        self._kazoo.add_listener(self._changed)
+        self._kazoo.add_listener(self._on_state_change)
         self._kazoo.start_async()
 
-    async def connected(self) -> None:
+    async def wait_connected(self) -> None:
         """Wait until a server has the session."""
         await self._connected.wait()
 
@@ -164,111 +170,117 @@ class Session:
         """Whether a server has it now, as far as is known."""
         return self._connected.is_set()
 
-    def ask(self, request: Any) -> asyncio.Future[Reply]:
+    def send(self, request: Any) -> asyncio.Future[KazooReply]:
         """Send a request after those before it; returns the answer. If the connection is lost, the
         outcome is unknown."""
-        future: asyncio.Future[Reply] = self._loop.create_future()
-        self._kazoo._call(request, _Pending(self, future))
+        future: asyncio.Future[KazooReply] = self._loop.create_future()
+        self._kazoo._call(request, _FutureResult(self, future))
         return future
 
-    def watcher(self, kind: str, path: str) -> Any:
+    def make_watcher(self, kind: str, path: str) -> Any:
         """The watcher for a request that sets a watch ("data", "exist" or "child") on a path."""
-        return partial(self._fired, kind, path)
+        return partial(self._on_watch_event, kind, path)
 
-    def stands(self, kind: str, path: str, watcher: Any) -> None:
+    def register_watch(self, kind: str, path: str, watcher: Any) -> None:
         """Note a watch that the server has set, to set it again at another server."""
         self._watches.setdefault((kind, path), watcher)
 
-    async def end(self) -> Reply:
+    async def close(self) -> KazooReply:
         """End the session, and wait for the server's word."""
         self._kazoo._stopped.set()
-        done = await self.ask(Bye())
-        self._let_go()
-        return done
+        reply = await self.send(CloseSessionRequest())
+        self._close_in_background()
+        return reply
 
     def abandon(self) -> None:
         """Say no more, as a client that has died: the session runs out."""
-        self._seen = lambda op: None
+        self._on_observation = lambda op: None
         self._kazoo._stopped.set()
         with contextlib.suppress(Exception):
             self._kazoo._connection._socket.shutdown(socket.SHUT_RDWR)
-        self._let_go()
+        self._close_in_background()
 
-    def _let_go(self) -> None:
+    def _close_in_background(self) -> None:
         """Wait for the end of kazoo's thread elsewhere: it may take as long as a session."""
-        threading.Thread(target=_shut, args=(self._kazoo,), daemon=True).start()
+        threading.Thread(target=_close_kazoo_client, args=(self._kazoo,), daemon=True).start()
 
     # --- from kazoo's thread
 
-    def settle(
-        self, future: asyncio.Future[Reply], value: Any, error: BaseException | None
+    def deliver_reply(
+        self, future: asyncio.Future[KazooReply], value: Any, error: BaseException | None
     ) -> None:
         """Hand an answer over, with what the connection knew when it came."""
-        reply = Reply(value, error, self._kazoo.last_zxid, self._opened, self._node)
+        reply = KazooReply(value, error, self._kazoo.last_zxid, self._session_id, self._node)
         with contextlib.suppress(RuntimeError):  # the loop is closed: the run is over
-            self._loop.call_soon_threadsafe(_settle, future, reply)
+            self._loop.call_soon_threadsafe(_resolve_future, future, reply)
 
-    def _changed(self, state: str) -> None:
+    def _on_state_change(self, state: str) -> None:
         kazoo = self._kazoo
         if state == KazooState.CONNECTED:
             host, port = kazoo._connection._socket.getpeername()[:2]
             self._node = self._nodes.get(f"{host}:{port}", self._node)
-            session = hex(kazoo._session_id & (1 << 64) - 1)
-            what = "moved" if session == self._opened else "opened"
-            if what == "moved":
-                self._set_again()
+            session_id = hex(kazoo._session_id & (1 << 64) - 1)
+            event = "moved" if session_id == self._session_id else "opened"
+            if event == "moved":
+                self._restore_watches()
             else:
                 self._watches.clear()
-            self._opened = session
-            self._say(what, True)
+            self._session_id = session_id
+            self._report_state(event, True)
         elif state == KazooState.SUSPENDED:
-            self._say("", False)
+            self._report_state("", False)
         else:
-            is_over = kazoo.client_state == KeeperState.EXPIRED_SESSION
+            is_expired = kazoo.client_state == KeeperState.EXPIRED_SESSION
             self._watches.clear()
-            self._say("expired" if is_over else "closed", False)
+            self._report_state("expired" if is_expired else "closed", False)
 
-    def _set_again(self) -> None:
+    def _restore_watches(self) -> None:
         """Set all watches again, before any other request."""
         kazoo = self._kazoo
-        lists: dict[str, list[str]] = {"data": [], "exist": [], "child": []}
+        paths: dict[str, list[str]] = {"data": [], "exist": [], "child": []}
         for (kind, path), watcher in list(self._watches.items()):
-            lists[kind].append(path)
-            known = kazoo._child_watchers if kind == "child" else kazoo._data_watchers
-            known[path].add(watcher)
+            paths[kind].append(path)
+            watchers = kazoo._child_watchers if kind == "child" else kazoo._data_watchers
+            watchers[path].add(watcher)
         if self._watches:
-            request = SetWatches(kazoo.last_zxid, lists["data"], lists["exist"], lists["child"])
-            kazoo._queue.appendleft((request, _Forgotten()))
+            request = SetWatchesRequest(
+                kazoo.last_zxid, paths["data"], paths["exist"], paths["child"]
+            )
+            kazoo._queue.appendleft((request, _IgnoredResult()))
             with contextlib.suppress(OSError):
                 kazoo._connection._write_sock.send(b"\0")
 
-    def _fired(self, kind: str, path: str, event: Any) -> None:
-        what = EVENTS.get(event.type)
-        if what is None:
+    def _on_watch_event(self, kind: str, path: str, event: Any) -> None:
+        event_name = WATCH_EVENT_NAMES.get(event.type)
+        if event_name is None:
             return  # the connection was lost: that is said otherwise
         self._watches.pop((kind, path), None)
-        self._tell(line("watch", [what, path], session=self._opened, node=self._node))
+        self._emit_observation(
+            line("watch", [event_name, path], session=self._session_id, node=self._node)
+        )
 
-    def _say(self, what: str, is_connected: bool) -> None:
+    def _report_state(self, event: str, is_connected: bool) -> None:
         """Tell what became of the session, and who waits for a connection."""
         with contextlib.suppress(RuntimeError):
-            change = self._connected.set if is_connected else self._connected.clear
-            self._loop.call_soon_threadsafe(change)
-        if what:
+            update = self._connected.set if is_connected else self._connected.clear
+            self._loop.call_soon_threadsafe(update)
+        if event:
             zxid = self._kazoo.last_zxid or UNSET
-            self._tell(line("session", what, session=self._opened, node=self._node, position=zxid))
+            self._emit_observation(
+                line("session", event, session=self._session_id, node=self._node, position=zxid)
+            )
 
-    def _tell(self, op: Any) -> None:
+    def _emit_observation(self, op: Any) -> None:
         with contextlib.suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(lambda: self._seen(op))
+            self._loop.call_soon_threadsafe(lambda: self._on_observation(op))
 
 
-def _settle(future: asyncio.Future[Reply], reply: Reply) -> None:
+def _resolve_future(future: asyncio.Future[KazooReply], reply: KazooReply) -> None:
     if not future.done():
         future.set_result(reply)
 
 
-def _shut(kazoo: Any) -> None:
+def _close_kazoo_client(kazoo: Any) -> None:
     with contextlib.suppress(Exception):
         kazoo._safe_close()
         kazoo.close()

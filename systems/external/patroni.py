@@ -27,16 +27,16 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
 from weaklink.systems.external.database_options import PatroniOptions
 from weaklink.systems.external.postgres import (
-    LINES,
-    SAME_VERSION,
-    WORDS,
-    Postgres,
-    Session,
-    follows,
+    HBA_CONF,
+    POSTGRES_DIALECT,
+    SET_PATH_SCRIPT,
+    PostgresSession,
+    PostgresSystem,
+    is_standby,
 )
 
 
-class Patroni(Postgres):
+class PatroniSystem(PostgresSystem):
     """A PostgreSQL primary with standbys, managed by Patroni."""
 
     name = "patroni"
@@ -46,9 +46,9 @@ class Patroni(Postgres):
         }
     )
     node_settings = replace(
-        Postgres.node_settings,
+        PostgresSystem.node_settings,
         requirements=(
-            *Postgres.node_settings.requirements,
+            *PostgresSystem.node_settings.requirements,
             HostRequirement("patroni", pypi="patroni[raft,psycopg2-binary]"),
         ),
         ports={"client": 5432, "rest": 8008, "raft": 2222},
@@ -60,7 +60,7 @@ class Patroni(Postgres):
         self, nodes: int | Sequence[NodeId] = 3, options: PatroniOptions = PatroniOptions()
     ) -> None:
         super().__init__(nodes, options)
-        self._dynamic = options.dynamic
+        self._dynamic_config = options.dynamic
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Start Patroni, which starts PostgreSQL."""
@@ -69,11 +69,13 @@ class Patroni(Postgres):
         configuration = {
             "scope": "weaklink",
             "name": node.name,
-            "restapi": {**_at(node, "rest"), "authentication": user},
+            "restapi": {**_listen_settings(node, "rest"), "authentication": user},
             "raft": {
                 "data_dir": f"{directory}/data/raft",
-                "self_addr": node.at("raft"),
-                "partner_addrs": [p.at("raft") for p in addresses.values() if p.name != node.name],
+                "self_addr": node.endpoint("raft"),
+                "partner_addrs": [
+                    p.endpoint("raft") for p in addresses.values() if p.name != node.name
+                ],
                 "password": self._password,
             },
             "bootstrap": {
@@ -82,28 +84,28 @@ class Patroni(Postgres):
                     "loop_wait": 1,
                     "retry_timeout": 3,
                     "postgresql": {"use_pg_rewind": True, "parameters": parameters},
-                    **self._dynamic,
+                    **self._dynamic_config,
                 },
                 "initdb": [{"encoding": "UTF8"}, {"locale": "C"}],
             },
             "postgresql": {
-                **_at(node, "client"),
+                **_listen_settings(node, "client"),
                 "data_dir": f"{directory}/data/pg",
                 "pgpass": f"{directory}/pgpass",
                 "authentication": {"superuser": user, "replication": user},
-                "pg_hba": LINES.splitlines(),
+                "pg_hba": HBA_CONF.splitlines(),
             },
         }
         return LaunchSpec(
-            ("sh", "-c", f"{SAME_VERSION}exec patroni patroni.yaml"),
+            ("sh", "-c", f"{SET_PATH_SCRIPT}exec patroni patroni.yaml"),
             {"patroni.yaml": json.encode(configuration).decode()},
         )
 
     async def role(self, node: NodeAddress) -> Role | None:
         """Return the role that the server reports, with its timeline as the epoch."""
         with closing(await self.connect(node)) as session:
-            lines = await session.run("select timeline_id from pg_control_checkpoint()")
-            return Role("follower" if await follows(session) else "leader", lines[0][0])
+            rows = await session.execute("select timeline_id from pg_control_checkpoint()")
+            return Role("follower" if await is_standby(session) else "leader", rows[0][0])
 
     async def open_client(
         self,
@@ -119,20 +121,20 @@ class Patroni(Postgres):
             return await super().open_client(
                 client_id, node, addresses, on_observation, pinned=True
             )
-        order = [addresses[node], *(place for place in addresses.values() if place.name != node)]
-        return sql.SqlClient(node, WORDS, lambda: self._primary(order))
+        candidates = [addresses[node], *(peer for peer in addresses.values() if peer.name != node)]
+        return sql.SqlClient(node, POSTGRES_DIALECT, lambda: self._connect_to_primary(candidates))
 
-    async def _primary(self, places: Sequence[NodeAddress]) -> Session:
+    async def _connect_to_primary(self, candidates: Sequence[NodeAddress]) -> PostgresSession:
         """A connection to the first node that says it is the primary. Raises Failed."""
-        for place in places:
-            with suppress(sql.Failed), ExitStack() as unless_primary:
-                session = await self.connect(place, self._isolation)
-                unless_primary.callback(session.close)
-                if not await follows(session):
-                    unless_primary.pop_all()
+        for node in candidates:
+            with suppress(sql.SqlStatementError), ExitStack() as cleanup:
+                session = await self.connect(node, self._isolation)
+                cleanup.callback(session.close)
+                if not await is_standby(session):
+                    cleanup.pop_all()
                     return session
-        raise sql.Failed(OSError("no node says that it is the primary"), None)
+        raise sql.SqlStatementError(OSError("no node says that it is the primary"), None)
 
 
-def _at(me: NodeAddress, port: str) -> dict[str, str]:
-    return {"listen": me.at(port), "connect_address": me.at(port)}
+def _listen_settings(node: NodeAddress, port_name: str) -> dict[str, str]:
+    return {"listen": node.endpoint(port_name), "connect_address": node.endpoint(port_name)}

@@ -50,24 +50,24 @@ from weaklink.harness.contracts.external_system import (
     SupportsStateDump,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.requests import Command, HttpRequest
+from weaklink.harness.contracts.requests import CommandArgv, HttpRequest
 from weaklink.harness.contracts.system import check_node
-from weaklink.harness.drivers.live.hosts.probe import modules
+from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.tunables import SCRIPTS
-from weaklink.systems.external.bootstrap import Forming, run
-from weaklink.systems.external.client_config import client_factory, keyless_operations
+from weaklink.harness.plan.tunables import SCRIPT_SUFFIXES
+from weaklink.systems.external.bootstrap import BootstrapTasks, run_local_command
+from weaklink.systems.external.client_config import find_keyless_operations, make_client_factory
 from weaklink.systems.external.clients.http import check_http_requests, render_request
-from weaklink.systems.external.clients.http_transport import Connection
-from weaklink.systems.external.clients.sql import BySql
+from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.clients.sql import SqlClientFactory
 from weaklink.systems.external.clients.template import (
     check_placeholders,
-    picked,
-    with_paths,
-    words_at,
-    written,
+    get_json_path,
+    node_placeholders,
+    pair_with_paths,
+    render_text,
 )
-from weaklink.systems.external.placeholders import Names, arguments
+from weaklink.systems.external.placeholders import NodePlaceholders, render_argv
 from weaklink.systems.external.program_options import HealthcheckOptions, ProgramOptions
 
 # A node listens on its ports only if one of these tells it their numbers.
@@ -76,7 +76,7 @@ _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}
 _FIRST_PORT = 7000
 
 
-class Program(ExternalSystem):
+class ProgramSystem(ExternalSystem):
     """Nodes that a command starts, with clients whose requests the plan describes.
 
     Args:
@@ -99,30 +99,30 @@ class Program(ExternalSystem):
         self._options, client = options, options.client
         self._files, self._environment = options.files or {}, options.environment or {}
         self._healthcheck = options.healthcheck or HealthcheckOptions()
-        self._forming = Forming()
-        self._places: dict[NodeId, NodeAddress] = {}  # where nodes listen
-        self._reach: NodeAddresses = {}  # where clients reach them
+        self._bootstrap_tasks = BootstrapTasks()
+        self._listen_addresses: dict[NodeId, NodeAddress] = {}  # where nodes listen
+        self._client_addresses: NodeAddresses = {}  # where clients reach them
         self._members: set[NodeId] = set()
 
-        words = [str(word) for word in options.command]
-        texts = (*words, *self._files.values(), *self._environment.values())
+        argv = [str(arg) for arg in options.command]
+        texts = (*argv, *self._files.values(), *self._environment.values())
         listens = any(map(_PORT_PLACEHOLDER.search, texts))
         is_worker = not listens and service_placeholders is not None
         ports = {} if is_worker else dict(zip(options.ports, count(_FIRST_PORT), strict=False))
         self._peer_format = "{node}" if is_worker else options.peer_format
-        self._names = Names(self.nodes, self._peer_format, options.peer_separator)
-        self._names.others = service_placeholders or {}
+        self._placeholders = NodePlaceholders(self.nodes, self._peer_format, options.peer_separator)
+        self._placeholders.service_placeholders = service_placeholders or {}
         errors = [*self._check_placeholders(ports), *self._check_nodes()]
         if service_placeholders is None:
             errors += _check_standalone(options, listens=listens)
         raise_errors(errors)
 
-        self._clients = client_factory(client, self._find) if client else None
-        self._sql = BySql(client.sql) if client and client.sql else None
-        self._command = _located(words, self._files)
-        self._missing = _find_missing_script(words, self._files)
-        self.name = _name_of(words, self._command)
-        self.supports = self._clients.supports if self._clients else frozenset()
+        self._client_factory = make_client_factory(client, self._resolve_node) if client else None
+        self._sql = SqlClientFactory(client.sql) if client and client.sql else None
+        self._command = _resolve_file_paths(argv, self._files)
+        self._missing_script = _find_missing_script(argv, self._files)
+        self.name = _infer_program_name(argv, self._command)
+        self.supports = self._client_factory.supports if self._client_factory else frozenset()
         self.roles = frozenset(options.role.names.values() if options.role else ())
         self._declare_settings(ports)
 
@@ -142,7 +142,7 @@ class Program(ExternalSystem):
             requirements=(HostRequirement(self._command[0]),),
             ports=ports,
             bootstrap_node=options.bootstrap_node or (self.nodes[0] if options.join else ""),
-            ready_log_pattern=written(self._healthcheck.log, {}),
+            ready_log_pattern=render_text(self._healthcheck.log, {}),
             startup_timeout_s=options.startup_timeout / SECOND,
             stop_signal=options.stop_signal,
             restart_on_exit=options.restart in ("always", True),
@@ -152,8 +152,10 @@ class Program(ExternalSystem):
         )
         self.client_settings = ClientSettings(
             library=self._sql.library if self._sql else None,
-            read_operations=self._clients.reads if self._clients else frozenset(),
-            keyless_operations=keyless_operations(options.client)
+            read_operations=self._client_factory.read_operations
+            if self._client_factory
+            else frozenset(),
+            keyless_operations=find_keyless_operations(options.client)
             if options.client
             else frozenset(),
             timeout=options.timeout,
@@ -164,33 +166,37 @@ class Program(ExternalSystem):
         """Yield an error for each placeholder that is unknown where it is used."""
         options = self._options
         example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
-        address = [*words_at(example)]
-        yield from check_placeholders(("peer_format",), self._peer_format, [*address, "number"])
+        address_names = [*node_placeholders(example)]
+        yield from check_placeholders(
+            ("peer_format",), self._peer_format, [*address_names, "number"]
+        )
         yield from check_placeholders(("healthcheck", "log"), self._healthcheck.log, ())
         if ports:
-            yield from check_placeholders(("url",), options.url, address)
+            yield from check_placeholders(("url",), options.url, address_names)
         if options.client:
-            yield from OptionErrors(options.client.check_placeholders()).under("client").errors
+            yield from (
+                OptionErrors(options.client.check_placeholders()).with_path_prefix("client").errors
+            )
         if options.client and options.client.sql:
-            for error in check_placeholders((), options.client.sql.url, address):
+            for error in check_placeholders((), options.client.sql.url, address_names):
                 message = f"{error.message}. To send all clients to n1, add `node: n1`"
                 yield OptionError(("client", "sql", "url"), message, error.code)
 
-        known = self._names.placeholders(example)
-        yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known)
+        known_names = self._placeholders.list_names(example)
+        yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known_names)
         for key in ("command", "files", "environment", "join", "post_start", "role", "dump"):
             value = getattr(options, key)
             if isinstance(value, HttpRequest):
-                yield from check_http_requests((key,), value, known)
+                yield from check_http_requests((key,), value, known_names)
             else:
                 data = dump_options(value) if isinstance(value, Options) else value
-                yield from check_placeholders((key,), data, known)
-        yield from check_placeholders(("backup",), options.backup, [*known, "backup"])
-        yield from check_placeholders(("restore",), options.restore, [*known, "backup"])
+                yield from check_placeholders((key,), data, known_names)
+        yield from check_placeholders(("backup",), options.backup, [*known_names, "backup"])
+        yield from check_placeholders(("restore",), options.restore, [*known_names, "backup"])
 
     def _check_nodes(self) -> Iterator[OptionError]:
         options, client = self._options, self._options.client
-        named: dict[OptionPath, str] = {
+        node_references: dict[OptionPath, str] = {
             ("bootstrap_node",): options.bootstrap_node,
             ("client", "sql", "node"): client.sql.node if client and client.sql else "",
         }
@@ -199,15 +205,19 @@ class Program(ExternalSystem):
             (("post_start",), options.post_start),
         ]
         for f, http in (client.http or {}).items() if client else ():
-            requests += with_paths(("client", "http", f), http)
-        named |= {(*path, "node"): it.node for path, it in requests if isinstance(it, HttpRequest)}
-        for path, node in named.items():
+            requests += pair_with_paths(("client", "http", f), http)
+        node_references |= {
+            (*path, "node"): request.node
+            for path, request in requests
+            if isinstance(request, HttpRequest)
+        }
+        for path, node in node_references.items():
             if node:
                 yield from check_node(path, node, self.nodes)
 
     def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
         """Set the placeholders of all services, as the node that is launched next sees them."""
-        self._names.others = placeholders
+        self._placeholders.service_placeholders = placeholders
 
     def implements(self, protocol: type) -> bool:
         """Return whether a protocol is available; some need a section in the plan."""
@@ -221,96 +231,111 @@ class Program(ExternalSystem):
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """The command with this node's words; the same each time. Raises InfrastructureError where
         the script that it starts is not here."""
-        if directory and self._missing:
+        if directory and self._missing_script:
             raise InfrastructureError(
-                f"there is no {self._missing} in {Path.cwd()}, where weaklink runs",
+                f"there is no {self._missing_script} in {Path.cwd()}, where weaklink runs",
                 code=ErrorCode.DEPENDENCY_MISSING,
-                program=self._missing,
+                program=self._missing_script,
             )
-        words = self._names.learn(node, addresses, directory)
-        self._places[node.name] = node
+        placeholders = self._placeholders.register_node(node, addresses, directory)
+        self._listen_addresses[node.name] = node
 
-        def filled_in(texts: Mapping[str, str]) -> dict[str, str]:
-            return {written(name, words): written(text, words) for name, text in texts.items()}
+        def render_mapping(texts: Mapping[str, str]) -> dict[str, str]:
+            return {
+                render_text(name, placeholders): render_text(text, placeholders)
+                for name, text in texts.items()
+            }
 
-        command = tuple(arguments(self._command, words))
-        found = modules(command) if directory else {}  # a plan that is only read runs nothing
-        environment = found | filled_in(self._environment)
-        return LaunchSpec(command, filled_in(self._files), environment)
+        command = tuple(render_argv(self._command, placeholders))
+        # a plan that is only read runs nothing
+        module_environment = python_path_variables(command) if directory else {}
+        environment = module_environment | render_mapping(self._environment)
+        return LaunchSpec(command, render_mapping(self._files), environment)
 
     def backup(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
         """The plan's own command."""
-        return self._about_backup(self._options.backup, node, addresses, directory, file)
+        return self._render_backup_command(self._options.backup, node, addresses, directory, file)
 
     def restore(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
         """The plan's own command."""
-        return self._about_backup(self._options.restore, node, addresses, directory, file)
+        return self._render_backup_command(self._options.restore, node, addresses, directory, file)
 
-    def _about_backup(
+    def _render_backup_command(
         self,
-        command: Command,
-        me: NodeAddress,
-        places: NodeAddresses,
-        folder: str,
+        command: CommandArgv,
+        node: NodeAddress,
+        addresses: NodeAddresses,
+        directory: str,
         file: str,
     ) -> Sequence[str]:
-        words = {**self._names.learn(me, places, folder), "backup": file}
-        return arguments(_located(command), words)
+        placeholders = {
+            **self._placeholders.register_node(node, addresses, directory),
+            "backup": file,
+        }
+        return render_argv(_resolve_file_paths(command), placeholders)
 
     async def ready(self, node: NodeAddress) -> bool:
         """Whether it answers as the plan says, and is a member of the cluster. The last one to be
         up has what all need made."""
         options = self._options
         if self._healthcheck.get:
-            await self._get(node, self._healthcheck.get)
-        if node.name != self.node_settings.bootstrap_node and not await self._has_done(
+            await self._http_get(node, self._healthcheck.get)
+        if node.name != self.node_settings.bootstrap_node and not await self._poll_bootstrap_step(
             "join", options.join, node
         ):
             return False
-        is_asked = self._sql and self._sql.node in ("", node.name)
-        if self._sql and is_asked and not options.post_start:  # which may be what makes its user
-            await self._sql.log_in(node)
+        receives_sql_clients = self._sql and self._sql.node in ("", node.name)
+        # which may be what makes its user
+        if self._sql and receives_sql_clients and not options.post_start:
+            await self._sql.check_login(node)
         self._members.add(node.name)
         if len(self._members) < len(self.nodes):
             return True
-        if not await self._has_done("post_start", options.post_start, node):
+        if not await self._poll_bootstrap_step("post_start", options.post_start, node):
             return False
         setup = self._sql and partial(
-            self._sql.prepare, self._places[self._sql.node or self.nodes[0]]
+            self._sql.run_setup, self._listen_addresses[self._sql.node or self.nodes[0]]
         )
-        return not setup or await self._forming.done("client.sql.setup", setup)
+        return not setup or await self._bootstrap_tasks.poll_task("client.sql.setup", setup)
 
-    async def _has_done(
-        self, name: str, deed: HttpRequest | Command | None, me: NodeAddress
+    async def _poll_bootstrap_step(
+        self, name: str, step: HttpRequest | CommandArgv | None, node: NodeAddress
     ) -> bool:
         """Whether this has been done for a node, if there is anything to do."""
-        if not deed:
+        if not step:
             return True
-        if isinstance(deed, HttpRequest):
-            return await self._forming.done(f"{name} {me.name}", partial(self._request, me, deed))
-        command = arguments(_located(deed), self._names.words[me.name])
-        return await self._forming.done(f"{name} {me.name}", partial(run, command))
+        if isinstance(step, HttpRequest):
+            return await self._bootstrap_tasks.poll_task(
+                f"{name} {node.name}", partial(self._send_request, node, step)
+            )
+        command = render_argv(_resolve_file_paths(step), self._placeholders.by_node[node.name])
+        return await self._bootstrap_tasks.poll_task(
+            f"{name} {node.name}", partial(run_local_command, command)
+        )
 
     async def role(self, node: NodeAddress) -> Role | None:
         """What the node says it is."""
         role = self._options.role
         if role is None:
             return None
-        words = self._names.words[node.name]
-        answer = await self._get(node, role.get)
-        name = str(picked(answer, written(role.name, words)))
-        epoch = picked(answer, written(role.epoch, words)) if role.epoch else 0
-        names = {written(theirs, words): ours for theirs, ours in role.names.items()}
-        other = name if names.keys() == role.names.keys() else "follower"
-        return Role(names.get(name, other), int(epoch))
+        placeholders = self._placeholders.by_node[node.name]
+        response = await self._http_get(node, role.get)
+        name = str(get_json_path(response, render_text(role.name, placeholders)))
+        epoch = get_json_path(response, render_text(role.epoch, placeholders)) if role.epoch else 0
+        names = {
+            render_text(reported_name, placeholders): role_name
+            for reported_name, role_name in role.names.items()
+        }
+        fallback = name if names.keys() == role.names.keys() else "follower"
+        return Role(names.get(name, fallback), int(epoch))
 
     async def dump(self, node: NodeAddress) -> Any:
         """What the node says that it holds."""
-        return await self._get(node, self._options.dump.get) if self._options.dump else None
+        return await self._http_get(node, self._options.dump.get) if self._options.dump else None
 
     async def open_client(
         self,
@@ -322,34 +347,36 @@ class Program(ExternalSystem):
         pinned: bool,
     ) -> ExternalClient:
         """A client that asks as the plan says."""
-        self._reach = addresses
-        assert self._clients is not None
-        return await self._clients.open(addresses[node])
+        self._client_addresses = addresses
+        assert self._client_factory is not None
+        return await self._client_factory.open(addresses[node])
 
     def url(self, node: NodeAddress) -> str:
         """What other services know a node by."""
-        return written(self._options.url, words_at(node))
+        return render_text(self._options.url, node_placeholders(node))
 
     @property
     def _headers(self) -> Mapping[str, str]:
         return self._options.client.headers if self._options.client else {}
 
-    def _find(self, name: str) -> NodeAddress | None:
+    def _resolve_node(self, name: str) -> NodeAddress | None:
         """Where clients reach the node that a program calls so."""
-        return self._reach.get(self._names.called(name))
+        return self._client_addresses.get(self._placeholders.resolve_node_id(name))
 
-    async def _get(self, me: NodeAddress, path: str) -> Any:
-        answer = await self._request(me, HttpRequest(get=path))
-        return answer.json() if answer.content.strip()[:1] in (b"{", b"[") else answer.text
+    async def _http_get(self, node: NodeAddress, path: str) -> Any:
+        response = await self._send_request(node, HttpRequest(get=path))
+        return response.json() if response.content.strip()[:1] in (b"{", b"[") else response.text
 
-    async def _request(self, me: NodeAddress, what: HttpRequest) -> httpx.Response:
+    async def _send_request(self, node: NodeAddress, request: HttpRequest) -> httpx.Response:
         """The answer to a request with a node's words; raises httpx.HTTPError for a refusal."""
-        place = self._places.get(what.node, me)
-        async with Connection(place, limit=1.0, headers=self._headers) as http:
-            answer = await http.request(**render_request(what, self._names.words[me.name]))
-            if not what.handles(answer.status_code):
-                answer.raise_for_status()
-            return answer
+        target = self._listen_addresses.get(request.node, node)
+        async with NodeHttpConnection(target, timeout_s=1.0, headers=self._headers) as http:
+            response = await http.request(
+                **render_request(request, self._placeholders.by_node[node.name])
+            )
+            if not request.handles_status(response.status_code):
+                response.raise_for_status()
+            return response
 
 
 def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:
@@ -370,39 +397,43 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
     >>> _find_missing_script(["sh", "-c", "echo hello && sh no/such.sh"], ())
     ''
     """
-    script = next((word for word in command[1:] if not word.startswith("-")), "")
-    is_path = Path(script).suffix in SCRIPTS and not re.search(r"[\s{]", script)
+    script = next((arg for arg in command[1:] if not arg.startswith("-")), "")
+    is_path = Path(script).suffix in SCRIPT_SUFFIXES and not re.search(r"[\s{]", script)
     return script if is_path and script not in files and not _is_file(script) else ""
 
 
-def _name_of(command: Sequence[str], located: Sequence[str]) -> str:
+def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str]) -> str:
     """What a program is called: as its script, its module, or what a shell starts in the end."""
-    files = [word for word in located if _is_file(word)]
-    modules = [word for flag, word in pairwise(command) if flag in ("-m", "-jar")]
-    by_shell = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
-    return Path((files or modules or by_shell or located)[0]).stem
+    files = [arg for arg in resolved_command if _is_file(arg)]
+    modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
+    exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
+    return Path((files or modules or exec_targets or resolved_command)[0]).stem
 
 
-def _located(command: Sequence[str | int], own: Collection[str] = ()) -> list[str]:
+def _resolve_file_paths(
+    command: Sequence[str | int], node_files: Collection[str] = ()
+) -> list[str]:
     """A command in which files that are here have their whole path, since nodes run in folders of
-    their own. A node's `own` files and installed programs come before a file of their name."""
-    return [_whole(str(word), own) for word in command]
+    their own. A node's `node_files` files and installed programs come before a file of their name."""
+    return [_resolve_argument(str(arg), node_files) for arg in command]
 
 
-def _whole(word: str, own: Collection[str]) -> str:
+def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
     """One word of it. A file may also stand in an option (--config=my.conf), or in what a shell is
     given ("exec python3 my.py")."""
-    if re.search(r"\s", word):
-        return re.sub(r"(?<!\S)[\w./-]*[./][\w./-]*(?!\S)", lambda m: _whole(m[0], own), word)
-    flag, equals, value = word.partition("=") if word.startswith("-") else ("", "", word)
+    if re.search(r"\s", arg):
+        return re.sub(
+            r"(?<!\S)[\w./-]*[./][\w./-]*(?!\S)", lambda m: _resolve_argument(m[0], node_files), arg
+        )
+    flag, equals, value = arg.partition("=") if arg.startswith("-") else ("", "", arg)
     is_installed = "/" not in value and shutil.which(value)
-    if value in own or is_installed or not _is_file(value):
-        return word
+    if value in node_files or is_installed or not _is_file(value):
+        return arg
     return f"{flag}{equals}{Path(value).absolute()}"
 
 
-def _is_file(word: str) -> bool:
+def _is_file(arg: str) -> bool:
     try:
-        return Path(word).is_file()
+        return Path(arg).is_file()
     except (OSError, ValueError):  # no path: a script that is given as an argument
         return False

@@ -9,9 +9,9 @@ from typing import Annotated, Literal
 from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.errors import nearest
-from weaklink.harness.base.options import Options, OsString, Period, Scalar
-from weaklink.harness.contracts.requests import Command, HttpRequest
+from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.options import Options, OsString, Period, ScalarType
+from weaklink.harness.contracts.requests import CommandArgv, HttpRequest
 from weaklink.systems.external.client_config import ClientOptions
 
 CLIENT_PORT = "client"  # The name of the port that clients connect to.
@@ -20,7 +20,7 @@ _SIGNALS = sorted(signal.Signals.__members__)
 
 def _parse_signal(name: str) -> str:
     if name not in _SIGNALS:
-        raise ValueError(f"unknown signal {name!r}: {nearest(name, _SIGNALS)}")
+        raise ValueError(f"unknown signal {name!r}: {suggest_spelling(name, _SIGNALS)}")
     return name
 
 
@@ -33,7 +33,7 @@ def _parse_ports(names: list[str]) -> list[str]:
 
 
 SignalName = Annotated[
-    str, Scalar("a signal such as SIGTERM", {"type": "string", "enum": _SIGNALS}, _parse_signal)
+    str, ScalarType("a signal such as SIGTERM", {"type": "string", "enum": _SIGNALS}, _parse_signal)
 ]
 _PORTS_SCHEMA = {
     "type": "array",
@@ -41,7 +41,7 @@ _PORTS_SCHEMA = {
     "uniqueItems": True,
     "contains": {"const": CLIENT_PORT},
 }
-PortNames = Annotated[list[str], Scalar("a list of port names", _PORTS_SCHEMA, _parse_ports)]
+PortNames = Annotated[list[str], ScalarType("a list of port names", _PORTS_SCHEMA, _parse_ports)]
 NodeFilePath = Annotated[
     str,
     Meta(pattern=r"^(?!/)(?!(.*/)?\.\.(/|$))[^\x00]+$", title="a relative path without `..`"),
@@ -123,7 +123,7 @@ class ProgramOptions(Options):
         startup_timeout: How long the nodes may take to become ready.
     """
 
-    command: Annotated[Command, Meta(min_length=1)]
+    command: Annotated[CommandArgv, Meta(min_length=1)]
     client: ClientOptions | None = None
     ports: PortNames = field(default_factory=lambda: [CLIENT_PORT])
     files: dict[NodeFilePath, str] | None = None
@@ -131,10 +131,10 @@ class ProgramOptions(Options):
     peer_format: str = "{node}={address}:{client}"
     peer_separator: str = ","
     bootstrap_node: str = ""
-    join: HttpRequest | Command | None = None
-    post_start: HttpRequest | Command | None = None
-    backup: Command = field(default_factory=list)
-    restore: Command = field(default_factory=list)
+    join: HttpRequest | CommandArgv | None = None
+    post_start: HttpRequest | CommandArgv | None = None
+    backup: CommandArgv = field(default_factory=list)
+    restore: CommandArgv = field(default_factory=list)
     stop_signal: SignalName = "SIGTERM"
     healthcheck: HealthcheckOptions | None = None
     role: RoleOptions | None = None

@@ -19,29 +19,29 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.contracts.external_system import NodeAddress, value_of
+from weaklink.harness.contracts.external_system import NodeAddress, decode_stored_value
 from weaklink.harness.contracts.requests import HttpRequest
 from weaklink.harness.history.op import OK, Op, invoke
-from weaklink.systems.external.client_config import ClientOptions, client_factory
+from weaklink.systems.external.client_config import ClientOptions, make_client_factory
 from weaklink.systems.external.clients.http import render_request
-from weaklink.systems.external.clients.http_transport import Connection
-from weaklink.systems.external.clients.sql import BySql
-from weaklink.systems.external.clients.template import BASE64, filled
+from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.clients.sql import SqlClientFactory
+from weaklink.systems.external.clients.template import BASE64_SUFFIX, render_value
 
-Pairs = tuple[tuple[int, int], ...]  # keys and values
+KeyValuePairs = tuple[tuple[int, int], ...]  # keys and values
 
 
-class Found(Struct, frozen=True):
+class DetectedProtocol(Struct, frozen=True):
     """What a program speaks, and how it is asked: `options` of its system, which are `client` and
     what that needs; and the workload that they allow."""
 
-    speaks: str
+    description: str
     options: Mapping[str, Any]
     workload: str = "register"
 
 
 # As in a system's file, with `speaks`, and `workload` where that is not `register`.
-BY_LINES = r"""
+TCP_PROTOCOLS_YAML = r"""
 - speaks: Redis' protocol
   client:
     redis: {read: [GET, "k{key}"], write: [SET, "k{key}", "{value}"]}
@@ -78,7 +78,7 @@ BY_LINES = r"""
       read: select v from weaklink where k = {key}
       write: replace into weaklink values ({key}, {value})
 """
-BY_HTTP = """
+HTTP_APIS_YAML = """
 - speaks: etcd's HTTP interface
   client:
     http:
@@ -137,215 +137,251 @@ BY_HTTP = """
         - {put: "/posts/{key}", json: {value: "{value}"}}
 """
 
-ROOTS = ("kv", "keys", "key", "store", "data", "db", "cache", "items")
-PATHS = (
-    *(f"/{root}/{{key}}" for root in ROOTS),
-    *(f"{first}/{root}/k{{key}}" for first in ("/v1", "/v2", "/api") for root in ROOTS[:3]),
+PATH_ROOTS = ("kv", "keys", "key", "store", "data", "db", "cache", "items")
+KEY_PATHS = (
+    *(f"/{root}/{{key}}" for root in PATH_ROOTS),
+    *(f"{first}/{root}/k{{key}}" for first in ("/v1", "/v2", "/api") for root in PATH_ROOTS[:3]),
     "/{key}",
 )
-VALUES: tuple[Mapping[str, Any], ...] = (  # where the key stands in the path
+VALUE_BODIES: tuple[Mapping[str, Any], ...] = (  # where the key stands in the path
     {"json": {"value": "{value}"}},
     {"json": {"value": "{value:text}"}},
     {"text": "{value}"},
     {"query": "?value={value}"},
 )
-VERBS = ("set", "put", "write", "kv")
-READS = ("/get?key=k{key}", "/get/k{key}", "/read?key=k{key}", "/kv?key=k{key}", "/kv/k{key}")
-PAIRS: tuple[Mapping[str, Any], ...] = (
+WRITE_ENDPOINTS = ("set", "put", "write", "kv")
+READ_PATHS = ("/get?key=k{key}", "/get/k{key}", "/read?key=k{key}", "/kv?key=k{key}", "/kv/k{key}")
+KEY_VALUE_BODIES: tuple[Mapping[str, Any], ...] = (
     {"json": {"key": "k{key}", "value": "{value}"}},
     {"json": {"key": "k{key}", "value": "{value:text}"}},
     {"query": "?key=k{key}&value={value}"},
 )
-LATER = ((9001, 799_701), (9002, 799_702))  # what is written once it is known how
-NEVER = 424_243  # a key that nobody writes
-ROUNDS = 4  # some elect a leader first, or say that it is done before it can be read
-PAUSE = 1.0  # seconds between them
-STARTING = 20  # times to ask a node that was started again, and may still read its log
-LIMIT = 3.0  # seconds for a way that is no way of this program
+PROBE_PAIRS = ((9001, 799_701), (9002, 799_702))  # what is written once it is known how
+ABSENT_KEY = 424_243  # a key that nobody writes
+MAX_ROUNDS = 4  # some elect a leader first, or say that it is done before it can be read
+RETRY_DELAY_S = 1.0  # seconds between them
+# times to ask a node that was started again, and may still read its log
+MAX_POLLS_AFTER_RESTART = 20
+PROBE_TIMEOUT_S = 3.0  # seconds for a way that is no way of this program
 
 
-async def guess(place: NodeAddress) -> Found | None:
+async def detect_protocol(node: NodeAddress) -> DetectedProtocol | None:
     """How the program at this node is asked; None where no way works."""
     try:
-        async with Connection(place, limit=1.0) as http:
+        async with NodeHttpConnection(node, timeout_s=1.0) as http:
             await http.request("GET", "/")
     except httpx.HTTPError as error:  # no answer, or none of HTTP's
-        by_lines = await _first_that_works(BY_LINES, place)
-        if by_lines or isinstance(error, httpx.TimeoutException):  # each way would take as long
-            return by_lines
-    async with Connection(place, limit=1.0) as http:
-        for _ in range(ROUNDS):
-            for number, (reads, write) in enumerate(_usual()):
-                if call := await _http(http, reads, write, pairs(number)):
-                    plain = Found("HTTP", {"client": {"http": call}})
-                    if await _works(plain, place, pairs(number)):
-                        return plain
-            if known := await _first_that_works(BY_HTTP, place):
-                return known
-            await asyncio.sleep(PAUSE)
+        tcp_protocol = await _find_working_protocol(TCP_PROTOCOLS_YAML, node)
+        if tcp_protocol or isinstance(error, httpx.TimeoutException):  # each way would take as long
+            return tcp_protocol
+    async with NodeHttpConnection(node, timeout_s=1.0) as http:
+        for _ in range(MAX_ROUNDS):
+            for number, (read_paths, write) in enumerate(_common_http_candidates()):
+                if requests := await _probe_http_candidate(
+                    http, read_paths, write, make_probe_pairs(number)
+                ):
+                    generic_http = DetectedProtocol("HTTP", {"client": {"http": requests}})
+                    if await _can_write_and_read(generic_http, node, make_probe_pairs(number)):
+                        return generic_http
+            if known_api := await _find_working_protocol(HTTP_APIS_YAML, node):
+                return known_api
+            await asyncio.sleep(RETRY_DELAY_S)
     return None
 
 
-async def _first_that_works(known: str, place: NodeAddress) -> Found | None:
-    for number, given in enumerate(yaml.safe_load(known), start=1_000):
-        speaks, workload = given.pop("speaks"), given.pop("workload", "register")
-        found = Found(speaks, given, workload)
+async def _find_working_protocol(
+    candidates_yaml: str, node: NodeAddress
+) -> DetectedProtocol | None:
+    for number, spec in enumerate(yaml.safe_load(candidates_yaml), start=1_000):
+        description, workload = spec.pop("speaks"), spec.pop("workload", "register")
+        protocol = DetectedProtocol(description, spec, workload)
         with suppress(TimeoutError, InfrastructureError):
-            async with asyncio.timeout(LIMIT):
-                if await _works(found, place, pairs(number)):
-                    return found
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
+                if await _can_write_and_read(protocol, node, make_probe_pairs(number)):
+                    return protocol
     return None
 
 
-def pairs(number: int) -> Pairs:
+def make_probe_pairs(number: int) -> KeyValuePairs:
     """Two keys and their values, which no answer has by chance. Each way that is tried has its own,
     in each round the same: so none is taken for another, whose values may be there only later.
 
-    >>> pairs(0), pairs(1)
+    >>> make_probe_pairs(0), make_probe_pairs(1)
     (((1, 790701), (2, 790702)), ((3, 790703), (4, 790704)))
     """
     return tuple((key, 790_700 + key) for key in (2 * number + 1, 2 * number + 2))
 
 
-def _usual() -> Iterator[tuple[Sequence[str], Mapping[str, Any]]]:
+def _common_http_candidates() -> Iterator[tuple[Sequence[str], Mapping[str, Any]]]:
     """Usual ways to write over HTTP, each with paths at which the value may be read again."""
-    for path, method, body in product(PATHS, ("put", "post"), VALUES):
-        yield (path,), _request(method, path, body)
-    for verb, method, body in product(VERBS, ("post", "put"), PAIRS):
-        yield READS, _request(method, f"/{verb}", body)
+    for path, method, body in product(KEY_PATHS, ("put", "post"), VALUE_BODIES):
+        yield (path,), _make_request_spec(method, path, body)
+    for verb, method, body in product(WRITE_ENDPOINTS, ("post", "put"), KEY_VALUE_BODIES):
+        yield READ_PATHS, _make_request_spec(method, f"/{verb}", body)
 
 
-def _request(method: str, path: str, body: Mapping[str, Any]) -> Mapping[str, Any]:
-    sent = {name: part for name, part in body.items() if name != "query"}
-    return {method: path + body.get("query", ""), **sent}
+def _make_request_spec(method: str, path: str, body: Mapping[str, Any]) -> Mapping[str, Any]:
+    fields = {name: value for name, value in body.items() if name != "query"}
+    return {method: path + body.get("query", ""), **fields}
 
 
-async def _http(
-    http: Connection, reads: Sequence[str], write: Mapping[str, Any], written: Pairs
+async def _probe_http_candidate(
+    http: NodeHttpConnection,
+    read_paths: Sequence[str],
+    write: Mapping[str, Any],
+    pairs: KeyValuePairs,
 ) -> dict[str, Any] | None:
     """Requests that read and write, where what is written so is read at one of the paths."""
-    (key, value), *_ = written
-    words = {"key": key, "value": value}
+    (key, value), *_ = pairs
+    placeholders = {"key": key, "value": value}
     try:
-        done = await http.request(**render_request(convert_options(HttpRequest, write), words))
-        if not done.is_success:
+        write_response = await http.request(
+            **render_request(convert_options(HttpRequest, write), placeholders)
+        )
+        if not write_response.is_success:
             return None
-        for path in reads:
-            read = await http.request("GET", filled(path, words, in_url=True))
-            way = next(_ways(value_of(read.content.strip()), value), None)
-            if way is not None and read.is_success:
-                absent = await http.request("GET", filled(path, {"key": NEVER}, in_url=True))
-                where = {"value_path": way} if way else {}
-                asks = {"get": path, **where, "not_found_on": absent.status_code}
-                return {"read": asks, "write": write}
+        for path in read_paths:
+            read_response = await http.request("GET", render_value(path, placeholders, in_url=True))
+            value_path = next(
+                _find_value_paths(decode_stored_value(read_response.content.strip()), value), None
+            )
+            if value_path is not None and read_response.is_success:
+                absent_response = await http.request(
+                    "GET", render_value(path, {"key": ABSENT_KEY}, in_url=True)
+                )
+                path_option = {"value_path": value_path} if value_path else {}
+                read_spec = {
+                    "get": path,
+                    **path_option,
+                    "not_found_on": absent_response.status_code,
+                }
+                return {"read": read_spec, "write": write}
     except httpx.HTTPError:
         pass
     return None
 
 
-def _ways(said: Any, value: int, way: str = "") -> Iterator[str]:
+def _find_value_paths(document: Any, value: int, path: str = "") -> Iterator[str]:
     """The ways that lead to a value in an answer.
 
-    >>> list(_ways({"node": {"key": "1", "value": "7907"}}, 7907))
+    >>> list(_find_value_paths({"node": {"key": "1", "value": "7907"}}, 7907))
     ['node.value']
-    >>> list(_ways([{"Value": "NzkwNw=="}], 7907))
+    >>> list(_find_value_paths([{"Value": "NzkwNw=="}], 7907))
     ['0.Value:base64']
     """
-    if str(said) == str(value):
-        yield way
-    elif said == b64encode(str(value).encode()).decode():
-        yield way + BASE64
-    inner = dict(enumerate(said)) if isinstance(said, list) else said
-    for step, part in inner.items() if isinstance(inner, dict) else ():
-        yield from _ways(part, value, f"{way}.{step}" if way else str(step))
+    if str(document) == str(value):
+        yield path
+    elif document == b64encode(str(value).encode()).decode():
+        yield path + BASE64_SUFFIX
+    children = dict(enumerate(document)) if isinstance(document, list) else document
+    for segment, child in children.items() if isinstance(children, dict) else ():
+        yield from _find_value_paths(child, value, f"{path}.{segment}" if path else str(segment))
 
 
-async def _works(found: Found, place: NodeAddress, written: Pairs) -> bool:
+async def _can_write_and_read(
+    protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs
+) -> bool:
     """Whether what is written at a node is read there again."""
-    spec = convert_options(ClientOptions, found.options["client"])
+    spec = convert_options(ClientOptions, protocol.options["client"])
     if spec.sql:
-        await BySql(spec.sql).prepare(place)
-    if "post_start" in found.options:
-        after = convert_options(HttpRequest, found.options["post_start"])
-        async with Connection(place, limit=1.0, headers=spec.headers) as http:
+        await SqlClientFactory(spec.sql).run_setup(node)
+    if "post_start" in protocol.options:
+        post_start = convert_options(HttpRequest, protocol.options["post_start"])
+        async with NodeHttpConnection(node, timeout_s=1.0, headers=spec.headers) as http:
             with suppress(httpx.HTTPError):  # the next step says whether it is there
-                await http.request(**render_request(after, {}))
-    return await put(found, place, written) and await holds(found, place, written) is True
+                await http.request(**render_request(post_start, {}))
+    return (
+        await try_write(protocol, node, pairs) and await has_values(protocol, node, pairs) is True
+    )
 
 
-async def put(found: Found, place: NodeAddress, written: Pairs = LATER) -> bool:
+async def try_write(
+    protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs = PROBE_PAIRS
+) -> bool:
     """Whether a node takes these values."""
-    write = "enqueue" if found.workload == "queue" else "write"
-    return all(op.type == OK for op in await _asked(found, place, write, written))
+    f = "enqueue" if protocol.workload == "queue" else "write"
+    return all(op.type == OK for op in await _invoke_all(protocol, node, f, pairs))
 
 
-async def holds(found: Found, place: NodeAddress, written: Pairs = LATER) -> bool | None:
+async def has_values(
+    protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs = PROBE_PAIRS
+) -> bool | None:
     """Whether a node gives back these values, which were put there or elsewhere; None where it does
     not answer, or refuses to."""
-    read = "dequeue" if found.workload == "queue" else "read"
-    done = await _asked(found, place, read, [(key, None) for key, _ in written])
-    if any(op.type != OK for op in done):
+    f = "dequeue" if protocol.workload == "queue" else "read"
+    completions = await _invoke_all(protocol, node, f, [(key, None) for key, _ in pairs])
+    if any(op.type != OK for op in completions):
         return None
-    return [op.value for op in done] == [value for _, value in written]
+    return [op.value for op in completions] == [value for _, value in pairs]
 
 
-async def _asked(
-    found: Found, place: NodeAddress, f: str, asked: Sequence[tuple[int, Any]]
+async def _invoke_all(
+    protocol: DetectedProtocol, node: NodeAddress, f: str, pairs: Sequence[tuple[int, Any]]
 ) -> Sequence[Op]:
     """What comes of this operation at a node, for these keys and values."""
-    client = await client_factory(convert_options(ClientOptions, found.options["client"])).open(
-        place
-    )
+    client = await make_client_factory(
+        convert_options(ClientOptions, protocol.options["client"])
+    ).open(node)
     try:
-        return [await client.invoke(invoke(f, v, key=k, process=0)) for k, v in asked]
+        return [await client.invoke(invoke(f, v, key=k, process=0)) for k, v in pairs]
     finally:
         await client.close()
 
 
-async def keeps(found: Found, place: NodeAddress) -> bool:
+async def has_values_after_restart(protocol: DetectedProtocol, node: NodeAddress) -> bool:
     """Whether a node that was told something and then killed still has it, once it answers."""
-    for _ in range(STARTING):
-        has_it = await holds(found, place)
-        if has_it is not None:
-            return has_it
-        await asyncio.sleep(PAUSE)
+    for _ in range(MAX_POLLS_AFTER_RESTART):
+        is_present = await has_values(protocol, node)
+        if is_present is not None:
+            return is_present
+        await asyncio.sleep(RETRY_DELAY_S)
     return True  # that it does not serve any more is for a run to say
 
 
-async def elsewhere(
-    found: Found, place: NodeAddress, others: Mapping[str, NodeAddress]
-) -> tuple[Found, Sequence[str], bool]:
+async def probe_replication(
+    protocol: DetectedProtocol, node: NodeAddress, others: Mapping[str, NodeAddress]
+) -> tuple[DetectedProtocol, Sequence[str], bool]:
     """Which other nodes answer, and do not have what this one was told: they know nothing of it;
     and whether some leave answers to this one. Where they send clients there, clients are to
     follow."""
-    if found.workload == "queue" or not await put(found, place):
-        return found, [], False
-    apart = dict(others)
-    for _ in range(ROUNDS):
-        apart = {name: it for name, it in apart.items() if await holds(found, it) is False}
-        if not apart:
+    if protocol.workload == "queue" or not await try_write(protocol, node):
+        return protocol, [], False
+    unreplicated = dict(others)
+    for _ in range(MAX_ROUNDS):
+        unreplicated = {
+            name: peer
+            for name, peer in unreplicated.items()
+            if await has_values(protocol, peer) is False
+        }
+        if not unreplicated:
             break
-        await asyncio.sleep(PAUSE)
-    is_led = any([await holds(found, other) is None for other in others.values()])
-    done = [op for other in others.values() for op in await _asked(found, other, "write", LATER)]
-    if any(re.search(r"status-30\d", str(op.error)) for op in done):
-        client = {**found.options["client"], "follow_redirects": True}
-        found = replace(found, options={**found.options, "client": client})
-    return found, list(apart), is_led
+        await asyncio.sleep(RETRY_DELAY_S)
+    some_do_not_serve = any(
+        [await has_values(protocol, other) is None for other in others.values()]
+    )
+    completions = [
+        op
+        for other in others.values()
+        for op in await _invoke_all(protocol, other, "write", PROBE_PAIRS)
+    ]
+    if any(re.search(r"status-30\d", str(op.error)) for op in completions):
+        client = {**protocol.options["client"], "follow_redirects": True}
+        protocol = replace(protocol, options={**protocol.options, "client": client})
+    return protocol, list(unreplicated), some_do_not_serve
 
 
-async def greeting(place: NodeAddress) -> str:
+async def describe_response(node: NodeAddress) -> str:
     """In a sentence, what a program says to whoever comes; "" where it says nothing."""
     with suppress(OSError, TimeoutError):
-        async with asyncio.timeout(PAUSE):
-            reader, writer = await asyncio.open_connection(place.address, place.ports["client"])
+        async with asyncio.timeout(RETRY_DELAY_S):
+            reader, writer = await asyncio.open_connection(node.address, node.ports["client"])
             try:
-                if said := await reader.read(60):
-                    return f"It greets with {said.decode(errors='replace')!r}."
+                if banner := await reader.read(60):
+                    return f"It greets with {banner.decode(errors='replace')!r}."
             finally:
                 writer.close()
     with suppress(httpx.HTTPError):
-        async with Connection(place, limit=PAUSE) as http:
-            done = await http.request("PUT", "/kv/1", json={"value": 1})
-            return f"PUT /kv/1 is answered with {done.status_code}: {done.text[:60]!r}."
+        async with NodeHttpConnection(node, timeout_s=RETRY_DELAY_S) as http:
+            response = await http.request("PUT", "/kv/1", json={"value": 1})
+            return f"PUT /kv/1 is answered with {response.status_code}: {response.text[:60]!r}."
     return ""

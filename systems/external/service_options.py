@@ -10,8 +10,8 @@ from msgspec import Meta, field
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.options import Options, Period
 from weaklink.harness.contracts.requests import ServiceRequest
-from weaklink.harness.contracts.system import MOST
-from weaklink.harness.plan.schema import Logs
+from weaklink.harness.contracts.system import MAX_NODES
+from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.external.database_options import (
     EtcdOptions,
     GaleraOptions,
@@ -28,7 +28,7 @@ from weaklink.systems.external.program_options import ProgramOptions
 ServiceName = Annotated[
     str, Meta(pattern=r"^[a-z]([\w-]*[a-z_])?$", title="a name such as api or order-worker")
 ]
-Replicas = Annotated[int, Meta(ge=1, le=MOST)]
+Replicas = Annotated[int, Meta(ge=1, le=MAX_NODES)]
 # A name, a list of names, or Docker Compose's mapping, whose conditions are ignored.
 Dependencies = str | list[str] | dict[str, Any] | None
 
@@ -46,7 +46,7 @@ class ProgramService(ProgramOptions):
     replicas: Replicas = 1
     depends_on: Dependencies = None
     oneshot: bool = False
-    logs: Logs | None = None
+    logs: LogRules | None = None
 
 
 class OneshotRequest(ServiceRequest):
@@ -72,7 +72,7 @@ class DatabaseService(Options):
 
     replicas: Replicas = 1
     depends_on: Dependencies = None
-    logs: Logs | None = None
+    logs: LogRules | None = None
 
     def database(self) -> tuple[str, Options | None]:
         """Return the database's name, and its options or None for the defaults."""
@@ -196,7 +196,7 @@ AnyDatabaseService = (
     | ValkeyService
     | ZooKeeperService
 )
-Service = DatabaseName | ProgramService | OneshotRequest | AnyDatabaseService
+ServiceSpec = DatabaseName | ProgramService | OneshotRequest | AnyDatabaseService
 
 
 class ServicesOptions(Options):
@@ -207,5 +207,5 @@ class ServicesOptions(Options):
         timeout: The time limit of one operation.
     """
 
-    services: Annotated[Mapping[ServiceName, Service], Meta(min_length=1)]
+    services: Annotated[Mapping[ServiceName, ServiceSpec], Meta(min_length=1)]
     timeout: Period = 5 * SECOND

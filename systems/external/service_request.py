@@ -11,64 +11,82 @@ from msgspec import Struct
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionError
-from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress, value_of
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    decode_stored_value,
+)
 from weaklink.harness.contracts.requests import EXIT_STATUS, RequestKind, ServiceRequest
 from weaklink.harness.history.op import Op, invoke, ok
-from weaklink.systems.external.bootstrap import run
-from weaklink.systems.external.clients.http import ByHttp, check_http_requests, render_request
-from weaklink.systems.external.clients.http_transport import Connection
-from weaklink.systems.external.clients.outcome import Refused, Unsure
-from weaklink.systems.external.clients.redis import ByRedis
-from weaklink.systems.external.clients.sql import BySql, SqlClientOptions, check_statements
+from weaklink.systems.external.bootstrap import run_local_command
+from weaklink.systems.external.clients.http import (
+    HttpClientFactory,
+    check_http_requests,
+    render_request,
+)
+from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.systems.external.clients.redis import RedisClientFactory
+from weaklink.systems.external.clients.sql import (
+    SqlClientFactory,
+    SqlClientOptions,
+    check_statements,
+)
 from weaklink.systems.external.clients.template import (
     check_placeholders,
-    filled,
-    picked,
-    words_of,
-    written,
+    get_json_path,
+    op_placeholders,
+    render_text,
+    render_value,
 )
 
-LIMIT = 5.0  # seconds for an answer to a question
+QUERY_TIMEOUT_S = 5.0  # seconds for an answer to a question
 
 
-class Target(Struct, frozen=True):
+class RequestTarget(Struct, frozen=True):
     """Where a call goes: the node's place, and its URL, which may have a password. A command is run
     in the node's folder, with its environment."""
 
-    place: NodeAddress
+    node: NodeAddress
     url: str = ""
-    folder: str = ""
+    directory: str = ""
     environment: Mapping[str, str] = {}
 
-    async def run(self, command: Sequence[Any]) -> str:
+    async def run_command(self, command: Sequence[Any]) -> str:
         """What a command says. Raises InfrastructureError where it fails."""
-        return await run([str(word) for word in command], self.folder, self.environment)
+        return await run_local_command(
+            [str(arg) for arg in command], self.directory, self.environment
+        )
 
 
-def check_request(request: ServiceRequest, known: Collection[str]) -> Iterator[OptionError]:
+def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iterator[OptionError]:
     """Yield the errors in a request's placeholders, with paths relative to the request."""
     if request.kind is RequestKind.HTTP:
-        yield from check_http_requests((), request, known)
-    yield from check_statements(("sql",), request.sql, known)
-    yield from check_placeholders(("redis",), request.redis, known)
-    yield from check_placeholders(("run",), request.run, known)
+        yield from check_http_requests((), request, known_names)
+    yield from check_statements(("sql",), request.sql, known_names)
+    yield from check_placeholders(("redis",), request.redis, known_names)
+    yield from check_placeholders(("run",), request.run, known_names)
 
 
-def _sql_clients(f: str, request: ServiceRequest, target: Target) -> BySql:
-    return BySql(SqlClientOptions(url=protect_braces(target.url), statements={f: request.sql}))
+def _make_sql_factory(f: str, request: ServiceRequest, target: RequestTarget) -> SqlClientFactory:
+    return SqlClientFactory(
+        SqlClientOptions(url=protect_braces(target.url), statements={f: request.sql})
+    )
 
 
-async def _open_client(f: str, request: ServiceRequest, target: Target) -> ExternalClient:
+async def _open_client(f: str, request: ServiceRequest, target: RequestTarget) -> ExternalClient:
     """Open a client whose operation `f` sends the request."""
     if request.kind is RequestKind.SQL:
-        return await _sql_clients(f, request, target).open(target.place)
+        return await _make_sql_factory(f, request, target).open(target.node)
     if request.kind is RequestKind.REDIS:
         password = urlsplit(target.url).password or ""
-        return await ByRedis({f: request.redis}, password=password).open(target.place)
-    return await ByHttp({f: request}).open(target.place)
+        return await RedisClientFactory({f: request.redis}, password=password).open(target.node)
+    return await HttpClientFactory({f: request}).open(target.node)
 
 
-async def send_query(query: ServiceRequest, target: Target, words: Mapping[str, Any]) -> Any:
+async def send_query(
+    query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
+) -> Any:
     """Send a property's query, and return its result as JSON-compatible data.
 
     Returns:
@@ -81,24 +99,27 @@ async def send_query(query: ServiceRequest, target: Target, words: Mapping[str, 
     """
     if query.kind is RequestKind.RUN:
         try:
-            output = await target.run(filled(query.run, words))
+            output = await target.run_command(render_value(query.run, placeholders))
         except InfrastructureError as error:
             if query.value_path != EXIT_STATUS:
                 raise
             return str(error)
-        return None if query.value_path == EXIT_STATUS else value_of(output.encode())
+        return None if query.value_path == EXIT_STATUS else decode_stored_value(output.encode())
     if query.kind is RequestKind.HTTP:
-        async with Connection(target.place, limit=LIMIT) as http:
-            response = await http.request(**render_request(query, words))
-            if query.handles(response.status_code):
+        async with NodeHttpConnection(target.node, timeout_s=QUERY_TIMEOUT_S) as http:
+            response = await http.request(**render_request(query, placeholders))
+            if query.handles_status(response.status_code):
                 return None
             response.raise_for_status()
-            return picked(value_of(response.content.strip()), written(query.value_path, words))
+            return get_json_path(
+                decode_stored_value(response.content.strip()),
+                render_text(query.value_path, placeholders),
+            )
     if query.kind is RequestKind.SQL:
-        return await _sql_clients("get", query, target).rows(target.place, words)
+        return await _make_sql_factory("get", query, target).fetch_rows(target.node, placeholders)
     client = await _open_client("get", query, target)
     try:
-        return (await client.invoke(invoke("get", dict(words)))).value
+        return (await client.invoke(invoke("get", dict(placeholders)))).value
     finally:
         await client.close()
 
@@ -112,17 +133,19 @@ class ServiceClient:
     def __init__(
         self,
         requests: Mapping[str, ServiceRequest],
-        targets: Mapping[str, Target],
-        words: Mapping[str, Any],
+        targets: Mapping[str, RequestTarget],
+        placeholders: Mapping[str, Any],
     ) -> None:
-        self._requests, self._targets, self._words = requests, targets, words
+        self._requests, self._targets, self._placeholders = requests, targets, placeholders
         self._clients: dict[str, ExternalClient] = {}
 
     async def invoke(self, op: Op) -> Op:
         """Send the request once."""
         request, target = self._requests[op.f], self._targets[op.f]
         if request.kind is RequestKind.RUN:
-            return await _run(op, target, filled(request.run, {**self._words, **words_of(op)}))
+            return await _run_command_op(
+                op, target, render_value(request.run, {**self._placeholders, **op_placeholders(op)})
+            )
         if op.f not in self._clients:
             self._clients[op.f] = await _open_client(op.f, request, target)
         return await self._clients[op.f].invoke(op)
@@ -133,12 +156,12 @@ class ServiceClient:
             await client.close()
 
 
-async def _run(op: Op, target: Target, command: list[Any]) -> Op:
+async def _run_command_op(op: Op, target: RequestTarget, command: list[Any]) -> Op:
     """A command that fails may have done a part of its work."""
     try:
-        await target.run(command)
+        await target.run_command(command)
     except FileNotFoundError as error:
-        raise Refused("unavailable", f"there is no {error.filename}") from error
+        raise DefiniteFailureError("unavailable", f"there is no {error.filename}") from error
     except InfrastructureError as error:
-        raise Unsure("failed", str(error)) from error
+        raise IndeterminateError("failed", str(error)) from error
     return ok(op, op.value)

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, nearest
+from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -30,7 +30,7 @@ from weaklink.harness.base.options import (
     dump_options,
     raise_errors,
 )
-from weaklink.harness.base.plugins import own
+from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
@@ -47,17 +47,17 @@ from weaklink.harness.contracts.external_system import (
     fetch_state,
     node_url,
 )
-from weaklink.harness.contracts.nemesis import COUNTS, ROLES, TRIGGER_NODE, Role
-from weaklink.harness.contracts.op_templates import OperationOptions, custom_operations
+from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE, Role
+from weaklink.harness.contracts.op_templates import OperationOptions, parse_custom_operations
 from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
-from weaklink.harness.contracts.system import check_node, everyone, node_names
+from weaklink.harness.contracts.system import all_node_ids, check_node, node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, invoke
 from weaklink.harness.plan.renames import RENAMED_TARGETS
-from weaklink.systems import DATABASES
-from weaklink.systems.external.clients.outcome import HeardClient, Texts
-from weaklink.systems.external.clients.template import READS, with_paths
-from weaklink.systems.external.program import Program
+from weaklink.systems import EXTERNAL_SYSTEMS
+from weaklink.systems.external.clients.outcome import ClassifyingClient, WrittenStrings
+from weaklink.systems.external.clients.template import READ_OPERATIONS, pair_with_paths
+from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.service_options import (
     AnyDatabaseService,
     DatabaseService,
@@ -66,17 +66,17 @@ from weaklink.systems.external.service_options import (
     ServicesOptions,
 )
 from weaklink.systems.external.service_request import (
+    RequestTarget,
     ServiceClient,
-    Target,
     check_request,
     send_query,
 )
 from weaklink.systems.external.sql import SqlDatabase
 
 # Words that mean something else already, in commands or as targets of faults.
-TAKEN = frozenset(
+RESERVED_NAMES = frozenset(
     {"node", "number", "data", "address", "clients", "client", "members", "peers", "member", "peer",
-     "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLES, *COUNTS,
+     "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLE_TARGETS, *COUNT_TARGETS,
      TRIGGER_NODE, *RENAMED_TARGETS}
 )  # fmt: skip
 _DATABASE_PROTOCOLS = {
@@ -89,10 +89,10 @@ _SCHEME_PROTOCOLS = {
     "redis": RequestKind.REDIS,
 }
 ServiceOptions = ProgramService | DatabaseService | OneshotRequest
-Request = TypeVar("Request", bound=ServiceRequest)
+RequestT = TypeVar("RequestT", bound=ServiceRequest)
 
 
-class Services(ExternalSystem):
+class ServicesSystem(ExternalSystem):
     """An application of several services.
 
     Args:
@@ -106,39 +106,46 @@ class Services(ExternalSystem):
     def __init__(self, nodes: int, options: ServicesOptions) -> None:
         self._timeout = options.timeout
         services: dict[str, ServiceOptions] = {
-            name: convert_value(AnyDatabaseService, {it: None}) if isinstance(it, str) else it
-            for name, it in options.services.items()
+            name: convert_value(AnyDatabaseService, {spec: None}) if isinstance(spec, str) else spec
+            for name, spec in options.services.items()
         }
-        self._jobs = {
+        self._oneshot_jobs = {
             name
-            for name, it in services.items()
-            if not isinstance(it, DatabaseService) and it.oneshot
+            for name, spec in services.items()
+            if not isinstance(spec, DatabaseService) and spec.oneshot
         }
-        errors = [*_check_names(services, self._jobs)]
+        errors = [*_check_names(services, self._oneshot_jobs)]
         with collect_errors(errors):
-            self._order = _start_order(services)
+            self._start_groups = _start_order(services)
         with collect_errors(errors):
-            self._parts = _build_services(services, self._jobs)
+            self._adapters = _build_services(services, self._oneshot_jobs)
         raise_errors(errors)
         self.services = {
-            name: tuple(everyone(it)) for name, it in self._parts.items() if name not in self._jobs
+            name: tuple(all_node_ids(spec))
+            for name, spec in self._adapters.items()
+            if name not in self._oneshot_jobs
         }
-        self._of = {node: name for name, nodes in self.services.items() for node in nodes}
+        self._service_by_node = {
+            node: name for name, nodes in self.services.items() for node in nodes
+        }
 
         self._setup_requests: dict[str, OneshotRequest] = {}
         for name, service in services.items():
             if isinstance(service, OneshotRequest):
                 with collect_errors(errors, "services", name):
-                    self._setup_requests[name] = self._resolve(service, ())
+                    self._setup_requests[name] = self._resolve_request(service, ())
         raise_errors(errors)
         self.setup_tasks: Collection[str] = self._setup_requests.keys()
 
-        parts = self._parts.values()
-        self.roles = frozenset().union(*(part.roles for part in parts))
-        host_services = tuple(s for part in parts for s in part.node_settings.host_services)
+        adapters = self._adapters.values()
+        self.roles = frozenset().union(*(adapter.roles for adapter in adapters))
+        host_services = tuple(
+            s for adapter in adapters for s in adapter.node_settings.host_services
+        )
         self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
-        self._texts = Texts()
-        self._folders: dict[NodeId, tuple[str, Mapping[str, str]]] = {}  # with their environments
+        self._written_strings = WrittenStrings()
+        # with their environments
+        self._launch_contexts: dict[NodeId, tuple[str, Mapping[str, str]]] = {}
         self._requests: dict[str, OperationOptions] = {}
         self._assign_clients(self._default_client_service())
 
@@ -147,35 +154,39 @@ class Services(ExternalSystem):
         errors: list[OptionError] = []
         service = options.get("service")
         if service and service not in [*self.services]:
-            errors.append(_unknown_service(("service",), str(service), self.services))
+            errors.append(_unknown_service_error(("service",), str(service), self.services))
         with collect_errors(errors):
-            for name, template in custom_operations(options).items():
+            for name, template in parse_custom_operations(options).items():
                 with collect_errors(errors, "operations", name):
-                    self._requests[name] = self._resolve(template.request, template.draws)
+                    self._requests[name] = self._resolve_request(
+                        template.request, template.expressions
+                    )
         raise_errors(errors)
-        for part in self._parts.values() if self._requests else ():
-            if isinstance(part, SqlDatabase):
-                part.tables = ()  # The application owns the schema.
+        for adapter in self._adapters.values() if self._requests else ():
+            if isinstance(adapter, SqlDatabase):
+                adapter.table_statements = ()  # The application owns the schema.
         self._assign_clients(service or self._default_client_service())
 
     def _default_client_service(self) -> str:
         for request in self._requests.values():
             if request.kind is not RequestKind.RUN:
                 return request.service
-        programs = [name for name in self.services if isinstance(self._parts[name], Program)]
-        with_clients = [name for name in programs if self._parts[name].supports]
+        programs = [
+            name for name in self.services if isinstance(self._adapters[name], ProgramSystem)
+        ]
+        with_clients = [name for name in programs if self._adapters[name].supports]
         return [*with_clients, *programs, *self.services][0]
 
     def _assign_clients(self, name: str) -> None:
         """Make a service's nodes the `nodes` of the system, and all other nodes its `managers`."""
-        service = self._parts[name]
-        self.name = name if len(self._parts) > 1 else service.name
+        service = self._adapters[name]
+        self.name = name if len(self._adapters) > 1 else service.name
         self.nodes = tuple(service.nodes)
-        self.managers = tuple(node for node in self._of if node not in self.nodes)
+        self.managers = tuple(node for node in self._service_by_node if node not in self.nodes)
         self.supports = frozenset(self._requests) or service.supports
         clients = service.client_settings
         if self._requests:
-            clients = ClientSettings(read_operations=self.supports & READS)
+            clients = ClientSettings(read_operations=self.supports & READ_OPERATIONS)
         self.client_settings = replace(clients, library=None, timeout=self._timeout)
         self.capabilities = ExternalCapabilities(
             reads_anywhere=service.capabilities.reads_anywhere,
@@ -183,14 +194,14 @@ class Services(ExternalSystem):
             supports_peer_aliases=True,
         )
         self._has_dumps = service.reports_state and (
-            isinstance(service, Program) or not self._requests
+            isinstance(service, ProgramSystem) or not self._requests
         )
 
     def implements(self, protocol: type) -> bool:
         """Return whether a protocol is available; state dumps depend on the clients' service."""
         return self._has_dumps if protocol is SupportsStateDump else super().implements(protocol)
 
-    def _resolve(self, request: Request, placeholders: Collection[str]) -> Request:
+    def _resolve_request(self, request: RequestT, placeholders: Collection[str]) -> RequestT:
         """Validate a request, and return it with its `service` filled in.
 
         Args:
@@ -200,32 +211,34 @@ class Services(ExternalSystem):
         Raises:
             OptionErrors: With paths relative to the request.
         """
-        errors = [*check_request(request, [*placeholders, *_placeholders(self.services)])]
+        errors = [*check_request(request, [*placeholders, *_empty_placeholders(self.services)])]
         with collect_errors(errors):
-            request = replace(request, service=self._route(request))
+            request = replace(request, service=self._route_request(request))
             if request.node:
                 errors += check_node(
-                    ("node",), request.node, self.services.get(request.service, self._of)
+                    ("node",),
+                    request.node,
+                    self.services.get(request.service, self._service_by_node),
                 )
         raise_errors(errors)
         return request
 
-    def _route(self, request: ServiceRequest) -> str:
+    def _route_request(self, request: ServiceRequest) -> str:
         """Return the service that receives a request, or "" for a command that names none."""
-        kind, named = request.kind, request.service
-        known = self._parts if kind is RequestKind.RUN else self.services
-        if named and named not in known:
-            raise _unknown_service(("service",), named, known)
+        kind, requested = request.kind, request.service
+        known = self._adapters if kind is RequestKind.RUN else self.services
+        if requested and requested not in known:
+            raise _unknown_service_error(("service",), requested, known)
         if kind is RequestKind.RUN:
-            return named
-        protocols = {name: self._protocols(name) for name in self.services}
-        possible = [name for name in protocols if kind in protocols[name]]
-        if named:
-            if named not in possible:
-                message = f"{named} does not accept {kind} requests"
+            return requested
+        protocols = {name: self._accepted_request_kinds(name) for name in self.services}
+        capable = [name for name in protocols if kind in protocols[name]]
+        if requested:
+            if requested not in capable:
+                message = f"{requested} does not accept {kind} requests"
                 raise OptionError(("service",), message, OptionCode.UNSUPPORTED)
-            return named
-        candidates = [name for name in possible if len(protocols[name]) == 1] or possible
+            return requested
+        candidates = [name for name in capable if len(protocols[name]) == 1] or capable
         if not candidates:
             raise OptionError((), f"no service accepts {kind} requests", OptionCode.UNSUPPORTED)
         if len(candidates) > 1:
@@ -233,71 +246,84 @@ class Services(ExternalSystem):
             raise OptionError(("service",), message, OptionCode.MISSING_KEY)
         return candidates[0]
 
-    def _protocols(self, name: str) -> Collection[RequestKind]:
+    def _accepted_request_kinds(self, name: str) -> Collection[RequestKind]:
         """Return the kinds of request that a service may accept: all, if its URL does not tell."""
-        part = self._parts[name]
-        if not isinstance(part, Program):
-            return [_DATABASE_PROTOCOLS[part.name]] if part.name in _DATABASE_PROTOCOLS else []
-        if not part.node_settings.ports:
+        adapter = self._adapters[name]
+        if not isinstance(adapter, ProgramSystem):
+            return (
+                [_DATABASE_PROTOCOLS[adapter.name]] if adapter.name in _DATABASE_PROTOCOLS else []
+            )
+        if not adapter.node_settings.ports:
             return []
-        url = part.url(NodeAddress(part.nodes[0], "127.0.0.1", part.node_settings.ports))
+        url = adapter.url(NodeAddress(adapter.nodes[0], "127.0.0.1", adapter.node_settings.ports))
         scheme = url.partition("://")[0]
         return [_SCHEME_PROTOCOLS[scheme]] if scheme in _SCHEME_PROTOCOLS else list(RequestKind)
 
     def service_of(self, node: NodeId) -> ExternalSystem:
         """The service that a node is of, or that is to run to its end."""
-        return self._parts.get(self._of.get(node, node), self)
+        return self._adapters.get(self._service_by_node.get(node, node), self)
 
     def startup_stages(self) -> Sequence[Collection[NodeId]]:
         """The services in the order in which they depend on one another."""
         stages: list[list[NodeId]] = []
-        for names in self._order:
-            own = [self._parts[name].startup_stages() for name in names if name not in self._jobs]
-            for place in range(max(map(len, own), default=1)):
+        for names in self._start_groups:
+            service_stages = [
+                self._adapters[name].startup_stages()
+                for name in names
+                if name not in self._oneshot_jobs
+            ]
+            for i in range(max(map(len, service_stages), default=1)):
                 together = [
-                    node for some in own for node in some[place : place + 1] for node in node
+                    node
+                    for stage_list in service_stages
+                    for node in stage_list[i : i + 1]
+                    for node in node
                 ]
                 stages.append(
-                    [*together, *(name for name in names if name in self._jobs and not place)]
+                    [*together, *(name for name in names if name in self._oneshot_jobs and not i)]
                 )
         return stages
 
-    def urls(self, addresses: NodeAddresses) -> dict[str, str]:
+    def url_placeholders(self, addresses: NodeAddresses) -> dict[str, str]:
         """The words of all services, whose nodes are at these places."""
-        words: dict[str, str] = {}
+        placeholders: dict[str, str] = {}
         for name, nodes in self.services.items():
-            part = self._parts[name]
-            there = {
-                node: node_url(part, addresses[node]) for node in nodes if addresses[node].ports
+            adapter = self._adapters[name]
+            node_urls = {
+                node: node_url(adapter, addresses[node]) for node in nodes if addresses[node].ports
             }
-            words |= _words(name, nodes, there)
-        return words
+            placeholders |= _service_placeholders(name, nodes, node_urls)
+        return placeholders
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Delegate to the node's service. A program also gets the other services' placeholders."""
         service = self.service_of(node.name)
-        peers = {name: addresses[name] for name in everyone(service) if name in addresses}
-        if isinstance(service, Program):
-            service.set_service_placeholders(self.urls(addresses))
+        peers = {name: addresses[name] for name in all_node_ids(service) if name in addresses}
+        if isinstance(service, ProgramSystem):
+            service.set_service_placeholders(self.url_placeholders(addresses))
         launch = service.launch(node, peers, directory)
-        self._folders[node.name] = directory, launch.environment
+        self._launch_contexts[node.name] = directory, launch.environment
         return launch
 
-    async def run_setup_task(self, deed: str, addresses: NodeAddresses) -> None:
+    async def run_setup_task(self, name: str, addresses: NodeAddresses) -> None:
         """Make the request that a plan wants made once. Raises InfrastructureError where it is
         refused."""
-        call = self._setup_requests[deed]
+        request = self._setup_requests[name]
         client = ServiceClient(
-            {deed: call}, {deed: self.target(call, addresses)}, self.urls(addresses)
+            {name: request},
+            {name: self.resolve_target(request, addresses)},
+            self.url_placeholders(addresses),
         )
-        heard = HeardClient(client, frozenset(), self._texts)
+        classifying_client = ClassifyingClient(client, frozenset(), self._written_strings)
         try:
-            done = await heard.invoke(invoke(deed, {}))
+            completion = await classifying_client.invoke(invoke(name, {}))
         finally:
-            await heard.close()
-        if done.type != OK:
+            await classifying_client.close()
+        if completion.type != OK:
             raise InfrastructureError(
-                str(done.error), code=ErrorCode.SETUP_REQUEST_FAILED, output=str(done.error)
+                str(completion.error),
+                code=ErrorCode.SETUP_REQUEST_FAILED,
+                output=str(completion.error),
             )
 
     async def ready(self, node: NodeAddress) -> bool:
@@ -308,8 +334,8 @@ class Services(ExternalSystem):
         """What its service says that it is. Each service that has roles is a group of its own,
         since it has its own leader."""
         role = await fetch_role(self.service_of(node.name), node)
-        groups = [name for name in self.services if self._parts[name].roles]
-        name = self._of[node.name]
+        groups = [name for name in self.services if self._adapters[name].roles]
+        name = self._service_by_node[node.name]
         return role and replace(role, group=groups.index(name) if name in groups else len(groups))
 
     async def dump(self, node: NodeAddress) -> Any:
@@ -330,74 +356,89 @@ class Services(ExternalSystem):
         """A client of the service that clients turn to; one that makes calls in the plan's own
         words asks the same node of each service."""
         if not self._requests:
-            own = {name: addresses[name] for name in everyone(self.service_of(node))}
+            service_addresses = {
+                name: addresses[name] for name in all_node_ids(self.service_of(node))
+            }
             return await self.service_of(node).open_client(
-                client_id, node, own, on_observation, pinned=pinned
+                client_id, node, service_addresses, on_observation, pinned=pinned
             )
-        place = self.nodes.index(node)
-        targets = {f: self.target(call, addresses, place) for f, call in self._requests.items()}
-        client = ServiceClient(self._requests, targets, self.urls(addresses))
-        return HeardClient(client, self.client_settings.read_operations, self._texts)
+        node_index = self.nodes.index(node)
+        targets = {
+            f: self.resolve_target(request, addresses, node_index)
+            for f, request in self._requests.items()
+        }
+        client = ServiceClient(self._requests, targets, self.url_placeholders(addresses))
+        return ClassifyingClient(
+            client, self.client_settings.read_operations, self._written_strings
+        )
 
     def validate_query(self, query: ServiceRequest, placeholders: Collection[str]) -> None:
         """Raise OptionErrors unless a service can answer the query."""
-        self._resolve(query, placeholders)
+        self._resolve_request(query, placeholders)
 
     async def run_query(
         self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any]
     ) -> Any:
         """Send a property's query to its service, and return the result."""
-        target = self.target(replace(query, service=self._route(query)), addresses)
-        return await send_query(query, target, {**self.urls(addresses), **placeholders})
+        target = self.resolve_target(replace(query, service=self._route_request(query)), addresses)
+        return await send_query(query, target, {**self.url_placeholders(addresses), **placeholders})
 
-    def target(self, call: ServiceRequest, places: NodeAddresses, place: int = 0) -> Target:
+    def resolve_target(
+        self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
+    ) -> RequestTarget:
         """Where a call goes: to the first node of a database, which may be written to, and of
         others to the node at this place in the list."""
-        if not call.service:
-            return Target(next(iter(places.values())))
-        part = self._parts[call.service]
-        nodes = part.nodes if isinstance(part, Program) else part.nodes[:1]
-        at = places[nodes[place % len(nodes)]]
-        folder, environment = self._folders.get(at.name, ("", {}))
-        return Target(at, node_url(part, at) if at.ports else "", folder, environment)
+        if not request.service:
+            return RequestTarget(next(iter(addresses.values())))
+        adapter = self._adapters[request.service]
+        nodes = adapter.nodes if isinstance(adapter, ProgramSystem) else adapter.nodes[:1]
+        node = addresses[nodes[node_index % len(nodes)]]
+        directory, environment = self._launch_contexts.get(node.name, ("", {}))
+        return RequestTarget(
+            node, node_url(adapter, node) if node.ports else "", directory, environment
+        )
 
 
-def _unknown_service(path: OptionPath, name: str, known: Collection[str]) -> OptionError:
-    message = f"there is no service {name!r}: {nearest(name, [*known])}"
+def _unknown_service_error(path: OptionPath, name: str, known: Collection[str]) -> OptionError:
+    message = f"there is no service {name!r}: {suggest_spelling(name, [*known])}"
     return OptionError(path, message, OptionCode.UNKNOWN_NAME)
 
 
 def _check_names(services: Collection[str], jobs: Collection[str]) -> Iterator[OptionError]:
     for name in services:
-        if name in TAKEN:
+        if name in RESERVED_NAMES:
             message = "this name is reserved for a placeholder or a fault target"
             yield OptionError(("services", name), message, OptionCode.CONFLICT)
     if len(jobs) == len(services):
         yield OptionError(("services",), "at least one service must not be `oneshot`")
 
 
-def _named_in(service: ServiceOptions, names: Collection[str]) -> list[str]:
+def _referenced_services(service: ServiceOptions, names: Collection[str]) -> list[str]:
     """The services that another one names in braces."""
     spec = {**dump_options(service), "depends_on": None, "logs": None}
-    words = set(re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password)?\}", str(spec)))
-    return sorted(name for name in names if name.replace("-", "_") in words)
+    referenced = set(re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password)?\}", str(spec)))
+    return sorted(name for name in names if name.replace("-", "_") in referenced)
 
 
-def _leads(after: Mapping[str, Sequence[str]], name: str, to: str) -> bool:
+def _depends_transitively(
+    dependencies: Mapping[str, Sequence[str]], name: str, target: str
+) -> bool:
     """Whether a service starts after another one, by whatever way."""
-    known: set[str] = set()
-    found = {name}
-    while found - known:
-        known |= found
-        found = {other for one in found for other in after.get(one, ())}
-    return to in known
+    visited: set[str] = set()
+    frontier = {name}
+    while frontier - visited:
+        visited |= frontier
+        frontier = {other for service in frontier for other in dependencies.get(service, ())}
+    return target in visited
 
 
-def _dependencies(path: OptionPath, service: ServiceOptions) -> list[tuple[OptionPath, str]]:
+def _declared_dependencies(
+    path: OptionPath, service: ServiceOptions
+) -> list[tuple[OptionPath, str]]:
     """Return each name in a service's `depends_on`, with its path below `path`."""
     if isinstance(service.depends_on, dict):
         return [((*path, name), name) for name in service.depends_on]
-    return [] if service.depends_on is None else with_paths(path, service.depends_on)
+    return [] if service.depends_on is None else pair_with_paths(path, service.depends_on)
 
 
 def _start_order(services: Mapping[str, ServiceOptions]) -> list[list[str]]:
@@ -405,18 +446,21 @@ def _start_order(services: Mapping[str, ServiceOptions]) -> list[list[str]]:
 
     A service also depends on those that its placeholders name, unless that would form a cycle.
     """
-    after = {name: [other for _, other in _dependencies((), it)] for name, it in services.items()}
+    dependencies = {
+        name: [other for _, other in _declared_dependencies((), spec)]
+        for name, spec in services.items()
+    }
     raise_errors(
-        _unknown_service(path, other, services)
-        for name, it in services.items()
-        for path, other in _dependencies(("services", name, "depends_on"), it)
+        _unknown_service_error(path, other, services)
+        for name, spec in services.items()
+        for path, other in _declared_dependencies(("services", name, "depends_on"), spec)
         if other not in services
     )
     for name, service in services.items():
-        for other in _named_in(service, services.keys() - {name}):
-            if not _leads(after, other, name):
-                after[name].append(other)
-    sorter = TopologicalSorter(after)
+        for other in _referenced_services(service, services.keys() - {name}):
+            if not _depends_transitively(dependencies, other, name):
+                dependencies[name].append(other)
+    sorter = TopologicalSorter(dependencies)
     try:
         sorter.prepare()
     except CycleError as error:
@@ -427,7 +471,7 @@ def _start_order(services: Mapping[str, ServiceOptions]) -> list[list[str]]:
     groups = []
     while sorter.is_active():
         ready = sorter.get_ready()
-        groups.append([name for name in after if name in ready])
+        groups.append([name for name in dependencies if name in ready])
         sorter.done(*ready)
     return groups
 
@@ -441,40 +485,44 @@ def _build_services(
         for name, service in services.items()
         if not isinstance(service, OneshotRequest) and name not in jobs
     }
-    placeholders = _placeholders(nodes)
+    placeholders = _empty_placeholders(nodes)
     adapters: dict[str, ExternalSystem] = {}
     errors: list[OptionError] = []
     for name, service in services.items():
         if isinstance(service, ProgramService):
             with collect_errors(errors, "services", name):
-                adapters[name] = Program(nodes.get(name, (name,)), service, placeholders)
+                adapters[name] = ProgramSystem(nodes.get(name, (name,)), service, placeholders)
         elif isinstance(service, DatabaseService):
             database, options = service.database()
             with collect_errors(errors, "services", name, database):
-                factory = own(DATABASES[database])
+                factory = import_object(EXTERNAL_SYSTEMS[database])
                 adapters[name] = factory(nodes[name], *([] if options is None else [options]))
     raise_errors(errors)
     return adapters
 
 
-def _placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
+def _empty_placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
     """Return the placeholders of these services, without values."""
-    return {word: "" for name, nodes in services.items() for word in _words(name, nodes)}
+    return {
+        placeholder: ""
+        for name, nodes in services.items()
+        for placeholder in _service_placeholders(name, nodes)
+    }
 
 
-def _words(
+def _service_placeholders(
     name: str, nodes: Sequence[NodeId], urls: Mapping[NodeId, str] | None = None
 ) -> dict[str, str]:
     """The words of a service, without `urls` only which there are.
 
-    >>> _words("db", ["db1"], {"db1": "redis://:pw@127.0.0.1:7000/0"})["db_password"]
+    >>> _service_placeholders("db", ["db1"], {"db1": "redis://:pw@127.0.0.1:7000/0"})["db_password"]
     'pw'
     """
-    word = name.replace("-", "_")
-    found = {node.replace("-", "_"): (urls or {}).get(node, "") for node in nodes}
-    url = next(iter(found.values()), "")
+    prefix = name.replace("-", "_")
+    node_urls = {node.replace("-", "_"): (urls or {}).get(node, "") for node in nodes}
+    url = next(iter(node_urls.values()), "")
     parts = urlsplit(url)
     host, port = (parts.hostname, parts.port) if url else ("", "")
-    whole = {"": url, "_host": host, "_port": port, "_user": parts.username}
-    whole["_password"] = parts.password
-    return found | {f"{word}{end}": str(text or "") for end, text in whole.items()}
+    url_parts = {"": url, "_host": host, "_port": port, "_user": parts.username}
+    url_parts["_password"] = parts.password
+    return node_urls | {f"{prefix}{suffix}": str(text or "") for suffix, text in url_parts.items()}

@@ -36,7 +36,7 @@ from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     NodeSettings,
     ObservationCallback,
-    value_of,
+    decode_stored_value,
 )
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.history.node_state import NodeId
@@ -44,11 +44,11 @@ from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
 from weaklink.systems.external.database_options import ZooKeeperServerOptions
 
 if TYPE_CHECKING:
-    from weaklink.systems.external.kazoo_session import Reply, Session
+    from weaklink.systems.external.kazoo_session import KazooReply, KazooSession
 
-ANY = -1  # any version
-READS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
-CODES = {
+ANY_VERSION = -1  # any version
+READ_OPERATIONS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
+ERROR_CODES = {
     "NoNodeError": "no-node",
     "NodeExistsError": "node-exists",
     "BadVersionError": "bad-version",
@@ -57,19 +57,25 @@ CODES = {
     "BadArgumentsError": "refused",
     "InvalidACLError": "refused",
 }
-LOST = ("ConnectionLoss", "ConnectionClosedError", "SessionExpiredError", "CancelledError")
-OTHERS = ("RolledBackError", "RuntimeInconsistency")  # parts of a multi beside the one refused
-OWN = "zookeeper"  # its own znode, below the root
+CONNECTION_LOST_ERRORS = (
+    "ConnectionLoss",
+    "ConnectionClosedError",
+    "SessionExpiredError",
+    "CancelledError",
+)
+# parts of a multi beside the one refused
+MULTI_ROLLBACK_ERRORS = ("RolledBackError", "RuntimeInconsistency")
+SYSTEM_ZNODE = "zookeeper"  # its own znode, below the root
 JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
 
-Running = Generator[Any, Any, Op]
+KazooOpCoroutine = Generator[Any, Any, Op]
 
 
-class ZooKeeper(ExternalSystem):
+class ApacheZooKeeperSystem(ExternalSystem):
     """An Apache ZooKeeper ensemble."""
 
     name = "zookeeper-server"
-    supports = READS | {"write", "cas", "create", "setData", "delete", "multi", "close"}
+    supports = READ_OPERATIONS | {"write", "cas", "create", "setData", "delete", "multi", "close"}
     roles = frozenset({"leader", "follower"})
     capabilities = ExternalCapabilities(
         reads_anywhere=True,
@@ -92,7 +98,9 @@ class ZooKeeper(ExternalSystem):
             "but next pending txn",
         ),
     )
-    client_settings = ClientSettings(library=ClientLibrary("kazoo", "kazoo"), read_operations=READS)
+    client_settings = ClientSettings(
+        library=ClientLibrary("kazoo", "kazoo"), read_operations=READ_OPERATIONS
+    )
 
     def __init__(
         self,
@@ -101,7 +109,7 @@ class ZooKeeper(ExternalSystem):
     ) -> None:
         super().__init__(nodes)
         self.options = options
-        self.syncs = options.read_mode == "sync"
+        self.sync_before_read = options.read_mode == "sync"
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
@@ -113,7 +121,7 @@ class ZooKeeper(ExternalSystem):
             *("admin.enableServer=false", "4lw.commands.whitelist=*", "maxClientCnxns=0"),
             *(f"clientPort={node.ports['client']}", f"clientPortAddress={node.address}"),
             *(
-                f"server.{_number(p.name)}={p.at('peer')}:{p.ports['election']}"
+                f"server.{_server_id(p.name)}={p.endpoint('peer')}:{p.ports['election']}"
                 for p in addresses.values()
             ),
         ]
@@ -124,7 +132,7 @@ class ZooKeeper(ExternalSystem):
                 "org.apache.zookeeper.server.quorum.QuorumPeerMain",
                 f"{directory}/zoo.cfg",
             ),
-            {"zoo.cfg": "\n".join([*lines, ""]), "data/myid": f"{_number(node.name)}\n"},
+            {"zoo.cfg": "\n".join([*lines, ""]), "data/myid": f"{_server_id(node.name)}\n"},
         )
 
     async def ready(self, node: NodeAddress) -> bool:
@@ -135,7 +143,7 @@ class ZooKeeper(ExternalSystem):
         """Return the role from the `srvr` command, with the epoch of the last zxid."""
         fields = dict(
             part
-            for line in (await _four_letters(node, "srvr")).splitlines()
+            for line in (await _send_four_letter_word(node, "srvr")).splitlines()
             if len(part := line.split(": ", 1)) == 2
         )
         mode = fields.get("Mode", "")
@@ -143,10 +151,10 @@ class ZooKeeper(ExternalSystem):
 
     async def dump(self, node: NodeAddress) -> Any:
         """Return the whole tree after a sync, without the owners of ephemeral znodes."""
-        places = {node.name: node}
-        client = await self.open_client("dump", node.name, places, lambda op: None, pinned=True)
+        addresses = {node.name: node}
+        client = await self.open_client("dump", node.name, addresses, lambda op: None, pinned=True)
         try:
-            return await _tree(client)
+            return await _read_tree(client)
         finally:
             await client.close()
 
@@ -160,67 +168,76 @@ class ZooKeeper(ExternalSystem):
         pinned: bool,
     ) -> ExternalClient:
         """Create a client, which opens its session in the background."""
-        at = list(addresses).index(node)
-        order = [node] if pinned else [*list(addresses)[at:], *list(addresses)[:at]]
-        hosts = {addresses[name].at("client"): name for name in order}
-        return ZooKeeperClient(hosts, self, on_observation)
+        start = list(addresses).index(node)
+        order = [node] if pinned else [*list(addresses)[start:], *list(addresses)[:start]]
+        hosts = {addresses[name].endpoint("client"): name for name in order}
+        return ApacheZooKeeperClient(hosts, self, on_observation)
 
 
-class ZooKeeperClient:
+class ApacheZooKeeperClient:
     """One client: a session, and another one after a close."""
 
     def __init__(
-        self, hosts: Mapping[str, NodeId], database: ZooKeeper, seen: ObservationCallback
+        self,
+        hosts: Mapping[str, NodeId],
+        database: ApacheZooKeeperSystem,
+        on_observation: ObservationCallback,
     ) -> None:
-        self._hosts, self._database, self._seen = hosts, database, seen
-        self._session = self._open()
+        self._hosts, self._database, self._on_observation = hosts, database, on_observation
+        self._session = self._open_session()
         self._seq = 0
 
-    def _open(self) -> Session:
-        from weaklink.systems.external.kazoo_session import Session
+    def _open_session(self) -> KazooSession:
+        from weaklink.systems.external.kazoo_session import KazooSession
 
-        return Session(self._hosts, self._database.options.session_timeout / SECOND, self._seen)
+        return KazooSession(
+            self._hosts, self._database.options.session_timeout / SECOND, self._on_observation
+        )
 
     async def invoke(self, op: Op) -> Op:
         """One operation; its outcome by the table of docs/reference/databases.md."""
         session = self._session
         if not session.is_connected:
-            limit = self._database.client_settings.timeout / SECOND * 0.9
+            timeout_s = self._database.client_settings.timeout / SECOND * 0.9
             try:
-                async with asyncio.timeout(limit):
-                    await session.connected()
+                async with asyncio.timeout(timeout_s):
+                    await session.wait_connected()
             except TimeoutError:
                 return fail(op, ["unavailable", "no server had the session"])
         self._seq += 1
-        seq, running, reply = self._seq, self._run(op), None
+        seq, coroutine, reply = self._seq, self._start_op(op), None
         while True:
             try:
-                request = running.send(reply)
-            except StopIteration as returned:
-                return _with_position(returned.value, reply, seq)
+                request = coroutine.send(reply)
+            except StopIteration as stop:
+                return _with_position(stop.value, reply, seq)
             try:
-                reply = await self._ask(session, request)
+                reply = await self._send(session, request)
             except asyncio.CancelledError:
-                running.close()
+                coroutine.close()
                 raise
             error = reply.error
-            if error is not None and type(error).__name__ not in CODES:
-                running.close()
-                return _with_position(_lost(op, error), reply, seq)
+            if error is not None and type(error).__name__ not in ERROR_CODES:
+                coroutine.close()
+                return _with_position(_complete_without_reply(op, error), reply, seq)
 
-    async def _ask(self, session: Session, request: Any) -> Reply:
+    async def _send(self, session: KazooSession, request: Any) -> KazooReply:
         """A request's answer; `close` is a session's end, after which there is another."""
         if request == "close":
-            self._session = self._open()
-            return await session.end()
-        make, path, kind = request if isinstance(request, tuple) else (request, "", "")
-        if not kind:
-            return await session.ask(make(None))
-        watcher = session.watcher(kind, path)
-        reply = await session.ask(make(watcher))
+            self._session = self._open_session()
+            return await session.close()
+        make_request, path, watch_kind = (
+            request if isinstance(request, tuple) else (request, "", "")
+        )
+        if not watch_kind:
+            return await session.send(make_request(None))
+        watcher = session.make_watcher(watch_kind, path)
+        reply = await session.send(make_request(watcher))
         if reply.error is None:
-            session.stands(
-                "exist" if kind == "data" and reply.value is None else kind, path, watcher
+            session.register_watch(
+                "exist" if watch_kind == "data" and reply.value is None else watch_kind,
+                path,
+                watcher,
             )
         return reply
 
@@ -230,137 +247,141 @@ class ZooKeeperClient:
 
     # --- operations: what they ask, one request after another
 
-    def _run(self, op: Op) -> Running:
+    def _start_op(self, op: Op) -> KazooOpCoroutine:
         if op.f in ("read", "write", "cas"):
             return getattr(self, f"_{op.f}")(op)  # type: ignore[no-any-return]
-        return _other(op)
+        return _run_znode_op(op)
 
-    def _get(self, op: Op) -> Generator[Any, Any, tuple[Any, Any]]:
+    def _get_register(self, op: Op) -> Generator[Any, Any, tuple[Any, Any]]:
         """A register's value and Stat, or None and None."""
-        path = _path(op)
-        if self._database.syncs:
-            yield lambda watcher: _wire().Sync(path)
-        reply = yield lambda watcher: _wire().GetData(path, None)
+        path = _register_path(op)
+        if self._database.sync_before_read:
+            yield lambda watcher: _kazoo_serialization().Sync(path)
+        reply = yield lambda watcher: _kazoo_serialization().GetData(path, None)
         if reply.error is not None:
             return None, None
-        return value_of(reply.value[0]), reply.value[1]
+        return decode_stored_value(reply.value[0]), reply.value[1]
 
-    def _read(self, op: Op) -> Running:
-        value, _ = yield from self._get(op)
+    def _read(self, op: Op) -> KazooOpCoroutine:
+        value, _ = yield from self._get_register(op)
         return ok(op, value)
 
-    def _write(self, op: Op) -> Running:
-        path, data = _path(op), _bytes(op.value)
+    def _write(self, op: Op) -> KazooOpCoroutine:
+        path, data = _register_path(op), _encode_data(op.value)
         while True:
-            reply = yield lambda watcher: _wire().SetData(path, data, ANY)
-            if _code(reply) == "no-node":
-                reply = yield _create(path, data, "")
+            reply = yield lambda watcher: _kazoo_serialization().SetData(path, data, ANY_VERSION)
+            if _error_code(reply) == "no-node":
+                reply = yield _create2_request(path, data, "")
             if reply.error is None:
                 return ok(op, op.value)
-            if _code(reply) != "node-exists":
-                return fail(op, _code(reply))
+            if _error_code(reply) != "node-exists":
+                return fail(op, _error_code(reply))
 
-    def _cas(self, op: Op) -> Running:
+    def _cas(self, op: Op) -> KazooOpCoroutine:
         old, new = op.value
-        path, data = _path(op), _bytes(new)
-        value, stat = yield from self._get(op)
+        path, data = _register_path(op), _encode_data(new)
+        value, stat = yield from self._get_register(op)
         if value != old:
-            if self._database.syncs:
+            if self._database.sync_before_read:
                 return fail(op, "precondition-failed", observed=value)
             return fail(op, ["busy", "the value read, perhaps an old one, differs"])
         if stat is None:
-            reply = yield _create(path, data, "")
+            reply = yield _create2_request(path, data, "")
         else:
-            reply = yield lambda watcher: _wire().SetData(path, data, stat.version)
-        return ok(op, op.value) if reply.error is None else fail(op, _code(reply))
+            reply = yield lambda watcher: _kazoo_serialization().SetData(path, data, stat.version)
+        return ok(op, op.value) if reply.error is None else fail(op, _error_code(reply))
 
 
-def _other(op: Op) -> Running:
+def _run_znode_op(op: Op) -> KazooOpCoroutine:
     """Carry out ZooKeeper's own operations."""
     value = op.value
     if op.f == "multi":
-        reply = yield lambda watcher: _multi(value)
-        return _of_multi(op, reply)
+        reply = yield lambda watcher: _multi_request(value)
+        return _complete_multi(op, reply)
     if op.f == "close":
         reply = yield "close"
     elif op.f == "create":
         path, data, *flags = value
-        reply = yield _create(path, _bytes(data), flags[0] if flags else "")
+        reply = yield _create2_request(path, _encode_data(data), flags[0] if flags else "")
     elif op.f == "setData":
         path, data, version = value
-        reply = yield lambda watcher: _wire().SetData(path, _bytes(data), version)
+        reply = yield lambda watcher: _kazoo_serialization().SetData(
+            path, _encode_data(data), version
+        )
     elif op.f == "delete":
-        reply = yield lambda watcher: _wire().Delete(*value)
+        reply = yield lambda watcher: _kazoo_serialization().Delete(*value)
     elif op.f == "sync":
-        reply = yield lambda watcher: _wire().Sync(value or "/")
+        reply = yield lambda watcher: _kazoo_serialization().Sync(value or "/")
     else:
-        path, watches = value if isinstance(value, (list, tuple)) else (value, False)
+        path, watch = value if isinstance(value, (list, tuple)) else (value, False)
         kind = "child" if op.f == "getChildren" else "data"
-        reply = yield _query(op.f, path), path, kind if watches else ""
+        reply = yield _query_request(op.f, path), path, kind if watch else ""
     if reply.error is not None:
-        return fail(op, _code(reply))
-    return ok(op, _answer(op.f, value, reply.value))
+        return fail(op, _error_code(reply))
+    return ok(op, _convert_result(op.f, value, reply.value))
 
 
-def _query(f: str, path: str) -> Any:
+def _query_request(f: str, path: str) -> Any:
     names = {"exists": "Exists", "getData": "GetData", "getChildren": "GetChildren2"}
-    return lambda watcher: getattr(_wire(), names[f])(path, watcher)
+    return lambda watcher: getattr(_kazoo_serialization(), names[f])(path, watcher)
 
 
-def _create(path: str, data: bytes, flags: str) -> Any:
+def _create2_request(path: str, data: bytes, flags: str) -> Any:
     """A create that is answered with the path and the Stat."""
-    return lambda watcher: _wire().Create2(*_plain_create(path, data, flags))
+    return lambda watcher: _kazoo_serialization().Create2(*_create_request(path, data, flags))
 
 
-def _plain_create(path: str, data: bytes, flags: str) -> Any:
+def _create_request(path: str, data: bytes, flags: str) -> Any:
     from kazoo.security import OPEN_ACL_UNSAFE
 
     bits = (1 if "e" in flags else 0) | (2 if "s" in flags else 0)
-    return _wire().Create(path, data, OPEN_ACL_UNSAFE, bits)
+    return _kazoo_serialization().Create(path, data, OPEN_ACL_UNSAFE, bits)
 
 
-def _multi(parts: Any) -> Any:
+def _multi_request(sub_ops: Any) -> Any:
     requests: list[Any] = []
-    for f, path, *rest in parts:
+    for f, path, *rest in sub_ops:
         if f == "check":
-            requests.append(_wire().CheckVersion(path, *rest))
+            requests.append(_kazoo_serialization().CheckVersion(path, *rest))
         elif f == "delete":
-            requests.append(_wire().Delete(path, *rest))
+            requests.append(_kazoo_serialization().Delete(path, *rest))
         elif f == "setData":
-            requests.append(_wire().SetData(path, _bytes(rest[0]), rest[1]))
+            requests.append(_kazoo_serialization().SetData(path, _encode_data(rest[0]), rest[1]))
         else:
-            requests.append(_plain_create(path, _bytes(rest[0]), rest[1] if len(rest) > 1 else ""))
-    return _wire().Transaction(requests)
+            requests.append(
+                _create_request(path, _encode_data(rest[0]), rest[1] if len(rest) > 1 else "")
+            )
+    return _kazoo_serialization().Transaction(requests)
 
 
-def _of_multi(op: Op, reply: Reply) -> Op:
+def _complete_multi(op: Op, reply: KazooReply) -> Op:
     """The completion of a multi: the result of each operation, or the one that was refused."""
     if reply.error is not None:
-        return fail(op, _code(reply))
-    for at, part in enumerate(reply.value):
+        return fail(op, _error_code(reply))
+    for index, part in enumerate(reply.value):
         name = type(part).__name__
-        if isinstance(part, Exception) and name not in OTHERS:
-            return fail(op, multi_error(CODES.get(name, "refused"), at))
-    shapes = zip(op.value, reply.value, strict=True)
-    return ok(op, [_answer(part[0], part[1:], value) for part, value in shapes])
+        if isinstance(part, Exception) and name not in MULTI_ROLLBACK_ERRORS:
+            return fail(op, multi_error(ERROR_CODES.get(name, "refused"), index))
+    pairs = zip(op.value, reply.value, strict=True)
+    return ok(op, [_convert_result(part[0], part[1:], value) for part, value in pairs])
 
 
-def _answer(f: str, asked: Any, value: Any) -> Any:
+def _convert_result(f: str, args: Any, value: Any) -> Any:
     """An answer as the bundled service gives it."""
     if f in ("sync", "close", "delete", "check"):
         return None
     if f == "create":  # within a multi the server says the path alone
-        return [value, {}] if isinstance(value, str) else [value[0], _stat(value[1])]
-    path = asked[0] if isinstance(asked, (list, tuple)) else asked
+        return [value, {}] if isinstance(value, str) else [value[0], _convert_stat(value[1])]
+    path = args[0] if isinstance(args, (list, tuple)) else args
     if f == "getData":
-        return [value_of(value[0]), _stat(value[1], path)]
+        return [decode_stored_value(value[0]), _convert_stat(value[1], path)]
     if f == "getChildren":
-        names = [name for name in value[0] if path != "/" or name != OWN]
-        return [sorted(names), _stat(value[1], path)]
-    return None if value is None else _stat(value, path)
+        names = [name for name in value[0] if path != "/" or name != SYSTEM_ZNODE]
+        return [sorted(names), _convert_stat(value[1], path)]
+    return None if value is None else _convert_stat(value, path)
 
 
-def _stat(stat: Any, path: str = "") -> dict[str, Any]:
+def _convert_stat(stat: Any, path: str = "") -> dict[str, Any]:
     """A Stat in ZooKeeper's own words; that of the root without /zookeeper."""
     is_root = path == "/"
     return {
@@ -378,19 +399,19 @@ def _stat(stat: Any, path: str = "") -> dict[str, Any]:
     }
 
 
-def _lost(op: Op, error: BaseException) -> Op:
+def _complete_without_reply(op: Op, error: BaseException) -> Op:
     """An operation of which nobody knows what came."""
     name = type(error).__name__
-    code = "connection-lost" if name in LOST else "unavailable"
-    return (fail if op.f in READS else info)(op, [code, name])
+    code = "connection-lost" if name in CONNECTION_LOST_ERRORS else "unavailable"
+    return (fail if op.f in READ_OPERATIONS else info)(op, [code, name])
 
 
-def _code(reply: Reply) -> str:
+def _error_code(reply: KazooReply) -> str:
     """The code of a refusal; "" for an answer that is none."""
-    return CODES.get(type(reply.error).__name__, "")
+    return ERROR_CODES.get(type(reply.error).__name__, "")
 
 
-def _with_position(op: Op, reply: Reply | None, seq: int) -> Op:
+def _with_position(op: Op, reply: KazooReply | None, seq: int) -> Op:
     """The completion with the zxid, session and server of the last answer."""
     if reply is None:
         return op
@@ -398,26 +419,26 @@ def _with_position(op: Op, reply: Reply | None, seq: int) -> Op:
     return replace(op, node=reply.node, session=reply.session, seq=seq, position=position)
 
 
-async def _tree(client: ExternalClient) -> dict[str, Any]:
+async def _read_tree(client: ExternalClient) -> dict[str, Any]:
     """The data and version of every path."""
     await client.invoke(invoke("sync", "/"))
     znodes: dict[str, Any] = {}
-    left = ["/"]
-    while left:
-        path = left.pop()
+    pending = ["/"]
+    while pending:
+        path = pending.pop()
         data = await client.invoke(invoke("getData", path))
-        below = await client.invoke(invoke("getChildren", path))
-        for done in (data, below):
-            if done.type != "ok":
-                raise OSError(f"{done.f} {path}: {done.error}")
+        children = await client.invoke(invoke("getChildren", path))
+        for completion in (data, children):
+            if completion.type != "ok":
+                raise OSError(f"{completion.f} {path}: {completion.error}")
         znodes[path] = [data.value[0], data.value[1]["version"]]
-        left += [f"{path.rstrip('/')}/{name}" for name in below.value[0]]
+        pending += [f"{path.rstrip('/')}/{name}" for name in children.value[0]]
     return znodes
 
 
-async def _four_letters(me: NodeAddress, word: str) -> str:
+async def _send_four_letter_word(node: NodeAddress, word: str) -> str:
     """Send a four-letter word to a server; returns the answer."""
-    reader, writer = await asyncio.open_connection(me.address, me.ports["client"])
+    reader, writer = await asyncio.open_connection(node.address, node.ports["client"])
     try:
         writer.write(word.encode())
         return (await reader.read()).decode()
@@ -425,25 +446,25 @@ async def _four_letters(me: NodeAddress, word: str) -> str:
         writer.close()
 
 
-def _wire() -> Any:
+def _kazoo_serialization() -> Any:
     from kazoo.protocol import serialization
 
     return serialization
 
 
-def _number(node: NodeId) -> int:
+def _server_id(node: NodeId) -> int:
     """Return the server ID: the number at the end of the node's name, or 1 if it has none."""
     return int(node[len(node.rstrip("0123456789")) :] or 1)
 
 
-def _path(op: Op) -> str:
+def _register_path(op: Op) -> str:
     return f"/k{op.key}"
 
 
-def _bytes(data: Any) -> bytes:
+def _encode_data(data: Any) -> bytes:
     """A text as it is, None as nothing, anything else as JSON.
 
-    >>> _bytes("a"), _bytes(None), _bytes([1])
+    >>> _encode_data("a"), _encode_data(None), _encode_data([1])
     (b'a', b'', b'[1]')
     """
     if data is None:

@@ -13,102 +13,107 @@ from typing import Any
 
 from msgspec import UNSET, json
 
-from weaklink.harness.contracts.stdio_node import Body, Service
+from weaklink.harness.contracts.stdio_node import BuiltinService, MessageBody
 from weaklink.harness.history.node_state import NodeId
 
-KEPT = 32  # versions of a sequential store that may still be met
-REPLICAS = 5  # of a last-write-wins store
+MAX_RETAINED_VERSIONS = 32  # versions of a sequential store that may still be met
+LWW_REPLICA_COUNT = 5  # of a last-write-wins store
 
 
-def judge(body: Body, found: Any) -> tuple[Body, Any]:
+def apply_kv_request(body: MessageBody, current: Any) -> tuple[MessageBody, Any]:
     """The answer to a request that meets this value of its key (UNSET: none), and the key's new
     value (UNSET: it stays).
 
-    >>> judge({"type": "cas", "key": 1, "from": 2, "to": 3}, 2)
+    >>> apply_kv_request({"type": "cas", "key": 1, "from": 2, "to": 3}, 2)
     ({'type': 'cas_ok'}, 3)
     """
     f = body.get("type")
     if f == "write":
         return {"type": "write_ok"}, body["value"]
     if f not in ("read", "cas"):
-        return _error(10, f"a key-value store has no {f!r}"), UNSET
-    if found is UNSET and not (f == "cas" and body.get("create_if_not_exists")):
-        return _error(20, "key does not exist"), UNSET
+        return _make_error(10, f"a key-value store has no {f!r}"), UNSET
+    if current is UNSET and not (f == "cas" and body.get("create_if_not_exists")):
+        return _make_error(20, "key does not exist"), UNSET
     if f == "read":
-        return {"type": "read_ok", "value": found}, UNSET
-    if found is not UNSET and found != body["from"]:
-        return _error(22, f"current value {found!r} is not {body['from']!r}"), UNSET
+        return {"type": "read_ok", "value": current}, UNSET
+    if current is not UNSET and current != body["from"]:
+        return _make_error(22, f"current value {current!r} is not {body['from']!r}"), UNSET
     return {"type": "cas_ok"}, body["to"]
 
 
-def _error(code: int, text: str) -> Body:
+def _make_error(code: int, text: str) -> MessageBody:
     return {"type": "error", "code": code, "text": text}
 
 
-class Store:
-    """A key-value store. `meet` says how a request finds its key, and keeps what it makes of it."""
+class KvService:
+    """A key-value store. `execute` says how a request finds its key, and keeps what it makes of it."""
 
-    def answer(self, source: NodeId, body: Body) -> Body:
+    def handle_request(self, source: NodeId, body: MessageBody) -> MessageBody:
         """The answer to a request; one that lacks something is told so."""
         try:
-            return self.meet(source, json.encode(body["key"]), body)
+            return self.execute(source, json.encode(body["key"]), body)
         except KeyError as missing:
-            return _error(12, f"a {body.get('type')} needs {missing}")
+            return _make_error(12, f"a {body.get('type')} needs {missing}")
 
-    def meet(self, source: NodeId, key: bytes, body: Body) -> Body:
+    def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
         """The answer."""
         raise NotImplementedError
 
 
-class Linearizable(Store):
+class LinearizableKvService(KvService):
     """lin-kv: every request meets the newest value."""
 
     def __init__(self) -> None:
         self._values: dict[bytes, Any] = {}
 
-    def meet(self, source: NodeId, key: bytes, body: Body) -> Body:
+    def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
         """The answer by the newest value."""
-        answer, new = judge(body, self._values.get(key, UNSET))
-        if new is not UNSET:
-            self._values[key] = new
-        return answer
+        response, new_value = apply_kv_request(body, self._values.get(key, UNSET))
+        if new_value is not UNSET:
+            self._values[key] = new_value
+        return response
 
 
-class Sequential(Store):
+class SequentialKvService(KvService):
     """seq-kv: a request may meet a past state of the whole store, though none before the last that
     its program has met. What changes something happens to the newest."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self._newest = 0  # the number of the state
-        self._met: dict[NodeId, int] = {}
-        self._versions: dict[
-            bytes, list[tuple[int, Any]]
-        ] = {}  # by key: (since which state, value)
+        self._latest_version = 0  # the number of the state
+        self._last_seen_version: dict[NodeId, int] = {}
+        # by key: (since which state, value)
+        self._versions: dict[bytes, list[tuple[int, Any]]] = {}
 
-    def meet(self, source: NodeId, key: bytes, body: Body) -> Body:
+    def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
         """The answer by some state that is new enough."""
-        oldest = max(self._met.get(source, 0), self._newest - KEPT + 1)
-        state = self._rng.randint(oldest, self._newest)
-        value = self._at(key, state)
-        answer, new = judge(body, value)
-        if new is not UNSET and new != value:
-            state = self._newest
-            answer, new = judge(body, self._at(key, state))
-            if new is not UNSET:
-                self._newest = state = state + 1
+        oldest = max(
+            self._last_seen_version.get(source, 0), self._latest_version - MAX_RETAINED_VERSIONS + 1
+        )
+        version = self._rng.randint(oldest, self._latest_version)
+        value = self._read_at(key, version)
+        response, new_value = apply_kv_request(body, value)
+        if new_value is not UNSET and new_value != value:
+            version = self._latest_version
+            response, new_value = apply_kv_request(body, self._read_at(key, version))
+            if new_value is not UNSET:
+                self._latest_version = version = version + 1
                 versions = self._versions.get(key, [])
-                since = [at for at, _ in versions if at <= state - KEPT]
-                self._versions[key] = [*versions[max(len(since) - 1, 0) :], (state, new)]
-        self._met[source] = state
-        return answer
+                expired = [
+                    written_at
+                    for written_at, _ in versions
+                    if written_at <= version - MAX_RETAINED_VERSIONS
+                ]
+                self._versions[key] = [*versions[max(len(expired) - 1, 0) :], (version, new_value)]
+        self._last_seen_version[source] = version
+        return response
 
-    def _at(self, key: bytes, state: int) -> Any:
+    def _read_at(self, key: bytes, version: int) -> Any:
         versions = reversed(self._versions.get(key, []))
-        return next((value for since, value in versions if since <= state), UNSET)
+        return next((value for written_at, value in versions if written_at <= version), UNSET)
 
 
-class LastWriteWins(Store):
+class LastWriteWinsKvService(KvService):
     """lww-kv: a request meets the value of any replica. At each of them, one replica tells another
     all that it knows; of two values the one with the later (Lamport) time stays, and of two with
     the same time that of the replica with the higher number."""
@@ -116,45 +121,45 @@ class LastWriteWins(Store):
     def __init__(self, rng: Random) -> None:
         self._rng = rng
         self._replicas: list[dict[bytes, tuple[tuple[int, int], Any]]] = [
-            {} for _ in range(REPLICAS)
+            {} for _ in range(LWW_REPLICA_COUNT)
         ]
-        self._clocks = [0] * REPLICAS
+        self._clocks = [0] * LWW_REPLICA_COUNT
 
-    def meet(self, source: NodeId, key: bytes, body: Body) -> Body:
+    def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
         """The answer by some replica."""
-        teller, hearer, asked = (self._rng.randrange(REPLICAS) for _ in range(3))
-        heard = self._replicas[hearer]
-        for name, entry in self._replicas[teller].items():
-            if name not in heard or heard[name][0] < entry[0]:
-                heard[name] = entry
-        self._clocks[hearer] = max(self._clocks[hearer], self._clocks[teller])
-        replica = self._replicas[asked]
-        answer, new = judge(body, replica[key][1] if key in replica else UNSET)
-        if new is not UNSET:
-            self._clocks[asked] += 1
-            replica[key] = ((self._clocks[asked], asked), new)
-        return answer
+        sender, receiver, target = (self._rng.randrange(LWW_REPLICA_COUNT) for _ in range(3))
+        receiver_data = self._replicas[receiver]
+        for gossip_key, entry in self._replicas[sender].items():
+            if gossip_key not in receiver_data or receiver_data[gossip_key][0] < entry[0]:
+                receiver_data[gossip_key] = entry
+        self._clocks[receiver] = max(self._clocks[receiver], self._clocks[sender])
+        replica = self._replicas[target]
+        response, new_value = apply_kv_request(body, replica[key][1] if key in replica else UNSET)
+        if new_value is not UNSET:
+            self._clocks[target] += 1
+            replica[key] = ((self._clocks[target], target), new_value)
+        return response
 
 
-class Timestamps:
+class TimestampOracle:
     """lin-tso: numbers from 0 on, each given once."""
 
     def __init__(self) -> None:
         self._next = 0
 
-    def answer(self, source: NodeId, body: Body) -> Body:
+    def handle_request(self, source: NodeId, body: MessageBody) -> MessageBody:
         """The next number."""
         if body.get("type") != "ts":
-            return _error(10, f"lin-tso has no {body.get('type')!r}")
+            return _make_error(10, f"lin-tso has no {body.get('type')!r}")
         self._next += 1
         return {"type": "ts_ok", "ts": self._next - 1}
 
 
-def services(rng: Random) -> Mapping[NodeId, Service]:
+def create_services(rng: Random) -> Mapping[NodeId, BuiltinService]:
     """All four, new."""
     return {
-        "lin-kv": Linearizable(),
-        "seq-kv": Sequential(rng),
-        "lww-kv": LastWriteWins(rng),
-        "lin-tso": Timestamps(),
+        "lin-kv": LinearizableKvService(),
+        "seq-kv": SequentialKvService(rng),
+        "lww-kv": LastWriteWinsKvService(rng),
+        "lin-tso": TimestampOracle(),
     }

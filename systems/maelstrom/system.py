@@ -19,17 +19,17 @@ from msgspec import Meta
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Duration, Options, OsString
-from weaklink.harness.client.coroutine import Ask, Running, Script
-from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.contracts.stdio_node import Body, Service, StdioSystem, Topology
+from weaklink.harness.client.coroutine import ClientCoroutine, CoroutineClient, SendAndWait
+from weaklink.harness.contracts.state_machine import ClientStateMachine
+from weaklink.harness.contracts.stdio_node import BuiltinService, MessageBody, StdioSystem, Topology
 from weaklink.harness.contracts.system import node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
-from weaklink.systems.maelstrom.services import services
+from weaklink.systems.maelstrom.services import create_services
 
 # Errors after which an operation certainly did not happen; after all others it may have.
-DEFINITE = (1, 10, 11, 12, 14, 20, 21, 22, 30)  # no set: a program may answer anything
-SLOW = 10  # latencies that a client waits at least
+DEFINITE_ERROR_CODES = (1, 10, 11, 12, 14, 20, 21, 22, 30)  # no set: a program may answer anything
+MIN_TIMEOUT_LATENCIES = 10  # latencies that a client waits at least
 
 
 class MaelstromOptions(Options):
@@ -52,7 +52,7 @@ class MaelstromOptions(Options):
     topology: Topology | None = None
 
 
-class Maelstrom(StdioSystem):
+class MaelstromSystem(StdioSystem):
     """A cluster of programs that speak Maelstrom's protocol."""
 
     supports = frozenset({"rpc"})
@@ -61,88 +61,92 @@ class Maelstrom(StdioSystem):
         self.nodes = node_names(nodes, first=0)
         self.name = Path(options.bin).stem
         self.program = (options.bin, *map(str, options.args))
-        self._mean, self._dist = options.latency, options.latency_dist
-        self._timeout = max(options.timeout, SLOW * self._mean)
+        self._mean_latency, self._latency_dist = options.latency, options.latency_dist
+        self._timeout = max(options.timeout, MIN_TIMEOUT_LATENCIES * self._mean_latency)
         self._topology = options.topology
 
-    def greetings(self, me: NodeId) -> Sequence[Body]:
+    def init_messages(self, node_id: NodeId) -> Sequence[MessageBody]:
         """Who it is; and its neighbours, where the workload has such."""
-        init = {"type": "init", "node_id": me, "node_ids": list(self.nodes)}
+        init = {"type": "init", "node_id": node_id, "node_ids": list(self.nodes)}
         if not self._topology:
             return [init]
-        return [init, {"type": "topology", "topology": neighbours(self._topology, self.nodes)}]
+        return [init, {"type": "topology", "topology": build_topology(self._topology, self.nodes)}]
 
-    def latency(self, rng: Random) -> Nanos:
+    def sample_latency(self, rng: Random) -> Nanos:
         """How long the next message takes."""
-        if not self._mean or self._dist == "constant":
-            return self._mean
-        drawn = rng.uniform(0, 2) if self._dist == "uniform" else rng.expovariate(1)
-        return round(drawn * self._mean)
+        if not self._mean_latency or self._latency_dist == "constant":
+            return self._mean_latency
+        factor = rng.uniform(0, 2) if self._latency_dist == "uniform" else rng.expovariate(1)
+        return round(factor * self._mean_latency)
 
-    def new_services(self, rng: Random) -> Mapping[NodeId, Service]:
+    def create_services(self, rng: Random) -> Mapping[NodeId, BuiltinService]:
         """Maelstrom's four."""
-        return services(rng)
+        return create_services(rng)
 
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """A client that asks its home, or the node that an operation names."""
-        return Client(home, self._timeout).core
+        return MaelstromRpcClient(home, self._timeout).state_machine
 
 
-class Client:
+class MaelstromRpcClient:
     """One request at a time, never asked twice."""
 
-    def __init__(self, home: NodeId, timeout: Nanos) -> None:
-        self._home, self._timeout, self._ids = home, timeout, count(1)
-        self.core = Script(self.run, timeout=timeout, matches=_is_reply)
+    def __init__(self, home_node: NodeId, timeout: Nanos) -> None:
+        self._home_node, self._timeout, self._message_ids = home_node, timeout, count(1)
+        self.state_machine = CoroutineClient(self.run, timeout=timeout, matches=_is_reply)
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> ClientCoroutine:
         """Ok with the reply's body; an error as [code, text]. The `node` is the one that was asked:
         it may have had another answer."""
-        to = op.node or self._home
-        reply = yield Ask(to, {**op.value, "msg_id": next(self._ids)}, self._timeout)
+        node = op.node or self._home_node
+        reply = yield SendAndWait(
+            node, {**op.value, "msg_id": next(self._message_ids)}, self._timeout
+        )
         if reply is None:
-            return info(op, "timeout", node=to)
-        body: Body = reply.message
+            return info(op, "timeout", node=node)
+        body: MessageBody = reply.message
         if body.get("type") != "error":
-            return ok(op, body, node=to)
+            return ok(op, body, node=node)
         code = body.get("code")
-        return (fail if code in DEFINITE else info)(op, [code, str(body.get("text", ""))], node=to)
+        return (fail if code in DEFINITE_ERROR_CODES else info)(
+            op, [code, str(body.get("text", ""))], node=node
+        )
 
 
-def _is_reply(asked: Body, heard: Body) -> bool:
-    return bool(heard.get("in_reply_to") == asked["msg_id"])
+def _is_reply(request: MessageBody, response: MessageBody) -> bool:
+    return bool(response.get("in_reply_to") == request["msg_id"])
 
 
-def _tree(branches: int) -> Any:
-    return lambda i, n: [(i - 1) // branches, *range(i * branches + 1, (i + 1) * branches + 1)]
+def _make_tree_topology(fanout: int) -> Any:
+    return lambda i, n: [(i - 1) // fanout, *range(i * fanout + 1, (i + 1) * fanout + 1)]
 
 
-def _grid(i: int, n: int) -> list[int]:
-    side = next(side for side in range(1, n + 1) if side * side >= n)
-    row = [i - 1] * (i % side > 0) + [i + 1] * (i % side < side - 1)
-    return [i - side, *row, i + side]
+def _list_grid_neighbors(index: int, node_count: int) -> list[int]:
+    side = next(side for side in range(1, node_count + 1) if side * side >= node_count)
+    row = [index - 1] * (index % side > 0) + [index + 1] * (index % side < side - 1)
+    return [index - side, *row, index + side]
 
 
 # By name: the numbers of a node's neighbours; those that there are not are left out.
 TOPOLOGIES: Mapping[str, Any] = {
-    "grid": _grid,
+    "grid": _list_grid_neighbors,
     "line": lambda i, n: [i - 1, i + 1],
     "total": lambda i, n: [j for j in range(n) if j != i],
-    "tree": _tree(2),
-    "tree2": _tree(2),
-    "tree3": _tree(3),
-    "tree4": _tree(4),
+    "tree": _make_tree_topology(2),
+    "tree2": _make_tree_topology(2),
+    "tree3": _make_tree_topology(3),
+    "tree4": _make_tree_topology(4),
 }
 
 
-def neighbours(topology: str, nodes: Sequence[NodeId]) -> dict[NodeId, list[NodeId]]:
+def build_topology(topology: str, nodes: Sequence[NodeId]) -> dict[NodeId, list[NodeId]]:
     """Each node's neighbours.
 
-    >>> neighbours("line", ["n0", "n1", "n2"])
+    >>> build_topology("line", ["n0", "n1", "n2"])
     {'n0': ['n1'], 'n1': ['n0', 'n2'], 'n2': ['n1']}
-    >>> neighbours("grid", ["n0", "n1", "n2", "n3", "n4"])["n1"]
+    >>> build_topology("grid", ["n0", "n1", "n2", "n3", "n4"])["n1"]
     ['n0', 'n2', 'n4']
-    >>> neighbours("tree2", ["n0", "n1", "n2", "n3", "n4"])["n1"]
+    >>> build_topology("tree2", ["n0", "n1", "n2", "n3", "n4"])["n1"]
     ['n0', 'n3', 'n4']
     """
     n = len(nodes)

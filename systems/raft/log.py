@@ -8,71 +8,81 @@ from operator import attrgetter
 from typing import Any, Generic
 
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.message import C, Entry, Members
+from weaklink.systems.raft.message import CommandT, RaftConfiguration, RaftEntry
 
 
-class Log(Generic[C]):
-    """Entries 1 to `last`. The first `base` are left out, since a snapshot stands for them; the
-    last of those is of term `base_term`."""
+class RaftLog(Generic[CommandT]):
+    """Entries 1 to `last_index`. The first `snapshot_index` are left out, since a snapshot stands for them; the
+    last of those is of term `snapshot_term`."""
 
-    def __init__(self, base: int = 0, base_term: int = 0) -> None:
-        self.base = base
-        self.base_term = base_term
-        self.entries: list[Entry[C]] = []
+    def __init__(self, snapshot_index: int = 0, snapshot_term: int = 0) -> None:
+        self.snapshot_index = snapshot_index
+        self.snapshot_term = snapshot_term
+        self.entries: list[RaftEntry[CommandT]] = []
 
     @property
-    def last(self) -> int:
+    def last_index(self) -> int:
         """The index of the last entry; 0 for an empty log."""
-        return self.base + len(self.entries)
+        return self.snapshot_index + len(self.entries)
 
     @property
     def last_term(self) -> int:
         """The term of the last entry; 0 for an empty log."""
-        return self.entries[-1].term if self.entries else self.base_term
+        return self.entries[-1].term if self.entries else self.snapshot_term
 
-    def term(self, index: int) -> int:
+    def term_at(self, index: int) -> int:
         """The term of the entry at an index from `base` to `last`."""
-        return self.base_term if index == self.base else self.entries[index - self.base - 1].term
+        return (
+            self.snapshot_term
+            if index == self.snapshot_index
+            else self.entries[index - self.snapshot_index - 1].term
+        )
 
-    def entry(self, index: int) -> Entry[C]:
+    def entry_at(self, index: int) -> RaftEntry[CommandT]:
         """The entry at an index from `base` + 1 to `last`."""
-        return self.entries[index - self.base - 1]
+        return self.entries[index - self.snapshot_index - 1]
 
-    def append(self, entry: Entry[C]) -> int:
+    def append(self, entry: RaftEntry[CommandT]) -> int:
         """Add an entry at the end; returns its index."""
         self.entries.append(entry)
-        return self.base + len(self.entries)
+        return self.snapshot_index + len(self.entries)
 
-    def put(self, first: int, entries: Iterable[Entry[C]]) -> None:
-        """Replace the log from index `first` on by these entries."""
-        assert self.base < first <= self.last + 1, f"a gap: {first} after {self.last}"
-        self.entries[first - self.base - 1 :] = entries
+    def replace_suffix(self, first_index: int, entries: Iterable[RaftEntry[CommandT]]) -> None:
+        """Replace the log from index `first_index` on by these entries."""
+        assert self.snapshot_index < first_index <= self.last_index + 1, (
+            f"a gap: {first_index} after {self.last_index}"
+        )
+        self.entries[first_index - self.snapshot_index - 1 :] = entries
 
     def compact(self, index: int) -> None:
         """Leave out everything up to an index from `base` to `last`."""
-        term = self.term(index)
-        del self.entries[: index - self.base]
-        self.base, self.base_term = index, term
+        term = self.term_at(index)
+        del self.entries[: index - self.snapshot_index]
+        self.snapshot_index, self.snapshot_term = index, term
 
-    def restart(self, base: int, base_term: int) -> None:
+    def reset(self, snapshot_index: int, snapshot_term: int) -> None:
         """Drop all entries, and begin after a snapshot."""
-        self.base, self.base_term, self.entries = base, base_term, []
+        self.snapshot_index, self.snapshot_term, self.entries = snapshot_index, snapshot_term, []
 
-    def after(self, index: int, limit: int) -> tuple[Entry[C], ...]:
+    def entries_after(self, index: int, limit: int) -> tuple[RaftEntry[CommandT], ...]:
         """At most `limit` entries that follow an index."""
-        at = index - self.base
-        return tuple(self.entries[at : at + limit])
+        offset = index - self.snapshot_index
+        return tuple(self.entries[offset : offset + limit])
 
-    def has(self, index: int, term: int) -> bool:
+    def has_entry(self, index: int, term: int) -> bool:
         """Whether there is an entry of this term at this index (or the log begins there)."""
-        return self.base <= index <= self.last and self.term(index) == term
+        return self.snapshot_index <= index <= self.last_index and self.term_at(index) == term
 
-    def run_start(self, index: int) -> int:
+    def first_index_of_term(self, index: int) -> int:
         """The first index of the term of the entry at `index`. Terms never fall along a log."""
-        return self.base + 1 + bisect_left(self.entries, self.term(index), key=attrgetter("term"))
+        return (
+            self.snapshot_index
+            + 1
+            + bisect_left(self.entries, self.term_at(index), key=attrgetter("term"))
+        )
 
 
-class Membership:
+class ConfigurationLog:
     """The configurations that a node's log (and the snapshot before it) holds, oldest first.
 
         outside --add--> learner --caught up--> voter --lost its disk--> learner
@@ -84,55 +94,66 @@ class Membership:
     never was.
     """
 
-    def __init__(self, first: Iterable[NodeId]) -> None:
-        self._held = [Members(dict.fromkeys(first, 0))]
+    def __init__(self, initial_voters: Iterable[NodeId]) -> None:
+        self._configs = [RaftConfiguration(dict.fromkeys(initial_voters, 0))]
 
     @property
-    def current(self) -> Members:
+    def current(self) -> RaftConfiguration:
         """The configuration in force, which is the last in the log."""
-        return self._held[-1]
+        return self._configs[-1]
 
     @property
-    def held(self) -> tuple[Members, ...]:
+    def configs(self) -> tuple[RaftConfiguration, ...]:
         """All configurations in the log."""
-        return tuple(self._held)
+        return tuple(self._configs)
 
-    def at(self, index: int) -> Members:
+    def config_at(self, index: int) -> RaftConfiguration:
         """The configuration in force when the log ended at an index (not before the snapshot)."""
-        return next(m for m in reversed(self._held) if m.index <= index or m is self._held[0])
+        return next(
+            config
+            for config in reversed(self._configs)
+            if config.index <= index or config is self._configs[0]
+        )
 
-    def before(self) -> Members:
+    def previous_config(self) -> RaftConfiguration:
         """The configuration before the last; the last where no earlier one is known."""
-        return self._held[max(0, len(self._held) - 2)]
+        return self._configs[max(0, len(self._configs) - 2)]
 
-    def put(self, first: int, entries: Iterable[Entry[Any]]) -> None:
-        """Take the configurations of these entries, which replace the log from index `first` on."""
-        while self._held[-1].index >= first:
-            self._held.pop()
-        self._held += [e.members for e in entries if e.members is not None]
+    def replace_suffix(self, first_index: int, entries: Iterable[RaftEntry[Any]]) -> None:
+        """Take the configurations of these entries, which replace the log from index `first_index` on."""
+        while self._configs[-1].index >= first_index:
+            self._configs.pop()
+        self._configs += [entry.config for entry in entries if entry.config is not None]
 
     def compact(self, index: int) -> None:
         """Nobody will ask for what held before an index."""
-        self._held = [self.at(index), *(m for m in self._held if m.index > index)]
+        self._configs = [
+            self.config_at(index),
+            *(config for config in self._configs if config.index > index),
+        ]
 
-    def restart(self, members: Members) -> None:
+    def reset(self, config: RaftConfiguration) -> None:
         """Keep only a snapshot's configuration."""
-        self._held = [members]
+        self._configs = [config]
 
 
-def with_learner(members: Members, node: NodeId, index: int) -> Members:
+def with_learner(config: RaftConfiguration, node: NodeId, index: int) -> RaftConfiguration:
     """The members with this node as a learner since the entry at `index`; it no longer votes."""
-    voters = {n: mark for n, mark in members.voters.items() if n != node}
-    return Members(voters, (*members.learners, node), index)
+    voters = {voter: disk_id for voter, disk_id in config.voters.items() if voter != node}
+    return RaftConfiguration(voters, (*config.learners, node), index)
 
 
-def with_voter(members: Members, node: NodeId, mark: int, index: int) -> Members:
+def with_voter(
+    config: RaftConfiguration, node: NodeId, disk_id: int, index: int
+) -> RaftConfiguration:
     """A learner is a voter now: the incarnation of it that has this mark."""
-    learners = tuple(n for n in members.learners if n != node)
-    return Members({**members.voters, node: mark}, learners, index)
+    learners = tuple(learner for learner in config.learners if learner != node)
+    return RaftConfiguration({**config.voters, node: disk_id}, learners, index)
 
 
-def without(members: Members, node: NodeId, index: int) -> Members:
+def without_member(config: RaftConfiguration, node: NodeId, index: int) -> RaftConfiguration:
     """The members without this node."""
-    voters = {n: mark for n, mark in members.voters.items() if n != node}
-    return Members(voters, tuple(n for n in members.learners if n != node), index)
+    voters = {member: disk_id for member, disk_id in config.voters.items() if member != node}
+    return RaftConfiguration(
+        voters, tuple(member for member in config.learners if member != node), index
+    )

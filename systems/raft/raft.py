@@ -11,7 +11,7 @@ Departures from the paper:
   over before it counts an answer, as Persist is a barrier.
 - A configuration is an entry, in force as soon as it is in the log (thesis, 4.1), and changes one
   voter; which members remember what they promised is in Identity.
-- `Committed` tells followers at once of a commit; one trusts it as far as its log has been
+- `CommitNotice` tells followers at once of a commit; one trusts it as far as its log has been
   compared with this leader's.
 - Read index (thesis, 6.4): a read waits for a round of appends *begun after it came*, and for the
   leader's first entry of its own term to be committed. With leases (6.4.1) it waits for no round.
@@ -28,56 +28,63 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import (
-    Compact,
+    CompactWal,
     Effect,
     Message,
-    Note,
     Persist,
-    Record,
+    PersistSnapshot,
+    ReportState,
     Send,
     SetTimer,
-    Snapshot,
+    WalRecord,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.log import Log, Membership, with_learner, with_voter, without
+from weaklink.systems.raft.log import (
+    ConfigurationLog,
+    RaftLog,
+    with_learner,
+    with_voter,
+    without_member,
+)
 from weaklink.systems.raft.message import (
-    Append,
-    Appended,
-    Ask,
-    AskIndex,
-    Ballot,
-    Birth,
-    C,
-    Committed,
-    Enrol,
-    Enrolled,
-    Entry,
-    Image,
-    Index,
-    Install,
-    Installed,
-    Members,
-    Noted,
-    Rejected,
-    Suffix,
+    AppendAccepted,
+    AppendEntries,
+    AppendRejected,
+    CommandT,
+    CommitNotice,
+    Enroll,
+    EnrollReply,
+    HardState,
+    IdentityRecord,
+    InstallSnapshot,
+    InstallSnapshotReply,
+    LogSuffix,
+    PeerIdentityRecord,
+    RaftConfiguration,
+    RaftEntry,
+    ReadIndex,
+    ReadIndexReply,
+    RequestVote,
+    RequestVoteReply,
+    SnapshotRecord,
     TimeoutNow,
-    Voted,
-    position_of,
+    make_position,
 )
 
-FOLLOWER, TRIAL, CANDIDATE, LEADER = "follower", "trial", "candidate", "leader"
-ELECTION, HEARTBEAT = "election", "heartbeat"  # timers
-NEW, FIRST, LATER = "new", "first", "later"  # see Identity
-UNSURE = -1  # what a new node says of itself
-NEAR = 64  # a learner this few entries behind the commit is as good as complete
-BATCH = 256  # entries in one Append at most
-BATCH_BYTES = 1_000_000  # of the clients' data in one Append, unless its first entry has more
-FLYING = 4  # Appends with entries on their way to one follower at most; later entries wait
+FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "trial", "candidate", "leader"
+ELECTION_TIMER, HEARTBEAT_TIMER = "election", "heartbeat"  # timers
+UNENROLLED, FOUNDER, JOINER = "new", "first", "later"  # see Identity
+UNKNOWN_DISK_ID = -1  # what a new node says of itself
+MAX_PROMOTION_LAG = 64  # a learner this few entries behind the commit is as good as complete
+MAX_BATCH_ENTRIES = 256  # entries in one Append at most
+MAX_BATCH_BYTES = 1_000_000  # of the clients' data in one Append, unless its first entry has more
+# Appends with entries on their way to one follower at most; later entries wait
+MAX_INFLIGHT_APPENDS = 4
 
-Read = tuple[NodeId | None, int]  # who asked (None: this node) and its token
+PendingReadIndex = tuple[NodeId | None, int]  # who asked (None: this node) and its token
 
 
-class Lease:
+class LeaderLease:
     """A leader's lease: for so long nobody else can have been elected, so that it may answer reads
     at once (Raft thesis, 6.4.1).
 
@@ -89,80 +96,82 @@ class Lease:
     has told another to lead has none for the rest of its term: whom it told may stand at any time.
 
     It keeps when each of its leader's rounds began: a round's Appends were sent then or later.
-    `length` is 0 where there are no leases.
+    `duration` is 0 where there are no leases.
     """
 
-    def __init__(self, length: Nanos) -> None:
-        self.length = length
-        self._began: dict[int, Nanos] = {}
+    def __init__(self, duration: Nanos) -> None:
+        self.duration = duration
+        self._round_starts: dict[int, Nanos] = {}
 
-    def begin(self, round_: int, now: Nanos) -> None:
+    def start_round(self, round_: int, now: Nanos) -> None:
         """Note the start of a round; rounds that are too old to matter are forgotten."""
-        if not self.length:
+        if not self.duration:
             return
-        for old in [r for r, began in self._began.items() if began + self.length < now]:
-            del self._began[old]
-        self._began[round_] = now
+        for expired_round in [
+            r for r, started_at in self._round_starts.items() if started_at + self.duration < now
+        ]:
+            del self._round_starts[expired_round]
+        self._round_starts[round_] = now
 
-    def sent(self, round_: int, now: Nanos) -> Nanos:
+    def round_start_time(self, round_: int, now: Nanos) -> Nanos:
         """The time from which a voter's answer to a round, heard now, counts; 0 if it no longer
         counts."""
-        return self._began.get(round_, 0)
+        return self._round_starts.get(round_, 0)
 
-    def holds(self, since: Nanos, now: Nanos) -> bool:
-        """Whether it still runs, of what a majority has answered that was sent at `since`."""
-        return now < since + self.length
+    def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
+        """Whether it still runs, of what a majority has answered that was sent at `sent_at`."""
+        return now < sent_at + self.duration
 
-    def give_up(self) -> None:
+    def revoke(self) -> None:
         """No more leases in this term."""
-        self.length = 0
+        self.duration = 0
 
 
-class Peer:
+class FollowerProgress:
     """A follower as its leader knows it."""
 
     __slots__ = (
-        "flying",
-        "heard",
-        "installed",
-        "last",
-        "mark",
-        "match",
-        "moved",
-        "next",
-        "round",
-        "sent",
+        "acked_round",
+        "acked_round_start",
+        "chunks_installed",
+        "disk_id",
+        "has_advanced",
+        "inflight",
+        "last_heard_at",
+        "last_reply",
+        "match_index",
+        "next_index",
     )
 
     def __init__(self, next_index: int, now: Nanos) -> None:
-        self.next = next_index  # the first entry not sent yet
-        self.match = 0  # its log equals the leader's up to here, for certain
-        self.flying = 0  # Appends with entries that are not answered yet, about
-        self.heard = now
-        self.mark: int | None = None  # what it says of itself, once it has answered
-        self.round = 0  # the last round it has answered
-        self.sent: Nanos = 0  # when that round began, or later
-        self.installed = 0  # parts of the snapshot that it has, while it needs one
-        self.moved = False  # whether `match` has grown since the last heartbeat
-        self.last = (-1, 0)  # the last answer that `is_news`: its round, and its step in that
+        self.next_index = next_index  # the first entry not sent yet
+        self.match_index = 0  # its log equals the leader's up to here, for certain
+        self.inflight = 0  # Appends with entries that are not answered yet, about
+        self.last_heard_at = now
+        self.disk_id: int | None = None  # what it says of itself, once it has answered
+        self.acked_round = 0  # the last round it has answered
+        self.acked_round_start: Nanos = 0  # when that round began, or later
+        self.chunks_installed = 0  # parts of the snapshot that it has, while it needs one
+        self.has_advanced = False  # whether `match` has grown since the last heartbeat
+        self.last_reply = (-1, 0)  # the last answer that `is_news`: its round, and its step in that
 
-    def is_news(self, round_: int, step: int) -> bool:
+    def accept_if_newer(self, round_: int, step: int) -> bool:
         """Whether an answer is of a later round or step than the last one to which this was true.
         A copy is not, and asks for no other message: those would be copied, too, without end."""
-        if (round_, step) <= self.last:
+        if (round_, step) <= self.last_reply:
             return False
-        self.last = (round_, step)
+        self.last_reply = (round_, step)
         return True
 
-    def check_progress(self) -> None:
+    def reset_inflight_if_stalled(self) -> None:
         """At a heartbeat: Appends that nothing came of are lost. What they carried is found to
         be missing by the next one, whose `prev` the follower then has not."""
-        if not self.moved:
-            self.flying = 0
-        self.moved = False
+        if not self.has_advanced:
+            self.inflight = 0
+        self.has_advanced = False
 
 
-class ReadRounds:
+class ReadIndexQueue:
     """Reads that wait until a majority has confirmed a round begun after they came.
 
     One round with reads is under way at a time; those that come meanwhile share the next.
@@ -170,46 +179,47 @@ class ReadRounds:
 
     def __init__(self) -> None:
         self.round = 0  # the last round begun; every Append carries it
-        self._held: list[Read] = []  # until the leader has committed in its own term
-        self._next: list[tuple[Read, int]] = []
-        self._running: deque[tuple[int, Read, int]] = deque()
+        # until the leader has committed in its own term
+        self._deferred: list[PendingReadIndex] = []
+        self._queued: list[tuple[PendingReadIndex, int]] = []
+        self._in_flight: deque[tuple[int, PendingReadIndex, int]] = deque()
 
-    def hold_back(self, read: Read) -> None:
+    def defer(self, read: PendingReadIndex) -> None:
         """Keep a read that came before the leader's first commit."""
-        self._held.append(read)
+        self._deferred.append(read)
 
-    def release(self) -> list[Read]:
+    def take_deferred(self) -> list[PendingReadIndex]:
         """The reads kept back, which are so no longer."""
-        held, self._held = self._held, []
-        return held
+        deferred, self._deferred = self._deferred, []
+        return deferred
 
-    def add(self, read: Read, position: int) -> bool:
+    def enqueue(self, read: PendingReadIndex, position: int) -> bool:
         """Let a read wait for the next round; True where that should begin at once."""
-        self._next.append((read, position))
-        return not self._running
+        self._queued.append((read, position))
+        return not self._in_flight
 
-    def begin(self) -> None:
+    def start_round(self) -> None:
         """A round begins, for all reads that have come."""
         self.round += 1
-        if self._next:
-            self._running.extend((self.round, read, position) for read, position in self._next)
-            self._next = []
+        if self._queued:
+            self._in_flight.extend((self.round, read, position) for read, position in self._queued)
+            self._queued = []
 
-    def finish(self, confirmed: int) -> list[tuple[NodeId | None, int, int]]:
-        """The reads of all rounds up to `confirmed`: who asked, the token, the position."""
-        done: list[tuple[NodeId | None, int, int]] = []
-        while self._running and self._running[0][0] <= confirmed:
-            _, (asker, token), position = self._running.popleft()
-            done.append((asker, token, position))
-        return done
+    def take_confirmed(self, confirmed_round: int) -> list[tuple[NodeId | None, int, int]]:
+        """The reads of all rounds up to `confirmed_round`: who asked, the token, the position."""
+        reads: list[tuple[NodeId | None, int, int]] = []
+        while self._in_flight and self._in_flight[0][0] <= confirmed_round:
+            _, (requester, token), position = self._in_flight.popleft()
+            reads.append((requester, token, position))
+        return reads
 
     @property
-    def is_due(self) -> bool:
+    def needs_round(self) -> bool:
         """Whether reads wait and no round is under way."""
-        return bool(self._next) and not self._running
+        return bool(self._queued) and not self._in_flight
 
 
-class Identity:
+class RaftIdentity:
     """Whether a node remembers all that it ever promised: what it may say of itself after a start.
 
     A node that lost its disk has forgotten votes it gave and entries it acknowledged. If it went on
@@ -238,376 +248,420 @@ class Identity:
       nothing to them.
     The price: a new ensemble begins when all its members have once been up together.
 
-    `known` are the marks that it has noted for others.
+    `peer_disk_ids` are the marks that it has noted for others.
     """
 
-    def __init__(self, raft: Raft[Any], first: Sequence[NodeId], rng: Random) -> None:
+    def __init__(self, raft: RaftNode[Any], initial_members: Sequence[NodeId], rng: Random) -> None:
         self._raft = raft
-        self._others = tuple(node for node in first if node != raft.me)
-        self._is_listed = raft.me in first
+        self._other_founders = tuple(node for node in initial_members if node != raft.node_id)
+        self._is_initial_member = raft.node_id in initial_members
         self._rng = rng
-        self._agree: set[NodeId] = set()
-        self.mark = 0
-        self.kind = NEW
-        self.known: dict[NodeId, int] = {}
+        self._confirmed_by: set[NodeId] = set()
+        self.disk_id = 0
+        self.kind = UNENROLLED
+        self.peer_disk_ids: dict[NodeId, int] = {}
 
     @property
-    def claimed_mark(self) -> int:
+    def claimed_disk_id(self) -> int:
         """The mark that a node's answers carry: 0 for a first member, its mark for a later one, or
         UNSURE."""
-        if self.kind == FIRST:
+        if self.kind == FOUNDER:
             return 0
-        return self.mark if self.kind == LATER else UNSURE
+        return self.disk_id if self.kind == JOINER else UNKNOWN_DISK_ID
 
     @property
-    def birth(self) -> Birth:
+    def record(self) -> IdentityRecord:
         """The record of this identity."""
-        return Birth(self.mark, self.kind)
+        return IdentityRecord(self.disk_id, self.kind)
 
-    def load(self, record: Record) -> None:
+    def load(self, record: WalRecord) -> None:
         """Something an earlier incarnation wrote down."""
-        if isinstance(record, Birth):
-            self.mark, self.kind = record.mark, record.kind
-        elif isinstance(record, Noted):
-            self.known[record.node] = record.mark
-        elif isinstance(record, Image):
-            self.load(record.birth)
-            self.known = dict(record.known)
+        if isinstance(record, IdentityRecord):
+            self.disk_id, self.kind = record.disk_id, record.kind
+        elif isinstance(record, PeerIdentityRecord):
+            self.peer_disk_ids[record.node] = record.disk_id
+        elif isinstance(record, SnapshotRecord):
+            self.load(record.identity)
+            self.peer_disk_ids = dict(record.peer_disk_ids)
 
-    def begin(self, now: Nanos) -> None:
+    def start(self, now: Nanos) -> None:
         """After a start: draw a mark where none is stored, and find out what this node is."""
-        if not self.mark:
-            self.mark = 1 + self._rng.getrandbits(44) + now
-            self._become(self._at_birth())
-        if self.kind == NEW:
-            self.enrol()
+        if not self.disk_id:
+            self.disk_id = 1 + self._rng.getrandbits(44) + now
+            self._set_kind(self._initial_kind())
+        if self.kind == UNENROLLED:
+            self.enroll()
 
-    def _at_birth(self) -> str:
-        if not self._is_listed:
-            return LATER
-        return NEW if self._others else FIRST
+    def _initial_kind(self) -> str:
+        if not self._is_initial_member:
+            return JOINER
+        return UNENROLLED if self._other_founders else FOUNDER
 
-    def enrol(self) -> None:
+    def enroll(self) -> None:
         """Ask the first members that have not answered yet."""
-        for node in self._others:
-            if node not in self._agree:
-                self._raft.send(node, Enrol(self.mark))
+        for node in self._other_founders:
+            if node not in self._confirmed_by:
+                self._raft.send(node, Enroll(self.disk_id))
 
-    def on_enrol(self, source: NodeId, message: Enrol, now: Nanos) -> None:
+    def on_enroll(self, source: NodeId, message: Enroll, now: Nanos) -> None:
         """Note a mark, and say what is noted."""
-        if source not in self.known:
-            self.known[source] = message.mark
-            self._raft.effects.append(Persist(Noted(source, message.mark)))
-        vouched = 0 if self.kind == LATER else self.known[source]
-        self._raft.send(source, Enrolled(vouched))
+        if source not in self.peer_disk_ids:
+            self.peer_disk_ids[source] = message.disk_id
+            self._raft.effects.append(Persist(PeerIdentityRecord(source, message.disk_id)))
+        disk_id = 0 if self.kind == JOINER else self.peer_disk_ids[source]
+        self._raft.send(source, EnrollReply(disk_id))
 
-    def on_enrolled(self, source: NodeId, message: Enrolled, now: Nanos) -> None:
+    def on_enroll_reply(self, source: NodeId, message: EnrollReply, now: Nanos) -> None:
         """What one of the first members has noted for this node."""
-        if self.kind != NEW or source not in self._others:
+        if self.kind != UNENROLLED or source not in self._other_founders:
             return
-        if message.mark != self.mark:
-            self._become(LATER)
+        if message.disk_id != self.disk_id:
+            self._set_kind(JOINER)
         else:
-            self._agree.add(source)
-            if len(self._agree) == len(self._others):
-                self._become(FIRST)
+            self._confirmed_by.add(source)
+            if len(self._confirmed_by) == len(self._other_founders):
+                self._set_kind(FOUNDER)
 
-    def _become(self, kind: str) -> None:
+    def _set_kind(self, kind: str) -> None:
         self.kind = kind
-        self._raft.effects.append(Persist(self.birth))
-        self._raft.effects.append(Note("identity", {"kind": kind, "mark": self.mark}))
+        self._raft.effects.append(Persist(self.record))
+        self._raft.effects.append(ReportState("identity", {"kind": kind, "mark": self.disk_id}))
 
 
-class Election:
+class RaftElection:
     """How long a node waits for its leader, the votes it gives, and the votes it gets."""
 
-    def __init__(self, raft: Raft[Any]) -> None:
+    def __init__(self, raft: RaftNode[Any]) -> None:
         self.raft = raft
-        self._heard: Nanos = 0  # from a leader, or gave a vote
-        self._patience: Nanos = 0  # this time's random election timeout
+        self._last_contact: Nanos = 0  # from a leader, or gave a vote
+        self._randomized_timeout: Nanos = 0  # this time's random election timeout
         self._votes: set[NodeId] = set()
 
-    def hear(self, now: Nanos) -> None:
+    def on_leader_contact(self, now: Nanos) -> None:
         """Note that the leader lives."""
-        self._heard = now
+        self._last_contact = now
 
     @property
     def votes(self) -> frozenset[NodeId]:
         """The nodes known to have voted for this node, in the term in which it stands or leads."""
-        is_real = self.raft.role in (CANDIDATE, LEADER)
-        return frozenset(self._votes) if is_real else frozenset()
+        has_campaigned = self.raft.role in (CANDIDATE, LEADER)
+        return frozenset(self._votes) if has_campaigned else frozenset()
 
-    def arm(self, now: Nanos) -> None:
+    def reset_timer(self, now: Nanos) -> None:
         """Wait a new random time for a leader; a new node waits to hear what it is."""
         raft = self.raft
-        base = raft.timing.election
-        self._heard, self._patience = now, base + raft.rng.randrange(base)
-        is_new = raft.identity.kind == NEW
-        delay = raft.timing.heartbeat if is_new else self._patience
-        raft.effects.append(SetTimer(ELECTION, delay))
+        min_timeout = raft.timeouts.election
+        self._last_contact, self._randomized_timeout = (
+            now,
+            min_timeout + raft.rng.randrange(min_timeout),
+        )
+        is_unenrolled = raft.identity.kind == UNENROLLED
+        delay = raft.timeouts.heartbeat if is_unenrolled else self._randomized_timeout
+        raft.effects.append(SetTimer(ELECTION_TIMER, delay))
 
-    def timer(self, now: Nanos) -> None:
+    def on_timer(self, now: Nanos) -> None:
         """The time is over, unless a leader was heard of since the timer was set."""
         raft = self.raft
-        left = self._heard + self._patience - now
-        if raft.identity.kind == NEW:
-            raft.identity.enrol()
-            raft.effects.append(SetTimer(ELECTION, raft.timing.heartbeat))
-        elif left > 0:
-            raft.effects.append(SetTimer(ELECTION, left))
+        remaining = self._last_contact + self._randomized_timeout - now
+        if raft.identity.kind == UNENROLLED:
+            raft.identity.enroll()
+            raft.effects.append(SetTimer(ELECTION_TIMER, raft.timeouts.heartbeat))
+        elif remaining > 0:
+            raft.effects.append(SetTimer(ELECTION_TIMER, remaining))
         else:
-            self._try(now)
+            self._start_pre_vote(now)
 
     # --- a candidate
 
-    def _try(self, now: Nanos) -> None:
+    def _start_pre_vote(self, now: Nanos) -> None:
         """Ask whether the others would vote for this node, if it may stand."""
         raft = self.raft
         raft.leader = None
-        if not self._may_stand():
+        if not self._can_campaign():
             raft.role = FOLLOWER
-            self.arm(now)
+            self.reset_timer(now)
             return
-        raft.role = TRIAL
-        self._votes = {raft.me}
-        self.arm(now)
+        raft.role = PRE_CANDIDATE
+        self._votes = {raft.node_id}
+        self.reset_timer(now)
         if self._has_majority():
-            self._stand(now)
+            self._start_election(now)
         else:
-            self._ask(raft.term + 1, trial=True)
+            self._request_votes(raft.term + 1, pre_vote=True)
 
-    def _stand(self, now: Nanos, *, handed: bool = False) -> None:
-        """Ask for votes in a new term; `handed` if the leader wants it so."""
+    def _start_election(self, now: Nanos, *, is_transfer: bool = False) -> None:
+        """Ask for votes in a new term; `is_transfer` if the leader wants it so."""
         raft = self.raft
-        raft.set_term(raft.term + 1, raft.me)
+        raft.set_term(raft.term + 1, raft.node_id)
         raft.role = CANDIDATE
-        self._votes = {raft.me}
-        self.arm(now)
+        self._votes = {raft.node_id}
+        self.reset_timer(now)
         if self._has_majority():
-            raft.lead(now)
+            raft.become_leader(now)
         else:
-            self._ask(raft.term, trial=False, handed=handed)
+            self._request_votes(raft.term, pre_vote=False, is_transfer=is_transfer)
 
-    def _may_stand(self) -> bool:
+    def _can_campaign(self) -> bool:
         """A voter may; so may one that the last entry has made none, as long as that is not known
         to be committed: it may be the only one that can bring it about (thesis, 4.2.2)."""
         raft = self.raft
-        held = [raft.members]
-        if raft.members.index > raft.commit:
-            held.append(raft.membership.before())
-        return any(members.voters.get(raft.me) == raft.identity.claimed_mark for members in held)
+        configs = [raft.config]
+        if raft.config.index > raft.commit_index:
+            configs.append(raft.config_log.previous_config())
+        return any(
+            config.voters.get(raft.node_id) == raft.identity.claimed_disk_id for config in configs
+        )
 
     def _has_majority(self) -> bool:
-        members = self.raft.members
-        return len(self._votes & members.voters.keys()) >= members.majority
+        config = self.raft.config
+        return len(self._votes & config.voters.keys()) >= config.majority
 
-    def _ask(self, term: int, *, trial: bool, handed: bool = False) -> None:
+    def _request_votes(self, term: int, *, pre_vote: bool, is_transfer: bool = False) -> None:
         raft = self.raft
-        for node, mark in raft.members.voters.items():
-            if node != raft.me:
-                last, last_term = raft.log.last, raft.log.last_term
-                raft.send(node, Ask(term, last, last_term, trial, mark, handed))
+        for node, disk_id in raft.config.voters.items():
+            if node != raft.node_id:
+                last_index, last_term = raft.log.last_index, raft.log.last_term
+                raft.send(
+                    node, RequestVote(term, last_index, last_term, pre_vote, disk_id, is_transfer)
+                )
 
-    def on_voted(self, source: NodeId, voted: Voted, now: Nanos) -> None:
+    def on_request_vote_reply(self, source: NodeId, reply: RequestVoteReply, now: Nanos) -> None:
         """Count the answer to an Ask."""
         raft = self.raft
-        if voted.term > raft.term and not (voted.trial and voted.granted):
-            raft.follow(voted.term, None, now)
+        if reply.term > raft.term and not (reply.pre_vote and reply.granted):
+            raft.become_follower(reply.term, None, now)
             return
-        role, term = (TRIAL, raft.term + 1) if voted.trial else (CANDIDATE, raft.term)
-        if not voted.granted or raft.role != role or voted.term != term:
+        role, term = (PRE_CANDIDATE, raft.term + 1) if reply.pre_vote else (CANDIDATE, raft.term)
+        if not reply.granted or raft.role != role or reply.term != term:
             return
         self._votes.add(source)
         if self._has_majority():
-            if voted.trial:
-                self._stand(now)
+            if reply.pre_vote:
+                self._start_election(now)
             else:
-                raft.lead(now)
+                raft.become_leader(now)
 
     def on_timeout_now(self, source: NodeId, message: TimeoutNow, now: Nanos) -> None:
         """The leader wants this node to lead; nobody needs to be asked first."""
         raft = self.raft
-        if message.term == raft.term and raft.leader == source and self._may_stand():
-            self._stand(now, handed=True)
+        if message.term == raft.term and raft.leader == source and self._can_campaign():
+            self._start_election(now, is_transfer=True)
 
     # --- a voter
 
-    def on_ask(self, source: NodeId, ask: Ask, now: Nanos) -> None:
+    def on_request_vote(self, source: NodeId, request: RequestVote, now: Nanos) -> None:
         """Answer a candidate, or a node that may become one."""
         raft = self.raft
-        if ask.trial:
-            raft.send(source, self._would_vote(ask, now))
+        if request.pre_vote:
+            raft.send(source, self._decide_pre_vote(request, now))
             return
-        if self.is_steadfast(now) and not ask.handed:
-            raft.send(source, Voted(raft.term, False, False))  # as if it had not been asked
+        if self.is_leader_sticky(now) and not request.is_transfer:
+            # as if it had not been asked
+            raft.send(source, RequestVoteReply(raft.term, False, False))
             return
-        if ask.term > raft.term:
-            raft.follow(ask.term, None, now)
-        free = ask.term == raft.term and raft.vote in (None, source)
-        granted = free and self._may_vote(ask)
+        if request.term > raft.term:
+            raft.become_follower(request.term, None, now)
+        is_vote_available = request.term == raft.term and raft.voted_for in (None, source)
+        granted = is_vote_available and self._can_vote_for(request)
         if granted:
-            raft.give_vote(source)
-            self._heard = now
-        raft.send(source, Voted(raft.term, granted, False))
+            raft.grant_vote(source)
+            self._last_contact = now
+        raft.send(source, RequestVoteReply(raft.term, granted, False))
 
-    def _would_vote(self, ask: Ask, now: Nanos) -> Voted:
+    def _decide_pre_vote(self, request: RequestVote, now: Nanos) -> RequestVoteReply:
         """Not while a leader is alive, nor for a log that is behind."""
         raft = self.raft
-        recent = now - self._heard < raft.timing.steadfast
-        content = raft.role == LEADER or (raft.leader is not None and recent)
-        content = content or self.is_steadfast(now)
-        granted = ask.term > raft.term and not content and self._may_vote(ask)
-        return Voted(ask.term if granted else raft.term, granted, True)
+        is_contact_recent = now - self._last_contact < raft.timeouts.leader_stickiness
+        has_live_leader = raft.role == LEADER or (raft.leader is not None and is_contact_recent)
+        has_live_leader = has_live_leader or self.is_leader_sticky(now)
+        granted = request.term > raft.term and not has_live_leader and self._can_vote_for(request)
+        return RequestVoteReply(request.term if granted else raft.term, granted, True)
 
-    def is_steadfast(self, now: Nanos) -> bool:
+    def is_leader_sticky(self, now: Nanos) -> bool:
         """Whether a leader may have a lease that counts on this voter (see Lease)."""
-        return self.raft.led(now)
+        return self.raft.is_in_lease_window(now)
 
-    def _may_vote(self, ask: Ask) -> bool:
+    def _can_vote_for(self, request: RequestVote) -> bool:
         """Whether the candidate's log is not behind, and means this very incarnation (whatever
         this node's own log says: its vote may be needed before it has heard that it is one)."""
-        return ask.mark == self.raft.identity.claimed_mark and self.is_up_to_date(ask)
+        return request.disk_id == self.raft.identity.claimed_disk_id and self.is_log_up_to_date(
+            request
+        )
 
-    def is_up_to_date(self, ask: Ask) -> bool:
+    def is_log_up_to_date(self, request: RequestVote) -> bool:
         """Paper, 5.4.1: a later last term wins, then the longer log."""
-        return (ask.last_term, ask.last) >= (self.raft.log.last_term, self.raft.log.last)
+        return (request.last_log_term, request.last_log_index) >= (
+            self.raft.log.last_term,
+            self.raft.log.last_index,
+        )
 
 
-class Follower(Generic[C]):
+class RaftFollower(Generic[CommandT]):
     """What a node knows of its log compared with that of the term's leader."""
 
-    def __init__(self, raft: Raft[C]) -> None:
+    def __init__(self, raft: RaftNode[CommandT]) -> None:
         self._raft = raft
-        self._checked = 0  # the log equals this term's leader's up to here
+        self._match_index = 0  # the log equals this term's leader's up to here
         self._leader_commit = 0  # this term's leader has committed up to here
-        self._incoming: tuple[tuple[int, int], list[bytes]] = ((0, 0), [])  # a snapshot's parts
+        # a snapshot's parts
+        self._incoming_snapshot: tuple[tuple[int, int], list[bytes]] = ((0, 0), [])
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """A new term: nothing is known of its leader's log."""
-        self._checked = self._leader_commit = 0
+        self._match_index = self._leader_commit = 0
 
-    def on_append(self, source: NodeId, message: Append[C], now: Nanos) -> None:
+    def on_append_entries(
+        self, source: NodeId, message: AppendEntries[CommandT], now: Nanos
+    ) -> None:
         """Take entries, which also show that the leader lives."""
         raft = self._raft
-        if not self._hears(source, message.term, message.prev, now):
+        if not self._accept_leader(source, message.term, message.prev_log_index, now):
             return
-        message = self._trimmed(message)
-        mark = raft.identity.claimed_mark
-        if not raft.log.has(message.prev, message.prev_term):
-            hint = self._hint(message.prev)
-            raft.send(source, Rejected(raft.term, message.prev, hint, message.round, mark))
+        message = self._trim_compacted(message)
+        disk_id = raft.identity.claimed_disk_id
+        if not raft.log.has_entry(message.prev_log_index, message.prev_log_term):
+            conflict_index = self._find_conflict_index(message.prev_log_index)
+            raft.send(
+                source,
+                AppendRejected(
+                    raft.term, message.prev_log_index, conflict_index, message.round, disk_id
+                ),
+            )
             return
-        match = message.prev + len(message.entries)
+        match_index = message.prev_log_index + len(message.entries)
         if message.entries:
-            self.merge(message.prev, message.entries)
-        self._checked = max(self._checked, match)
-        self._hear_commit(message.commit)
-        raft.send(source, Appended(raft.term, match, message.round, mark))
+            self.merge_entries(message.prev_log_index, message.entries)
+        self._match_index = max(self._match_index, match_index)
+        self._advance_commit(message.leader_commit)
+        raft.send(source, AppendAccepted(raft.term, match_index, message.round, disk_id))
 
-    def _hears(self, source: NodeId, term: int, prev: int, now: Nanos) -> bool:
+    def _accept_leader(self, source: NodeId, term: int, prev_index: int, now: Nanos) -> bool:
         """Follow the leader that sent this; False for a leader of an older term, which is told
         so."""
         raft = self._raft
         if term < raft.term:
-            raft.send(source, Rejected(raft.term, prev, 0, 0, raft.identity.claimed_mark))
+            raft.send(
+                source, AppendRejected(raft.term, prev_index, 0, 0, raft.identity.claimed_disk_id)
+            )
             return False
         if raft.is_new_leader(source, term):
-            raft.follow(term, source, now)
-        raft.hear(now)
+            raft.become_follower(term, source, now)
+        raft.on_leader_contact(now)
         return True
 
-    def _trimmed(self, message: Append[C]) -> Append[C]:
+    def _trim_compacted(self, message: AppendEntries[CommandT]) -> AppendEntries[CommandT]:
         """An Append that begins before this log's base, without the entries that a snapshot
         replaces: they are committed, so they are equal."""
         log = self._raft.log
-        over = log.base - message.prev
-        if over <= 0:
+        overlap = log.snapshot_index - message.prev_log_index
+        if overlap <= 0:
             return message
-        rest = message.entries[over:]
-        return Append(message.term, log.base, log.base_term, rest, message.commit, message.round)
+        rest = message.entries[overlap:]
+        return AppendEntries(
+            message.term,
+            log.snapshot_index,
+            log.snapshot_term,
+            rest,
+            message.leader_commit,
+            message.round,
+        )
 
-    def merge(self, prev: int, entries: tuple[Entry[C], ...]) -> None:
+    def merge_entries(self, prev_index: int, entries: tuple[RaftEntry[CommandT], ...]) -> None:
         """Write down the entries from the first that this log has not, or has otherwise."""
         raft, log = self._raft, self._raft.log
         skip = 0
-        if prev < log.last:
+        if prev_index < log.last_index:
             for entry in entries:
-                if not log.has(prev + skip + 1, entry.term):
+                if not log.has_entry(prev_index + skip + 1, entry.term):
                     break
                 skip += 1
         if skip == len(entries):
             return
-        first, new = prev + skip + 1, entries[skip:]
-        assert first > raft.commit, f"{raft.me} would overwrite committed entry {first}"
-        log.put(first, new)
-        raft.membership.put(first, new)
-        raft.save()  # no entry on disk is of a later term than the one that is there
-        raft.effects.append(Persist(Suffix(first, new)))
+        first_index, new_entries = prev_index + skip + 1, entries[skip:]
+        assert first_index > raft.commit_index, (
+            f"{raft.node_id} would overwrite committed entry {first_index}"
+        )
+        log.replace_suffix(first_index, new_entries)
+        raft.config_log.replace_suffix(first_index, new_entries)
+        raft.persist_hard_state()  # no entry on disk is of a later term than the one that is there
+        raft.effects.append(Persist(LogSuffix(first_index, new_entries)))
 
-    def _hint(self, prev: int) -> int:
+    def _find_conflict_index(self, prev_index: int) -> int:
         """Where the leader should try again: after the log's end, or where the term begins that
         differs (paper, end of 5.3). What is committed never differs."""
         log = self._raft.log
-        if prev > log.last:
-            return log.last + 1
-        return max(log.run_start(prev), self._raft.commit + 1)
+        if prev_index > log.last_index:
+            return log.last_index + 1
+        return max(log.first_index_of_term(prev_index), self._raft.commit_index + 1)
 
-    def on_committed(self, source: NodeId, message: Committed, now: Nanos) -> None:
+    def on_commit_notice(self, source: NodeId, message: CommitNotice, now: Nanos) -> None:
         """Note that the leader has committed more."""
         if message.term == self._raft.term and self._raft.leader == source:
-            self._hear_commit(message.commit)
+            self._advance_commit(message.commit_index)
 
-    def _hear_commit(self, commit: int) -> None:
-        self._leader_commit = max(self._leader_commit, commit)
-        self._raft.commit = max(self._raft.commit, min(self._leader_commit, self._checked))
+    def _advance_commit(self, leader_commit: int) -> None:
+        self._leader_commit = max(self._leader_commit, leader_commit)
+        self._raft.commit_index = max(
+            self._raft.commit_index, min(self._leader_commit, self._match_index)
+        )
 
     # --- snapshots
 
-    def on_install(self, source: NodeId, message: Install, now: Nanos) -> None:
+    def on_install_snapshot(self, source: NodeId, message: InstallSnapshot, now: Nanos) -> None:
         """A part of a snapshot, from a leader that no longer has the entries before it."""
         raft = self._raft
-        if not self._hears(source, message.term, message.last, now):
+        if not self._accept_leader(source, message.term, message.last_included_index, now):
             return
-        count = message.total  # it is here already
-        if message.last > raft.commit:
-            count = self._take(message)
-        mark = raft.identity.claimed_mark
-        raft.send(source, Installed(raft.term, message.last, count, message.round, mark))
+        chunks_received = message.total_chunks  # it is here already
+        if message.last_included_index > raft.commit_index:
+            chunks_received = self._store_chunk(message)
+        disk_id = raft.identity.claimed_disk_id
+        raft.send(
+            source,
+            InstallSnapshotReply(
+                raft.term, message.last_included_index, chunks_received, message.round, disk_id
+            ),
+        )
 
-    def _take(self, message: Install) -> int:
+    def _store_chunk(self, message: InstallSnapshot) -> int:
         """Keep a part that follows the last; returns how many are here. Parts of two leaders'
         snapshots are never mixed, as they may be cut elsewhere."""
-        which = (message.term, message.last)
-        of, parts = self._incoming
-        if of != which or message.place == 0:
-            parts = []
-            self._raft.effects.append(Note("state", {"state": "snapshot"}))
-        if message.place == len(parts):
-            parts.append(message.part)
-        self._incoming = (which, parts)
-        if len(parts) == message.total:
-            self._incoming = ((0, 0), [])
-            self.install(message.last, message.last_term, message.members, tuple(parts))
-        return len(parts)
+        snapshot_id = (message.term, message.last_included_index)
+        incoming_id, chunks = self._incoming_snapshot
+        if incoming_id != snapshot_id or message.chunk_index == 0:
+            chunks = []
+            self._raft.effects.append(ReportState("state", {"state": "snapshot"}))
+        if message.chunk_index == len(chunks):
+            chunks.append(message.chunk)
+        self._incoming_snapshot = (snapshot_id, chunks)
+        if len(chunks) == message.total_chunks:
+            self._incoming_snapshot = ((0, 0), [])
+            self.install_snapshot(
+                message.last_included_index,
+                message.last_included_term,
+                message.config,
+                tuple(chunks),
+            )
+        return len(chunks)
 
-    def install(
-        self, last: int, last_term: int, members: Members, parts: tuple[bytes, ...]
+    def install_snapshot(
+        self, last_index: int, last_term: int, config: RaftConfiguration, chunks: tuple[bytes, ...]
     ) -> None:
         """Install a whole snapshot. Later entries of the log stay if they belong to its history."""
         raft, log = self._raft, self._raft.log
-        if log.has(last, last_term):
-            log.compact(last)
-            raft.membership.compact(last)
+        if log.has_entry(last_index, last_term):
+            log.compact(last_index)
+            raft.config_log.compact(last_index)
         else:
-            log.restart(last, last_term)
-            raft.membership.restart(members)
-        self._checked = max(self._checked, last)
-        raft.commit = last
-        raft.restored = parts
-        raft.write_image(parts)
+            log.reset(last_index, last_term)
+            raft.config_log.reset(config)
+        self._match_index = max(self._match_index, last_index)
+        raft.commit_index = last_index
+        raft.pending_restore = chunks
+        raft.persist_snapshot(chunks)
 
 
-class Changes:
+class RaftReconfigurator:
     """What one leader does about its members and its own place.
 
     One configuration follows another only when that is committed, and something of the leader's own
@@ -616,405 +670,483 @@ class Changes:
     (see Identity). Any leader goes on with what another began, as learners are in the log.
     """
 
-    def __init__(self, leader: Leader[Any], now: Nanos) -> None:
+    def __init__(self, leader: RaftLeader[Any], now: Nanos) -> None:
         self._leader = leader
-        self._heir: NodeId | None = None  # who is to lead
-        self._until: Nanos = 0
+        self._transferee: NodeId | None = None  # who is to lead
+        self._transfer_deadline: Nanos = 0
 
-    def administer(self, what: str, node: NodeId, now: Nanos) -> bool | str:
+    def apply_admin_action(self, action: str, node: NodeId, now: Nanos) -> bool | str:
         """See to "add-node", "remove-node" or "transfer"; True where it is so, or why it cannot
         be."""
-        if what == "add-node":
-            return self._add(node, now)
-        if what == "remove-node":
-            return self._remove(node, now)
-        return self._transfer(node, now) if what == "transfer" else f"unknown: {what}"
+        if action == "add-node":
+            return self._add_node(node, now)
+        if action == "remove-node":
+            return self._remove_node(node, now)
+        return (
+            self._transfer_leadership(node, now) if action == "transfer" else f"unknown: {action}"
+        )
 
     @property
-    def _members(self) -> Members:
-        return self._leader.raft.members
+    def _config(self) -> RaftConfiguration:
+        return self._leader.raft.config
 
-    def _is_settled(self) -> bool:
+    def _is_config_committed(self) -> bool:
         """Whether the configuration is committed, in this leader's own term or since."""
-        return self._members.index <= self._leader.raft.commit and self._leader.has_begun()
+        return (
+            self._config.index <= self._leader.raft.commit_index
+            and self._leader.has_committed_in_term()
+        )
 
-    def _add(self, node: NodeId, now: Nanos) -> bool:
-        members = self._members
-        if node not in members.voters and node not in members.learners:
-            if self._is_settled():
-                self._leader.change(with_learner(members, node, self._next()), now)
+    def _add_node(self, node: NodeId, now: Nanos) -> bool:
+        config = self._config
+        if node not in config.voters and node not in config.learners:
+            if self._is_config_committed():
+                self._leader.propose_config(with_learner(config, node, self._next_index()), now)
             return False
-        return node in members.voters and self._is_settled()
+        return node in config.voters and self._is_config_committed()
 
-    def _remove(self, node: NodeId, now: Nanos) -> bool | str:
-        members = self._members
-        if node not in members.voters and node not in members.learners:
-            return self._is_settled()
-        if members.voters.keys() == {node}:
+    def _remove_node(self, node: NodeId, now: Nanos) -> bool | str:
+        config = self._config
+        if node not in config.voters and node not in config.learners:
+            return self._is_config_committed()
+        if config.voters.keys() == {node}:
             return "it is the last"
-        if self._is_settled():
-            self._leader.change(without(members, node, self._next()), now)
+        if self._is_config_committed():
+            self._leader.propose_config(without_member(config, node, self._next_index()), now)
         return False
 
-    def _next(self) -> int:
-        return self._leader.raft.log.last + 1
+    def _next_index(self) -> int:
+        return self._leader.raft.log.last_index + 1
 
-    def on_answer(self, node: NodeId, peer: Peer, now: Nanos) -> None:
+    def on_follower_reply(self, node: NodeId, progress: FollowerProgress, now: Nanos) -> None:
         """A member has answered: perhaps it may vote now, or may no longer, or may lead."""
-        raft, mark = self._leader.raft, peer.mark
-        if node == self._heir and peer.match == raft.log.last:
-            self._leader.hand_over(node)
-        if mark is None or mark < 0 or not raft.is_leader or not self._is_settled():
+        raft, disk_id = self._leader.raft, progress.disk_id
+        if node == self._transferee and progress.match_index == raft.log.last_index:
+            self._leader.send_timeout_now(node)
+        if (
+            disk_id is None
+            or disk_id < 0
+            or not raft.is_active_leader
+            or not self._is_config_committed()
+        ):
             return
-        members = self._members
-        if node in members.learners:
-            if peer.match >= max(members.index, raft.commit - NEAR):
-                self._leader.change(with_voter(members, node, mark, self._next()), now)
-        elif mark and members.voters.get(node, mark) != mark and len(members.voters) > 1:
-            self._leader.change(with_learner(members, node, self._next()), now)
+        config = self._config
+        if node in config.learners:
+            if progress.match_index >= max(config.index, raft.commit_index - MAX_PROMOTION_LAG):
+                self._leader.propose_config(
+                    with_voter(config, node, disk_id, self._next_index()), now
+                )
+        elif disk_id and config.voters.get(node, disk_id) != disk_id and len(config.voters) > 1:
+            self._leader.propose_config(with_learner(config, node, self._next_index()), now)
 
-    def beat(self, now: Nanos) -> None:
+    def on_heartbeat(self, now: Nanos) -> None:
         """Do what is due at a heartbeat. A leader whose removal is committed tells another node to
         lead, and goes. A voter that handed over leadership leads on if the other node does not take
         it."""
         raft = self._leader.raft
-        if raft.me not in self._members.voters and self._is_settled():
-            if raft.is_leader:
-                raft.leader, self._until = None, now + raft.timing.election
-            self._heir = self._best()
-        if self._heir is None:
+        if raft.node_id not in self._config.voters and self._is_config_committed():
+            if raft.is_active_leader:
+                raft.leader, self._transfer_deadline = None, now + raft.timeouts.election
+            self._transferee = self._pick_transferee()
+        if self._transferee is None:
             return
-        if now < self._until:
-            self._offer()
-        elif raft.me in self._members.voters:
-            raft.leader, self._heir = raft.me, None
+        if now < self._transfer_deadline:
+            self._transfer_if_caught_up()
+        elif raft.node_id in self._config.voters:
+            raft.leader, self._transferee = raft.node_id, None
         else:
-            raft.follow(raft.term, None, now)
+            raft.become_follower(raft.term, None, now)
 
-    def _transfer(self, node: NodeId, now: Nanos) -> bool | str:
+    def _transfer_leadership(self, node: NodeId, now: Nanos) -> bool | str:
         """Let a voter lead; requests wait until it does, or an election timeout has passed."""
         raft = self._leader.raft
-        if node == raft.me:
-            return self._leader.has_begun()
-        if node not in self._members.voters:
+        if node == raft.node_id:
+            return self._leader.has_committed_in_term()
+        if node not in self._config.voters:
             return "it does not vote"
-        if self._heir is None and self._is_settled():
-            self._heir, self._until = node, now + raft.timing.election
+        if self._transferee is None and self._is_config_committed():
+            self._transferee, self._transfer_deadline = node, now + raft.timeouts.election
             raft.leader = None
-            self._offer()
+            self._transfer_if_caught_up()
         return False
 
-    def _offer(self) -> None:
+    def _transfer_if_caught_up(self) -> None:
         """Let the heir lead if it has all of the log; else its answers will show when it has."""
-        if self._heir is not None:
-            peer = self._leader.peers.get(self._heir)
-            if peer is not None and peer.match == self._leader.raft.log.last:
-                self._leader.hand_over(self._heir)
+        if self._transferee is not None:
+            progress = self._leader.progress.get(self._transferee)
+            if progress is not None and progress.match_index == self._leader.raft.log.last_index:
+                self._leader.send_timeout_now(self._transferee)
 
-    def _best(self) -> NodeId | None:
+    def _pick_transferee(self) -> NodeId | None:
         """The voter that holds most of the log."""
-        voters = [n for n in self._members.voters if n in self._leader.peers]
-        return max(voters, key=lambda n: self._leader.peers[n].match, default=None)
+        voters = [n for n in self._config.voters if n in self._leader.progress]
+        return max(voters, key=lambda n: self._leader.progress[n].match_index, default=None)
 
 
-class Leader(Generic[C]):
+class RaftLeader(Generic[CommandT]):
     """One node's leadership of one term; gone when it steps down, and all that waited in it."""
 
-    batch = BATCH
-    changes_type: type[Changes] = Changes
-    lease_type: type[Lease] = Lease
+    max_batch_entries = MAX_BATCH_ENTRIES
+    reconfigurator_type: type[RaftReconfigurator] = RaftReconfigurator
+    lease_type: type[LeaderLease] = LeaderLease
 
-    def __init__(self, raft: Raft[C], now: Nanos) -> None:
+    def __init__(self, raft: RaftNode[CommandT], now: Nanos) -> None:
         self.raft = raft
-        self.peers: dict[NodeId, Peer] = {}
-        self._gone: list[NodeId] = []  # members no more, to be told when that is committed
-        self._reads = ReadRounds()
-        self._lease = self.lease_type(raft.timing.lease)
+        self.progress: dict[NodeId, FollowerProgress] = {}
+        self._removed_nodes: list[NodeId] = []  # members no more, to be told when that is committed
+        self._reads = ReadIndexQueue()
+        self._lease = self.lease_type(raft.timeouts.lease)
         self._now = now  # a moment in the past, the last that is known
-        self.changes = self.changes_type(self, now)
-        self._meet(now)
+        self.reconfigurator = self.reconfigurator_type(self, now)
+        self._sync_progress(now)
 
-    def begin(self, now: Nanos) -> None:
+    def start(self, now: Nanos) -> None:
         """Start with a no-op, whose commit is that of all that earlier terms left."""
-        self.raft.effects.append(SetTimer(HEARTBEAT, self.raft.timing.heartbeat))
+        self.raft.effects.append(SetTimer(HEARTBEAT_TIMER, self.raft.timeouts.heartbeat))
         self.propose("", 0, None, now // MS)
 
-    def _meet(self, now: Nanos) -> None:
+    def _sync_progress(self, now: Nanos) -> None:
         """Keep account of each member of the configuration, and of nobody else."""
-        raft, before = self.raft, self.peers
-        others = raft.members.others(raft.me)
-        self._gone += [node for node in before if node not in others]
-        self.peers = {n: before.get(n) or Peer(raft.log.last + 1, now) for n in others}
+        raft, old_progress = self.raft, self.progress
+        peers = raft.config.peers(raft.node_id)
+        self._removed_nodes += [node for node in old_progress if node not in peers]
+        self.progress = {
+            n: old_progress.get(n) or FollowerProgress(raft.log.last_index + 1, now) for n in peers
+        }
 
     # --- the log
 
-    def propose(self, client: str, seq: int, command: C | None, time: int) -> int:
-        """Append an entry to the log and send it on; returns its index. `time` in ms."""
-        return self._append(Entry(self.raft.term, client, seq, command, time))
+    def propose(self, client: str, seq: int, command: CommandT | None, time_ms: int) -> int:
+        """Append an entry to the log and send it on; returns its index. `time_ms` in ms."""
+        return self._append_entry(RaftEntry(self.raft.term, client, seq, command, time_ms))
 
-    def change(self, members: Members, now: Nanos) -> None:
+    def propose_config(self, config: RaftConfiguration, now: Nanos) -> None:
         """Append a configuration, which is in force at once, and send it to all that are or were
         in it."""
-        entry: Entry[C] = Entry(self.raft.term, "", 0, None, now // MS, members)
-        before = self.peers
-        self.raft.membership.put(members.index, (entry,))
-        self._meet(now)
-        after, self.peers = self.peers, {**self.peers, **before}
-        self._append(entry, after)
+        entry: RaftEntry[CommandT] = RaftEntry(self.raft.term, "", 0, None, now // MS, config)
+        old_progress = self.progress
+        self.raft.config_log.replace_suffix(config.index, (entry,))
+        self._sync_progress(now)
+        new_progress, self.progress = self.progress, {**self.progress, **old_progress}
+        self._append_entry(entry, new_progress)
 
-    def _append(self, entry: Entry[C], after: dict[NodeId, Peer] | None = None) -> int:
+    def _append_entry(
+        self, entry: RaftEntry[CommandT], new_progress: dict[NodeId, FollowerProgress] | None = None
+    ) -> int:
         raft = self.raft
         index = raft.log.append(entry)
-        for node, peer in self.peers.items():
-            if peer.flying < FLYING:
-                self._send_append(node, peer)
-        if after is not None:
-            self.peers = after
-        raft.effects.append(Persist(Suffix(index, (entry,))))
-        if raft.members.voters.keys() == {raft.me}:
-            self._count()
+        for node, progress in self.progress.items():
+            if progress.inflight < MAX_INFLIGHT_APPENDS:
+                self._send_append_entries(node, progress)
+        if new_progress is not None:
+            self.progress = new_progress
+        raft.effects.append(Persist(LogSuffix(index, (entry,))))
+        if raft.config.voters.keys() == {raft.node_id}:
+            self._advance_commit()
         return index
 
-    def beat(self, now: Nanos) -> None:
+    def on_heartbeat(self, now: Nanos) -> None:
         """Tell all that this leader lives, and step down where it has not heard of a majority."""
         raft, self._now = self.raft, now
-        limit = now - 2 * raft.timing.election
-        heard = [now if p is None else p.heard for p in self._voters()]
-        if sum(h >= limit for h in heard) < raft.members.majority:
-            raft.follow(raft.term, None, now)
+        cutoff = now - 2 * raft.timeouts.election
+        contact_times = [now if p is None else p.last_heard_at for p in self._voter_progress()]
+        if sum(heard_at >= cutoff for heard_at in contact_times) < raft.config.majority:
+            raft.become_follower(raft.term, None, now)
             return
-        self.changes.beat(now)
-        if not raft.leads:
+        self.reconfigurator.on_heartbeat(now)
+        if not raft.has_leader_role:
             return
-        self._next_round()
-        for node, peer in self.peers.items():
-            peer.check_progress()
-            with_entries = peer.heard >= limit and peer.flying < FLYING
-            self._send_append(node, peer, with_entries=with_entries)
-        raft.effects.append(SetTimer(HEARTBEAT, raft.timing.heartbeat))
+        self._advance_round()
+        for node, progress in self.progress.items():
+            progress.reset_inflight_if_stalled()
+            with_entries = (
+                progress.last_heard_at >= cutoff and progress.inflight < MAX_INFLIGHT_APPENDS
+            )
+            self._send_append_entries(node, progress, with_entries=with_entries)
+        raft.effects.append(SetTimer(HEARTBEAT_TIMER, raft.timeouts.heartbeat))
 
-    def on_answer(
-        self, source: NodeId, message: Appended | Rejected | Installed, now: Nanos
+    def on_follower_reply(
+        self,
+        source: NodeId,
+        message: AppendAccepted | AppendRejected | InstallSnapshotReply,
+        now: Nanos,
     ) -> None:
         """A member has answered an Append or Install of this term."""
         self._now = now
-        peer = self._heard(source, message, now)
-        if peer is None:
+        progress = self._record_reply(source, message, now)
+        if progress is None:
             return
-        if isinstance(message, Appended):
-            self._on_appended(source, peer, message)
-        elif isinstance(message, Rejected):
-            self._on_rejected(source, peer, message)
+        if isinstance(message, AppendAccepted):
+            self._on_append_accepted(source, progress, message)
+        elif isinstance(message, AppendRejected):
+            self._on_append_rejected(source, progress, message)
         else:
-            self._on_installed(source, peer, message)
-        self.changes.on_answer(source, peer, now)
+            self._on_install_snapshot_reply(source, progress, message)
+        self.reconfigurator.on_follower_reply(source, progress, now)
 
-    def _on_appended(self, source: NodeId, peer: Peer, message: Appended) -> None:
+    def _on_append_accepted(
+        self, source: NodeId, progress: FollowerProgress, message: AppendAccepted
+    ) -> None:
         """A follower's log equals this one up to `match`."""
-        peer.flying = max(0, peer.flying - 1)
-        if message.match > peer.match:
-            peer.match = message.match
-            peer.next = max(peer.next, message.match + 1)
-            peer.moved = True
-            if message.match > self.raft.commit:
-                self._count()
-        if peer.next <= self.raft.log.last and peer.flying < FLYING:
-            self._send_append(source, peer)
+        progress.inflight = max(0, progress.inflight - 1)
+        if message.match_index > progress.match_index:
+            progress.match_index = message.match_index
+            progress.next_index = max(progress.next_index, message.match_index + 1)
+            progress.has_advanced = True
+            if message.match_index > self.raft.commit_index:
+                self._advance_commit()
+        if (
+            progress.next_index <= self.raft.log.last_index
+            and progress.inflight < MAX_INFLIGHT_APPENDS
+        ):
+            self._send_append_entries(source, progress)
 
-    def _on_rejected(self, source: NodeId, peer: Peer, message: Rejected) -> None:
+    def _on_append_rejected(
+        self, source: NodeId, progress: FollowerProgress, message: AppendRejected
+    ) -> None:
         """A follower's log is shorter or differs: try again further back."""
-        if message.prev <= peer.match or peer.next <= self.raft.log.base:
+        if (
+            message.prev_log_index <= progress.match_index
+            or progress.next_index <= self.raft.log.snapshot_index
+        ):
             return  # late: it has accepted more since; or it is being sent a snapshot
-        if not peer.is_news(message.round, -message.prev):
+        if not progress.accept_if_newer(message.round, -message.prev_log_index):
             return
-        peer.next = max(peer.match + 1, min(message.hint, message.prev))
-        peer.flying = 0
-        self._send_append(source, peer)
+        progress.next_index = max(
+            progress.match_index + 1, min(message.conflict_index, message.prev_log_index)
+        )
+        progress.inflight = 0
+        self._send_append_entries(source, progress)
 
-    def _heard(
-        self, source: NodeId, message: Appended | Rejected | Installed, now: Nanos
-    ) -> Peer | None:
+    def _record_reply(
+        self,
+        source: NodeId,
+        message: AppendAccepted | AppendRejected | InstallSnapshotReply,
+        now: Nanos,
+    ) -> FollowerProgress | None:
         """A member has answered an Append of this round in this term; None for one that is none.
         What an incarnation with another mark had does not hold for this one."""
-        peer = self.peers.get(source)
-        if peer is None:
+        progress = self.progress.get(source)
+        if progress is None:
             return None
-        if peer.mark != message.mark:
-            if peer.mark is not None:
-                peer = self.peers[source] = Peer(self.raft.log.last + 1, now)
-            peer.mark = message.mark
-        peer.heard = now
-        if message.round > peer.round:
-            peer.round = message.round
-            peer.sent = self._lease.sent(message.round, now)
-            self._finish_reads()
-        return peer
+        if progress.disk_id != message.disk_id:
+            if progress.disk_id is not None:
+                progress = self.progress[source] = FollowerProgress(
+                    self.raft.log.last_index + 1, now
+                )
+            progress.disk_id = message.disk_id
+        progress.last_heard_at = now
+        if message.round > progress.acked_round:
+            progress.acked_round = message.round
+            progress.acked_round_start = self._lease.round_start_time(message.round, now)
+            self._confirm_ready_reads()
+        return progress
 
-    def _on_installed(self, source: NodeId, peer: Peer, message: Installed) -> None:
+    def _on_install_snapshot_reply(
+        self, source: NodeId, progress: FollowerProgress, message: InstallSnapshotReply
+    ) -> None:
         """A follower has taken parts of the snapshot: send the next, or what follows it."""
         log = self.raft.log
-        if message.last != log.base or peer.match >= log.base:
+        if (
+            message.last_included_index != log.snapshot_index
+            or progress.match_index >= log.snapshot_index
+        ):
             return  # of an older snapshot, or late
-        if not peer.is_news(message.round, message.count):
+        if not progress.accept_if_newer(message.round, message.chunks_received):
             return
-        peer.moved = True
-        peer.installed, peer.flying = message.count, 0
-        if message.count == len(self.raft.parts):
-            peer.match, peer.next, peer.installed = log.base, log.base + 1, 0
-        self._send_append(source, peer)
+        progress.has_advanced = True
+        progress.chunks_installed, progress.inflight = message.chunks_received, 0
+        if message.chunks_received == len(self.raft.snapshot_chunks):
+            progress.match_index, progress.next_index, progress.chunks_installed = (
+                log.snapshot_index,
+                log.snapshot_index + 1,
+                0,
+            )
+        self._send_append_entries(source, progress)
 
-    def _send_part(self, node: NodeId, peer: Peer) -> None:
+    def _send_snapshot_chunk(self, node: NodeId, progress: FollowerProgress) -> None:
         """Send the next part of the snapshot to a follower that is behind it."""
         raft = self.raft
-        peer.flying = 1
-        log, parts = raft.log, raft.parts
-        place = min(peer.installed, len(parts) - 1)
-        install = Install(
-            *(raft.term, log.base, log.base_term, place, len(parts), parts[place]),
-            *(self._reads.round, raft.membership.at(log.base)),
+        progress.inflight = 1
+        log, chunks = raft.log, raft.snapshot_chunks
+        chunk_index = min(progress.chunks_installed, len(chunks) - 1)
+        request = InstallSnapshot(
+            *(
+                raft.term,
+                log.snapshot_index,
+                log.snapshot_term,
+                chunk_index,
+                len(chunks),
+                chunks[chunk_index],
+            ),
+            *(self._reads.round, raft.config_log.config_at(log.snapshot_index)),
         )
-        raft.send(node, install)
+        raft.send(node, request)
 
-    def _send_append(self, node: NodeId, peer: Peer, *, with_entries: bool = True) -> None:
+    def _send_append_entries(
+        self, node: NodeId, progress: FollowerProgress, *, with_entries: bool = True
+    ) -> None:
         raft = self.raft
-        prev = peer.next - 1
-        if prev < raft.log.base:
-            if with_entries and not peer.flying:
-                self._send_part(node, peer)
+        prev_index = progress.next_index - 1
+        if prev_index < raft.log.snapshot_index:
+            if with_entries and not progress.inflight:
+                self._send_snapshot_chunk(node, progress)
                 return
-            prev, with_entries = raft.log.base, False  # it cannot follow, but it can answer
-        entries = self._some(raft.log.after(prev, self.batch)) if with_entries else ()
+            # it cannot follow, but it can answer
+            prev_index, with_entries = (raft.log.snapshot_index, False)
+        entries = (
+            self._limit_batch_size(raft.log.entries_after(prev_index, self.max_batch_entries))
+            if with_entries
+            else ()
+        )
         if entries:
-            peer.next += len(entries)
-            peer.flying += 1
-        prev_term = raft.log.term(prev)
+            progress.next_index += len(entries)
+            progress.inflight += 1
+        prev_term = raft.log.term_at(prev_index)
         round_ = self._reads.round
-        raft.send(node, Append(raft.term, prev, prev_term, entries, raft.commit, round_))
+        raft.send(
+            node,
+            AppendEntries(raft.term, prev_index, prev_term, entries, raft.commit_index, round_),
+        )
 
-    def _some(self, entries: tuple[Entry[C], ...]) -> tuple[Entry[C], ...]:
+    def _limit_batch_size(
+        self, entries: tuple[RaftEntry[CommandT], ...]
+    ) -> tuple[RaftEntry[CommandT], ...]:
         """The first entries, as many as fit in one message."""
         if len(entries) < 2:
             return entries
-        left = BATCH_BYTES
-        for place, entry in enumerate(entries):
-            left -= 0 if entry.command is None else self.raft.weigh(entry.command)
-            if left < 0:
-                return entries[: max(1, place)]
+        bytes_left = MAX_BATCH_BYTES
+        for i, entry in enumerate(entries):
+            bytes_left -= 0 if entry.command is None else self.raft.estimate_size(entry.command)
+            if bytes_left < 0:
+                return entries[: max(1, i)]
         return entries
 
-    def is_waited_for(self, index: int, now: Nanos) -> bool:
+    def is_follower_catching_up(self, index: int, now: Nanos) -> bool:
         """See Raft.is_waited_for."""
-        limit = now - 3 * self.raft.timing.heartbeat
-        return any(p.next <= index and p.heard >= limit for p in self.peers.values())
+        cutoff = now - 3 * self.raft.timeouts.heartbeat
+        return any(
+            p.next_index <= index and p.last_heard_at >= cutoff for p in self.progress.values()
+        )
 
     # --- majorities
 
-    def _voters(self) -> list[Peer | None]:
+    def _voter_progress(self) -> list[FollowerProgress | None]:
         """Each voter's account, and None for this node. One that answers under another mark than
         its own, or has not answered yet, has an account where nothing counts."""
         raft = self.raft
-        accounts: list[Peer | None] = []
-        for node, mark in raft.members.voters.items():
-            if node == raft.me:
-                accounts.append(None)
+        voter_progress: list[FollowerProgress | None] = []
+        for node, disk_id in raft.config.voters.items():
+            if node == raft.node_id:
+                voter_progress.append(None)
             else:
-                peer = self.peers[node]
-                accounts.append(peer if peer.mark in (None, mark) else Peer(0, 0))
-        return accounts
+                progress = self.progress[node]
+                voter_progress.append(
+                    progress if progress.disk_id in (None, disk_id) else FollowerProgress(0, 0)
+                )
+        return voter_progress
 
-    def quorum(self) -> int:
+    def quorum_size(self) -> int:
         """How many voters must hold an entry."""
-        return self.raft.members.majority
+        return self.raft.config.majority
 
-    def held(self) -> int:
+    def quorum_match_index(self) -> int:
         """The last index that a majority holds."""
-        matches = sorted(self.raft.log.last if p is None else p.match for p in self._voters())
-        return matches[len(matches) - self.quorum()]
+        match_indexes = sorted(
+            self.raft.log.last_index if p is None else p.match_index for p in self._voter_progress()
+        )
+        return match_indexes[len(match_indexes) - self.quorum_size()]
 
-    def may_commit(self, index: int) -> bool:
+    def can_commit(self, index: int) -> bool:
         """Only an entry of this term is committed by counting (paper, figure 8)."""
-        return self.raft.log.term(index) == self.raft.term
+        return self.raft.log.term_at(index) == self.raft.term
 
-    def _count(self) -> None:
+    def _advance_commit(self) -> None:
         """Commit what a majority holds, if it is of this term."""
-        raft, index = self.raft, self.held()
-        if index <= raft.commit or not self.may_commit(index):
+        raft, index = self.raft, self.quorum_match_index()
+        if index <= raft.commit_index or not self.can_commit(index):
             return
-        raft.commit = index
-        self.tell_commit()
-        if raft.members.index <= index:
-            self._gone = []
-        for asker, token in self._reads.release():
-            self.read(asker, token)
+        raft.commit_index = index
+        self.broadcast_commit()
+        if raft.config.index <= index:
+            self._removed_nodes = []
+        for requester, token in self._reads.take_deferred():
+            self.read_index(requester, token)
 
-    def tell_commit(self) -> None:
+    def broadcast_commit(self) -> None:
         """Tell all nodes of a commit at once."""
         raft = self.raft
-        for node in (*self.peers, *self._gone):
-            raft.send(node, Committed(raft.term, raft.commit))
+        for node in (*self.progress, *self._removed_nodes):
+            raft.send(node, CommitNotice(raft.term, raft.commit_index))
 
     # --- reads
 
-    def has_begun(self) -> bool:
+    def has_committed_in_term(self) -> bool:
         """Whether something of this term is committed: it knows all that was committed before."""
-        return self.raft.log.term(self.raft.commit) == self.raft.term
+        return self.raft.log.term_at(self.raft.commit_index) == self.raft.term
 
-    def read(self, asker: NodeId | None, token: int, now: Nanos | None = None) -> None:
+    def read_index(self, requester: NodeId | None, token: int, now: Nanos | None = None) -> None:
         """Confirm a read of this node (None) or another at once under a lease; else it waits for a
         round that begins after now."""
         raft = self.raft
-        if not self.has_begun():
-            self._reads.hold_back((asker, token))
+        if not self.has_committed_in_term():
+            self._reads.defer((requester, token))
         elif now is not None and self._has_lease(now):
-            self._confirm(asker, token, position_of(raft.term, raft.commit))
-        elif self._reads.add((asker, token), position_of(raft.term, raft.commit)):
-            self._begin_round()
+            self._confirm_read(requester, token, make_position(raft.term, raft.commit_index))
+        elif self._reads.enqueue((requester, token), make_position(raft.term, raft.commit_index)):
+            self._broadcast_round()
 
     def _has_lease(self, now: Nanos) -> bool:
         """Whether a majority has answered what was sent so lately that nobody else leads."""
         self._now = now
-        sent = sorted(now if p is None else p.sent for p in self._voters())
-        return self._lease.holds(sent[len(sent) - self.quorum()], now)
+        round_starts = sorted(
+            now if p is None else p.acked_round_start for p in self._voter_progress()
+        )
+        return self._lease.is_valid(round_starts[len(round_starts) - self.quorum_size()], now)
 
-    def _next_round(self) -> None:
-        self._reads.begin()
-        self._lease.begin(self._reads.round, self._now)
+    def _advance_round(self) -> None:
+        self._reads.start_round()
+        self._lease.start_round(self._reads.round, self._now)
 
-    def _begin_round(self) -> None:
-        self._next_round()
-        for node, peer in self.peers.items():
-            self._send_append(node, peer, with_entries=peer.flying < FLYING)
-        if self.raft.members.voters.keys() == {self.raft.me}:
-            self._finish_reads()
+    def _broadcast_round(self) -> None:
+        self._advance_round()
+        for node, progress in self.progress.items():
+            self._send_append_entries(
+                node, progress, with_entries=progress.inflight < MAX_INFLIGHT_APPENDS
+            )
+        if self.raft.config.voters.keys() == {self.raft.node_id}:
+            self._confirm_ready_reads()
 
-    def _finish_reads(self) -> None:
+    def _confirm_ready_reads(self) -> None:
         """Answer the reads whose round a majority has confirmed, and begin the next round."""
-        for asker, token, position in self._reads.finish(self.confirmed()):
-            self._confirm(asker, token, position)
-        if self._reads.is_due:
-            self._begin_round()
+        for requester, token, position in self._reads.take_confirmed(self.quorum_round()):
+            self._confirm_read(requester, token, position)
+        if self._reads.needs_round:
+            self._broadcast_round()
 
-    def _confirm(self, asker: NodeId | None, token: int, position: int) -> None:
+    def _confirm_read(self, requester: NodeId | None, token: int, position: int) -> None:
         """Let a node (None: this one) answer a read once the entry at `position` is applied."""
-        if asker is None:
-            self.raft.confirmed.append((token, position))
+        if requester is None:
+            self.raft.confirmed_reads.append((token, position))
         else:
-            self.raft.send(asker, Index(token, position))
+            self.raft.send(requester, ReadIndexReply(token, position))
 
-    def confirmed(self) -> int:
+    def quorum_round(self) -> int:
         """The last round that a majority has answered."""
-        rounds = sorted(self._reads.round if p is None else p.round for p in self._voters())
-        return rounds[len(rounds) - self.quorum()]
+        rounds = sorted(
+            self._reads.round if p is None else p.acked_round for p in self._voter_progress()
+        )
+        return rounds[len(rounds) - self.quorum_size()]
 
     # --- members
 
-    def hand_over(self, node: NodeId) -> None:
+    def send_timeout_now(self, node: NodeId) -> None:
         """Tell a member that has all of the log to lead."""
-        self._lease.give_up()
+        self._lease.revoke()
         self.raft.send(node, TimeoutNow(self.raft.term))
 
 
-class Timing(Struct, frozen=True):
+class RaftTimeouts(Struct, frozen=True):
     """An election begins after `election` to twice that without a leader; a leader is heard of
     every `heartbeat`. `lease` is how long a leader may answer reads without asking (0: never, and
     nobody minds; see Lease). All in ns."""
@@ -1024,80 +1156,84 @@ class Timing(Struct, frozen=True):
     lease: Nanos = 0
 
     @property
-    def steadfast(self) -> Nanos:
+    def leader_stickiness(self) -> Nanos:
         """How long after hearing from a leader a voter votes for no other node."""
         return self.election * 4 // 5
 
 
-class Raft(Generic[C]):
+class RaftNode(Generic[CommandT]):
     """One node's part, to be embedded in a core that hands it messages and timers, applies the
-    entries up to `commit` when that has grown, and takes `effects` to its driver. `weigh` says how
+    entries up to `commit_index` when that has grown, and takes `effects` to its driver. `estimate_size` says how
     many bytes a command has about, so that no message is too long for a wire.
 
-    `confirmed` holds (token, position) of reads that may be answered once the entry at `position`
-    is applied; the owner empties it. `restored` holds the parts of a snapshot that took the place
-    of the log's beginning, for the owner to take its state from; it sets None. `members` are those
+    `confirmed_reads` holds (token, position) of reads that may be answered once the entry at `position`
+    is applied; the owner empties it. `pending_restore` holds the parts of a snapshot that took the place
+    of the log's beginning, for the owner to take its state from; it sets None. `config` are those
     the service begins with.
     """
 
-    leader_type: type[Leader[Any]] = Leader
-    follower_type: type[Follower[Any]] = Follower
-    election_type: type[Election] = Election
-    identity_type: type[Identity] = Identity
+    leader_type: type[RaftLeader[Any]] = RaftLeader
+    follower_type: type[RaftFollower[Any]] = RaftFollower
+    election_type: type[RaftElection] = RaftElection
+    identity_type: type[RaftIdentity] = RaftIdentity
 
     def __init__(
-        self, me: NodeId, members: Sequence[NodeId], rng: Random, timing: Timing | None = None
+        self,
+        node_id: NodeId,
+        initial_members: Sequence[NodeId],
+        rng: Random,
+        timeouts: RaftTimeouts | None = None,
     ) -> None:
-        self.me = me
-        self.membership = Membership(members)
-        self.identity = self.identity_type(self, members, rng)
+        self.node_id = node_id
+        self.config_log = ConfigurationLog(initial_members)
+        self.identity = self.identity_type(self, initial_members, rng)
         self.rng = rng
-        self.timing = timing or Timing()
-        self.weigh: Callable[[C], int] = lambda command: 0
+        self.timeouts = timeouts or RaftTimeouts()
+        self.estimate_size: Callable[[CommandT], int] = lambda command: 0
         self.term = 0
-        self.vote: NodeId | None = None
-        self.log: Log[C] = Log()
+        self.voted_for: NodeId | None = None
+        self.log: RaftLog[CommandT] = RaftLog()
         self.role = FOLLOWER
         self.leader: NodeId | None = None
-        self.commit = 0
-        self.confirmed: list[tuple[int, int]] = []
+        self.commit_index = 0
+        self.confirmed_reads: list[tuple[int, int]] = []
         self.effects: list[Effect] = []
-        self.parts: tuple[bytes, ...] = ()  # of the state after entry log.base
-        self.restored: tuple[bytes, ...] | None = None
-        self.kept = b""  # lines of what was left out, written down with a snapshot
-        self._unsaved = False  # term or vote changed since they were last written down
-        self._led: Nanos = 0  # heard from a leader
+        self.snapshot_chunks: tuple[bytes, ...] = ()  # of the state after entry log.base
+        self.pending_restore: tuple[bytes, ...] | None = None
+        self.archived_log = b""  # lines of what was left out, written down with a snapshot
+        self._is_hard_state_dirty = False  # term or vote changed since they were last written down
+        self._last_leader_contact: Nanos = 0  # heard from a leader
         self._election = self.election_type(self)
-        self._leading: Leader[C] | None = None
-        self._following: Follower[C] = self.follower_type(self)
+        self._leader_state: RaftLeader[CommandT] | None = None
+        self._follower_state: RaftFollower[CommandT] = self.follower_type(self)
         self._handlers: dict[type, Callable[[NodeId, Any, Nanos], None]] = {
-            Append: self._following.on_append,
-            Appended: self._on_answer,
-            Rejected: self._on_answer,
-            Install: self._following.on_install,
-            Installed: self._on_answer,
-            Committed: self._following.on_committed,
-            Ask: self._election.on_ask,
-            Voted: self._election.on_voted,
+            AppendEntries: self._follower_state.on_append_entries,
+            AppendAccepted: self._on_follower_reply,
+            AppendRejected: self._on_follower_reply,
+            InstallSnapshot: self._follower_state.on_install_snapshot,
+            InstallSnapshotReply: self._on_follower_reply,
+            CommitNotice: self._follower_state.on_commit_notice,
+            RequestVote: self._election.on_request_vote,
+            RequestVoteReply: self._election.on_request_vote_reply,
             TimeoutNow: self._election.on_timeout_now,
-            Enrol: self.identity.on_enrol,
-            Enrolled: self.identity.on_enrolled,
-            AskIndex: self._on_ask_index,
-            Index: self._on_index,
+            Enroll: self.identity.on_enroll,
+            EnrollReply: self.identity.on_enroll_reply,
+            ReadIndex: self._on_read_index,
+            ReadIndexReply: self._on_read_index_reply,
         }
 
     # --- what the owner calls
 
     @property
-    def is_leader(self) -> bool:
+    def is_active_leader(self) -> bool:
         """Whether this node leads, as far as it knows, and takes requests: not while it hands its
         leadership over."""
-        return self.leader == self.me
+        return self.leader == self.node_id
 
     @property
-    def leads(self) -> bool:
+    def has_leader_role(self) -> bool:
         """Whether this node leads, be it that it takes no requests just now."""
-        return self._leading is not None
+        return self._leader_state is not None
 
     @property
     def votes(self) -> frozenset[NodeId]:
@@ -1105,187 +1241,202 @@ class Raft(Generic[C]):
         return self._election.votes
 
     @property
-    def members(self) -> Members:
+    def config(self) -> RaftConfiguration:
         """The configuration in force."""
-        return self.membership.current
+        return self.config_log.current
 
-    def start(self, stored: Sequence[Record], now: Nanos) -> None:
+    def start(self, records: Sequence[WalRecord], now: Nanos) -> None:
         """Begin, from what earlier incarnations wrote down."""
-        for record in stored:
+        for record in records:
             self.identity.load(record)
-            if isinstance(record, Ballot):
-                self.term, self.vote = record.term, record.vote
-            elif isinstance(record, Image):
-                self._load(record)
-            elif isinstance(record, Suffix):
-                self.log.put(record.first, record.entries)
-                self.membership.put(record.first, record.entries)
-        self._led = now
-        self.identity.begin(now)
-        self._note()
-        self._election.arm(now)
+            if isinstance(record, HardState):
+                self.term, self.voted_for = record.term, record.voted_for
+            elif isinstance(record, SnapshotRecord):
+                self._load_snapshot(record)
+            elif isinstance(record, LogSuffix):
+                self.log.replace_suffix(record.first_index, record.entries)
+                self.config_log.replace_suffix(record.first_index, record.entries)
+        self._last_leader_contact = now
+        self.identity.start(now)
+        self._report_role()
+        self._election.reset_timer(now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> None:
         """A message of another node's Raft has come."""
         handler = self._handlers.get(type(message))
         if handler is not None:
             handler(source, message, now)
-            self.save()
+            self.persist_hard_state()
 
-    def timer(self, name: str, now: Nanos) -> None:
+    def on_timer(self, name: str, now: Nanos) -> None:
         """Handle an election or heartbeat timer that has fired."""
-        if self._leading is not None:
-            if name == HEARTBEAT:
-                self._leading.beat(now)
-        elif name == ELECTION:
-            self._election.timer(now)
-        self.save()
+        if self._leader_state is not None:
+            if name == HEARTBEAT_TIMER:
+                self._leader_state.on_heartbeat(now)
+        elif name == ELECTION_TIMER:
+            self._election.on_timer(now)
+        self.persist_hard_state()
 
-    def _load(self, image: Image[C]) -> None:
+    def _load_snapshot(self, snapshot: SnapshotRecord[CommandT]) -> None:
         """Begin with a snapshot that was written down."""
-        self.term, self.vote = image.term, image.vote
-        self.log.restart(image.base, image.base_term)
-        self.log.put(image.base + 1, image.entries)
-        self.membership.restart(image.members)
-        self.membership.put(image.base + 1, image.entries)
-        self.commit = image.base
-        self.parts = self.restored = image.parts
-        self.kept = image.kept
+        self.term, self.voted_for = snapshot.term, snapshot.voted_for
+        self.log.reset(snapshot.snapshot_index, snapshot.snapshot_term)
+        self.log.replace_suffix(snapshot.snapshot_index + 1, snapshot.entries)
+        self.config_log.reset(snapshot.config)
+        self.config_log.replace_suffix(snapshot.snapshot_index + 1, snapshot.entries)
+        self.commit_index = snapshot.snapshot_index
+        self.snapshot_chunks = self.pending_restore = snapshot.chunks
+        self.archived_log = snapshot.archived_log
 
-    def propose(self, client: str, seq: int, command: C | None, now: Nanos) -> int:
+    def propose(self, client: str, seq: int, command: CommandT | None, now: Nanos) -> int:
         """Append a request to the log; returns its index. Only a leader may."""
-        assert self._leading is not None
-        return self._leading.propose(client, seq, command, now // MS)
+        assert self._leader_state is not None
+        return self._leader_state.propose(client, seq, command, now // MS)
 
-    def led(self, now: Nanos) -> bool:
+    def is_in_lease_window(self, now: Nanos) -> bool:
         """Whether this node has heard of a leader, or was started, so lately that a lease may run.
         Only where there are leases."""
-        return bool(self.timing.lease) and now - self._led < self.timing.steadfast
-
-    def heard(self, now: Nanos) -> Nanos:
-        """The time when a leader was last heard of; `now` for a leader itself."""
-        return now if self._leading is not None else self._led
-
-    def compact(self, index: int, parts: tuple[bytes, ...]) -> None:
-        """Replace the log up to a committed index by these parts of a snapshot."""
-        self.log.compact(index)
-        self.membership.compact(index)
-        self.effects.append(Compact(self._image(parts)))
-
-    def is_waited_for(self, index: int, now: Nanos) -> bool:
-        """Whether this node leads, and a member that it hears of has not been sent all up to an
-        index: what is left out now it could only get by a snapshot, and by another after that."""
-        return self._leading is not None and self._leading.is_waited_for(index, now)
-
-    def write_image(self, parts: tuple[bytes, ...]) -> None:
-        """Persist a snapshot of everything before the log's base, together with the rest of the
-        node's state."""
-        self.effects.append(Snapshot(self._image(parts)))
-        self._unsaved = False
-
-    def _image(self, parts: tuple[bytes, ...]) -> Image[C]:
-        log, known = self.log, dict(self.identity.known)
-        self.parts = parts
-        members, birth = self.membership.at(log.base), self.identity.birth
-        return Image(
-            *(self.term, self.vote, log.base, log.base_term, parts, self.tail()),
-            *(members, birth, known, self.kept),
+        return (
+            bool(self.timeouts.lease)
+            and now - self._last_leader_contact < self.timeouts.leader_stickiness
         )
 
-    def tail(self) -> tuple[Entry[C], ...]:
+    def last_leader_contact(self, now: Nanos) -> Nanos:
+        """The time when a leader was last heard of; `now` for a leader itself."""
+        return now if self._leader_state is not None else self._last_leader_contact
+
+    def compact(self, index: int, chunks: tuple[bytes, ...]) -> None:
+        """Replace the log up to a committed index by these parts of a snapshot."""
+        self.log.compact(index)
+        self.config_log.compact(index)
+        self.effects.append(CompactWal(self._make_snapshot_record(chunks)))
+
+    def is_follower_catching_up(self, index: int, now: Nanos) -> bool:
+        """Whether this node leads, and a member that it hears of has not been sent all up to an
+        index: what is left out now it could only get by a snapshot, and by another after that."""
+        return self._leader_state is not None and self._leader_state.is_follower_catching_up(
+            index, now
+        )
+
+    def persist_snapshot(self, chunks: tuple[bytes, ...]) -> None:
+        """Persist a snapshot of everything before the log's base, together with the rest of the
+        node's state."""
+        self.effects.append(PersistSnapshot(self._make_snapshot_record(chunks)))
+        self._is_hard_state_dirty = False
+
+    def _make_snapshot_record(self, chunks: tuple[bytes, ...]) -> SnapshotRecord[CommandT]:
+        log, peer_disk_ids = self.log, dict(self.identity.peer_disk_ids)
+        self.snapshot_chunks = chunks
+        config, identity = self.config_log.config_at(log.snapshot_index), self.identity.record
+        return SnapshotRecord(
+            *(
+                self.term,
+                self.voted_for,
+                log.snapshot_index,
+                log.snapshot_term,
+                chunks,
+                self.uncompacted_entries(),
+            ),
+            *(config, identity, peer_disk_ids, self.archived_log),
+        )
+
+    def uncompacted_entries(self) -> tuple[RaftEntry[CommandT], ...]:
         """The log after the snapshot."""
-        return self.log.after(self.log.base, len(self.log.entries))
+        return self.log.entries_after(self.log.snapshot_index, len(self.log.entries))
 
-    def read(self, token: int, now: Nanos) -> None:
+    def read_index(self, token: int, now: Nanos) -> None:
         """Ask for a read index: (token, position) comes to `confirmed`, or is lost on the way."""
-        if self._leading is not None:
-            self._leading.read(None, token, now)
+        if self._leader_state is not None:
+            self._leader_state.read_index(None, token, now)
         elif self.leader is not None:
-            self.send(self.leader, AskIndex(token))
+            self.send(self.leader, ReadIndex(token))
 
-    def administer(self, what: str, node: NodeId, now: Nanos) -> bool | str:
+    def apply_admin_action(self, action: str, node: NodeId, now: Nanos) -> bool | str:
         """See to "add-node", "remove-node" or "transfer"; True where it is so, or why it cannot be.
         Only a leader may."""
-        assert self._leading is not None
-        return self._leading.changes.administer(what, node, now)
+        assert self._leader_state is not None
+        return self._leader_state.reconfigurator.apply_admin_action(action, node, now)
 
-    def take(self) -> list[Effect]:
+    def take_effects(self) -> list[Effect]:
         """The effects since the last time, in order."""
         effects, self.effects = self.effects, []
         return effects
 
     # --- roles
 
-    def lead(self, now: Nanos) -> None:
+    def become_leader(self, now: Nanos) -> None:
         """Begin to lead this term."""
-        self.save()
-        self.role, self.leader = LEADER, self.me
-        self._note()
-        self._leading = self.leader_type(self, now)
-        self._leading.begin(now)
+        self.persist_hard_state()
+        self.role, self.leader = LEADER, self.node_id
+        self._report_role()
+        self._leader_state = self.leader_type(self, now)
+        self._leader_state.start(now)
 
     def is_new_leader(self, source: NodeId, term: int) -> bool:
         """Whether one that leads a term, not older than this node's, is not followed yet."""
         assert not (self.role == LEADER and term == self.term), "two leaders a term"
         return term > self.term or self.leader != source or self.role != FOLLOWER
 
-    def hear(self, now: Nanos) -> None:
+    def on_leader_contact(self, now: Nanos) -> None:
         """Note that the leader lives."""
-        self._led = now
-        self._election.hear(now)
+        self._last_leader_contact = now
+        self._election.on_leader_contact(now)
 
-    def follow(self, term: int, leader: NodeId | None, now: Nanos) -> None:
+    def become_follower(self, term: int, leader: NodeId | None, now: Nanos) -> None:
         """Be a follower in this term, of this leader if it is known."""
         if term > self.term:
             self.set_term(term, None)
         was_leader, self.role = self.role == LEADER, FOLLOWER
-        self._leading = None
+        self._leader_state = None
         self.leader = leader
         if was_leader or leader is not None:
-            self._note()
+            self._report_role()
         if was_leader:
-            self._led = now
-            self._election.arm(now)  # its timer has run out while it led
+            self._last_leader_contact = now
+            self._election.reset_timer(now)  # its timer has run out while it led
 
-    def set_term(self, term: int, vote: NodeId | None) -> None:
+    def set_term(self, term: int, voted_for: NodeId | None) -> None:
         """A new term, in which this node votes so, or has not yet."""
-        self.term, self.vote, self._unsaved = term, vote, True
+        self.term, self.voted_for, self._is_hard_state_dirty = term, voted_for, True
         self.leader = None
-        self._following.forget()
+        self._follower_state.reset()
 
-    def give_vote(self, node: NodeId) -> None:
+    def grant_vote(self, node: NodeId) -> None:
         """Vote for this node in the present term."""
-        self.vote, self._unsaved = node, True
+        self.voted_for, self._is_hard_state_dirty = node, True
 
     # --- leaders and reads
 
-    def _on_answer(
-        self, source: NodeId, message: Appended | Rejected | Installed, now: Nanos
+    def _on_follower_reply(
+        self,
+        source: NodeId,
+        message: AppendAccepted | AppendRejected | InstallSnapshotReply,
+        now: Nanos,
     ) -> None:
         if message.term > self.term:
-            self.follow(message.term, None, now)
-        elif message.term == self.term and self._leading is not None:
-            self._leading.on_answer(source, message, now)
+            self.become_follower(message.term, None, now)
+        elif message.term == self.term and self._leader_state is not None:
+            self._leader_state.on_follower_reply(source, message, now)
 
-    def _on_ask_index(self, source: NodeId, message: AskIndex, now: Nanos) -> None:
-        if self._leading is not None:
-            self._leading.read(source, message.token, now)
+    def _on_read_index(self, source: NodeId, message: ReadIndex, now: Nanos) -> None:
+        if self._leader_state is not None:
+            self._leader_state.read_index(source, message.token, now)
 
-    def _on_index(self, source: NodeId, message: Index, now: Nanos) -> None:
-        self.confirmed.append((message.token, message.position))
+    def _on_read_index_reply(self, source: NodeId, message: ReadIndexReply, now: Nanos) -> None:
+        self.confirmed_reads.append((message.token, message.position))
 
     # --- effects
 
     def send(self, to: NodeId, message: Message) -> None:
-        self.save()
+        self.persist_hard_state()
         self.effects.append(Send(to, message))
 
-    def save(self) -> None:
+    def persist_hard_state(self) -> None:
         """Write down term and vote, before anybody hears of them."""
-        if self._unsaved:
-            self._unsaved = False
-            self.effects.append(Persist(Ballot(self.term, self.vote)))
+        if self._is_hard_state_dirty:
+            self._is_hard_state_dirty = False
+            self.effects.append(Persist(HardState(self.term, self.voted_for)))
 
-    def _note(self) -> None:
+    def _report_role(self) -> None:
         role = LEADER if self.role == LEADER else FOLLOWER
-        self.effects.append(Note("role", {"role": role, "epoch": self.term}))
+        self.effects.append(ReportState("role", {"role": role, "epoch": self.term}))

@@ -15,99 +15,100 @@ from msgspec.structs import asdict, replace
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import (
-    Complete,
+    CompleteOp,
     Effect,
     Message,
-    Observe,
+    RecordObservation,
     Send,
     SetTimer,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, ok, seen
+from weaklink.harness.history.op import Op, fail, info, observation, ok
+from weaklink.systems.zookeeper.data_tree import write_size
 from weaklink.systems.zookeeper.message import (
     ANY_VERSION,
-    FIRES,
-    WRITES,
-    Answer,
-    Check,
+    WATCHES_BY_EVENT,
+    WRITE_TYPES,
+    CheckVersion,
     Close,
+    ConnectRequest,
+    ConnectResponse,
     Create,
     Delete,
-    Event,
     Exists,
-    Found,
     GetChildren,
     GetData,
-    Hello,
-    Item,
     Multi,
-    Notice,
-    Ping,
-    Pong,
-    Query,
-    Refused,
-    Request,
+    SessionPing,
+    SessionPong,
+    SessionRejected,
+    SessionReply,
+    SessionRequest,
     SetData,
-    Stat,
+    StreamItem,
+    StreamPayload,
     Sync,
-    Turned,
-    Watch,
-    Welcome,
-    Write,
-    error_of,
-    watch_of,
+    WatchKey,
+    WatchNotification,
+    ZkFailure,
+    ZkQuery,
+    ZkSuccess,
+    ZkWrite,
+    ZnodeStat,
+    result_to_error,
+    watch_for_query,
 )
-from weaklink.systems.zookeeper.znodes import bytes_of
 
-IDLE, JOINING, ATTACHED = "idle", "joining", "attached"
-Body = Write | Query | Sync
-READS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
-QUERIES: dict[str, type[Query]] = {
+IDLE, CONNECTING, CONNECTED = "idle", "joining", "attached"
+ZkRequestBody = ZkWrite | ZkQuery | Sync
+READ_OPERATIONS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
+QUERY_TYPES: dict[str, type[ZkQuery]] = {
     "exists": Exists,
     "getData": GetData,
     "getChildren": GetChildren,
 }
-PARTS: dict[str, Any] = {  # of a multi; all but a check are writes of their own, too
-    "check": Check,
+MULTI_OP_TYPES: dict[str, Any] = {  # of a multi; all but a check are writes of their own, too
+    "check": CheckVersion,
     "create": Create,
     "setData": SetData,
     "delete": Delete,
 }
-LIMIT = "limit"  # a timer
-MESSAGE = 8_000_000  # bytes of one request's data at most: what is more is not sent at all
-TRIES = 4  # of an operation's time, one such part is the wait for an answer
+DEADLINE_TIMER = "limit"  # a timer
+# bytes of one request's data at most: what is more is not sent at all
+MAX_REQUEST_BYTES = 8_000_000
+ATTEMPTS_PER_OP = 4  # of an operation's time, one such part is the wait for an answer
 
-Asking = tuple[Body, bool]  # a request, and whether it sets a watch
-Running = Generator[Asking, Answer, Op]
+BodyAndWatch = tuple[ZkRequestBody, bool]  # a request, and whether it sets a watch
+ZkOpCoroutine = Generator[BodyAndWatch, SessionReply, Op]
 
 
-class Times(Struct, frozen=True):
-    """In ns: `session` is the session's timeout, `wait` the time for an answer before it is asked
+class ZkClientTimeouts(Struct, frozen=True):
+    """In ns: `session` is the session's timeout, `reply` the time for an answer before it is asked
     for again, and after that for one before the session moves."""
 
     session: Nanos
-    wait: Nanos
+    reply: Nanos
 
     @property
-    def tick(self) -> Nanos:
+    def tick_interval(self) -> Nanos:
         """How often a link checks its timeouts (ns)."""
-        return min(self.wait, self.session // 6)
+        return min(self.reply, self.session // 6)
 
 
-class Asked:
+class OutgoingZkRequest:
     """A request; `token` is None where nobody waits for it any more, `seq` 0 until it is sent."""
 
-    __slots__ = ("body", "is_write", "prev", "seq", "token", "watch")
+    __slots__ = ("body", "is_write", "prev_write_seq", "seq", "token", "watch")
 
-    def __init__(self, token: int | None, body: Body, watch: bool) -> None:
+    def __init__(self, token: int | None, body: ZkRequestBody, watch: bool) -> None:
         self.token = token
         self.body = body
         self.watch = watch
-        self.is_write = isinstance(body, WRITES)
-        self.seq = self.prev = 0
+        self.is_write = isinstance(body, WRITE_TYPES)
+        self.seq = self.prev_write_seq = 0
 
 
-class Link:
+class SessionLink:
     """One session after another, at `server` first: opened, kept alive, moved, lost. A `pinned` one
     stays there.
 
@@ -116,315 +117,325 @@ class Link:
     the timer that `tick` is to be called at.
     """
 
-    def __init__(self, owner: ZooKeeperClient, timer: str, server: NodeId, *, pinned: bool) -> None:
-        self.owner = owner
+    def __init__(
+        self, client: ZkSessionClient, timer_name: str, server: NodeId, *, pinned: bool
+    ) -> None:
+        self.client = client
         self.server = server
         self.session = ""
-        self.attach = 0
+        self.connection_id = 0
         self.state = IDLE
-        self._timer, self._nodes, self._times = timer, owner.nodes, owner.times
+        self._timer_name, self._servers, self._timeouts = (
+            timer_name,
+            client.servers,
+            client.timeouts,
+        )
         self._pinned = pinned
-        self._ticking = False
-        self._turns = 0  # servers in a row that were behind
-        self._heard: Nanos = 0  # from the server
-        self._sent: Nanos = 0  # anything to it
-        self._progress: Nanos = 0  # last answer, or since when one is waited for
-        self._retried = False
-        self._pings = 0  # in a row that were not answered
-        self._begin()
+        self._is_timer_set = False
+        self._rejections = 0  # servers in a row that were behind
+        self._last_heard_at: Nanos = 0  # from the server
+        self._last_sent_at: Nanos = 0  # anything to it
+        self._last_progress_at: Nanos = 0  # last answer, or since when one is waited for
+        self._has_retried = False
+        self._unanswered_pings = 0  # in a row that were not answered
+        self._reset_session()
 
-    def _begin(self) -> None:
+    def _reset_session(self) -> None:
         """No session: what is counted in one begins anew."""
         self.session, self.state = "", IDLE
-        self.seen = self.floor = 0
-        self._seq = self._last_write = 0
-        self._unsent: deque[Asked] = deque()
-        self._open: dict[int, Asked] = {}
-        self._watches: dict[Watch, None] = {}
-        self._received = 0
-        self._early: dict[int, Item] = {}
+        self.last_seen_zxid = self.min_zxid = 0
+        self._seq = self._last_write_seq = 0
+        self._unsent: deque[OutgoingZkRequest] = deque()
+        self._outstanding: dict[int, OutgoingZkRequest] = {}
+        self._watches: dict[WatchKey, None] = {}
+        self._stream_seq = 0
+        self._out_of_order: dict[int, StreamItem] = {}
 
     # --- what the client asks
 
-    def ask(self, token: int, body: Body, watch: bool, now: Nanos) -> None:
+    def submit(self, token: int, body: ZkRequestBody, watch: bool, now: Nanos) -> None:
         """Send a request when there is a session, and open one where there is none."""
-        asked = Asked(token, body, watch)
-        if self.state == ATTACHED:
-            if not self._open:
-                self._progress, self._retried = now, False
-            self._number(asked)
-            self._send(asked, now)
+        request = OutgoingZkRequest(token, body, watch)
+        if self.state == CONNECTED:
+            if not self._outstanding:
+                self._last_progress_at, self._has_retried = now, False
+            self._assign_seq(request)
+            self._send_request(request, now)
             return
-        self._unsent.append(asked)
+        self._unsent.append(request)
         if self.state == IDLE:
-            self._join(now)
+            self._connect(now)
 
-    def drop(self, token: int) -> int:
+    def cancel(self, token: int) -> int:
         """Nobody waits for a request any more. One that was sent stays, since those after it are
         numbered behind it; returns its number, 0 for one that was not sent."""
-        for asked in self._unsent:
-            if asked.token == token:
-                self._unsent.remove(asked)
+        for request in self._unsent:
+            if request.token == token:
+                self._unsent.remove(request)
                 return 0
-        for asked in self._open.values():
-            if asked.token == token:
-                asked.token = None
-                return asked.seq
+        for request in self._outstanding.values():
+            if request.token == token:
+                request.token = None
+                return request.seq
         return 0
 
-    def abandon(self, code: str, *, move: bool) -> None:
+    def abandon_session(self, error_code: str, *, fail_over: bool) -> None:
         """Leave the session to itself; the next one begins at another server if it may."""
-        if move and not self._pinned:
-            self.server = self._after(self.server)
-        self._end("closed", code)
+        if fail_over and not self._pinned:
+            self.server = self._next_server(self.server)
+        self._end_session("closed", error_code)
 
     # --- requests
 
-    def _number(self, asked: Asked) -> None:
+    def _assign_seq(self, request: OutgoingZkRequest) -> None:
         self._seq += 1
-        asked.seq = self._seq
-        if asked.is_write:
-            asked.prev, self._last_write = self._last_write, self._seq
-        self._open[asked.seq] = asked
+        request.seq = self._seq
+        if request.is_write:
+            request.prev_write_seq, self._last_write_seq = self._last_write_seq, self._seq
+        self._outstanding[request.seq] = request
 
-    def _send(self, asked: Asked, now: Nanos) -> None:
-        self._sent = now
-        self._to_server(
-            Request(
+    def _send_request(self, request: OutgoingZkRequest, now: Nanos) -> None:
+        self._last_sent_at = now
+        self._send_to_server(
+            SessionRequest(
                 self.session,
-                self.attach,
-                asked.seq,
-                asked.prev,
-                self._received,
-                asked.body,
-                asked.watch,
+                self.connection_id,
+                request.seq,
+                request.prev_write_seq,
+                self._stream_seq,
+                request.body,
+                request.watch,
             )
         )
 
-    def _to_server(self, message: Message) -> None:
-        self.owner.effects.append(Send(self.server, message))
+    def _send_to_server(self, message: Message) -> None:
+        self.client.effects.append(Send(self.server, message))
 
     # --- joining a server
 
-    def _join(self, now: Nanos) -> None:
+    def _connect(self, now: Nanos) -> None:
         """Ask a server for the session, by a new try."""
-        self._give_up_reads()
-        self.state = JOINING
-        self.attach = self.owner.next_try()
-        self._hello(now)
-        if not self._ticking:
-            self._ticking = True
-            self.owner.effects.append(SetTimer(self._timer, self._times.tick))
+        self._fail_unretryable_reads()
+        self.state = CONNECTING
+        self.connection_id = self.client.next_connection_id()
+        self._send_connect_request(now)
+        if not self._is_timer_set:
+            self._is_timer_set = True
+            self.client.effects.append(SetTimer(self._timer_name, self._timeouts.tick_interval))
 
-    def _hello(self, now: Nanos) -> None:
-        self._sent = now
-        self._to_server(
-            Hello(
+    def _send_connect_request(self, now: Nanos) -> None:
+        self._last_sent_at = now
+        self._send_to_server(
+            ConnectRequest(
                 self.session,
-                self.attach,
-                self._times.session // MS,
-                self.seen,
-                max(self.seen, self.floor),
-                next(iter(self._open), self._seq + 1),
+                self.connection_id,
+                self._timeouts.session // MS,
+                self.last_seen_zxid,
+                max(self.last_seen_zxid, self.min_zxid),
+                next(iter(self._outstanding), self._seq + 1),
                 tuple(self._watches),
             )
         )
 
-    def _give_up_reads(self) -> None:
+    def _fail_unretryable_reads(self) -> None:
         """The session leaves its server: a read with a write behind it cannot be asked again
         elsewhere, as that write may be in the log already, and the read would see it."""
-        last = max((asked.seq for asked in self._open.values() if asked.is_write), default=0)
-        for asked in self._open.values():
-            if asked.seq < last and not asked.is_write:
-                token, asked.token, asked.watch = asked.token, None, False
+        last_write_seq = max(
+            (request.seq for request in self._outstanding.values() if request.is_write), default=0
+        )
+        for request in self._outstanding.values():
+            if request.seq < last_write_seq and not request.is_write:
+                token, request.token, request.watch = request.token, None, False
                 if token is not None:
-                    self.owner.lost(self, token, asked.seq, "connection-lost")
+                    self.client.on_request_lost(self, token, request.seq, "connection-lost")
 
-    def _move(self, now: Nanos) -> None:
-        self.server = self._after(self.server)
-        self._join(now)
+    def _fail_over(self, now: Nanos) -> None:
+        self.server = self._next_server(self.server)
+        self._connect(now)
 
-    def _after(self, node: NodeId) -> NodeId:
-        return self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
+    def _next_server(self, node: NodeId) -> NodeId:
+        return self._servers[(self._servers.index(node) + 1) % len(self._servers)]
 
-    def _on_welcome(self, welcome: Welcome, now: Nanos) -> None:
-        if self.state != JOINING:
+    def _on_connect_response(self, response: ConnectResponse, now: Nanos) -> None:
+        if self.state != CONNECTING:
             return
-        what = "moved" if self.session else "opened"
-        self.session, self.state = welcome.session, ATTACHED
-        self.floor = max(self.floor, welcome.zxid)
-        self._received, self._early = 0, {}
-        self._heard = self._progress = now
-        self._retried, self._turns, self._pings = False, 0, 0
-        self._observe(what, welcome.zxid)
+        event = "moved" if self.session else "opened"
+        self.session, self.state = response.session, CONNECTED
+        self.min_zxid = max(self.min_zxid, response.zxid)
+        self._stream_seq, self._out_of_order = 0, {}
+        self._last_heard_at = self._last_progress_at = now
+        self._has_retried, self._rejections, self._unanswered_pings = False, 0, 0
+        self._record_session_event(event, response.zxid)
         while self._unsent:
-            self._number(self._unsent.popleft())
-        for asked in self._open.values():
-            self._send(asked, now)
+            self._assign_seq(self._unsent.popleft())
+        for request in self._outstanding.values():
+            self._send_request(request, now)
 
-    def _on_turned(self, turned: Turned, now: Nanos) -> None:
-        if turned.why == "expired":
-            self._end("expired", "session-expired")
-        elif turned.why == "moved" and self.state == ATTACHED:
-            self._join(now)
-        elif turned.why == "behind" and self.state == JOINING and not self._pinned:
-            self._turns += 1
-            if self._turns < len(self._nodes):
-                self._move(now)
+    def _on_connection_rejected(self, rejection: SessionRejected, now: Nanos) -> None:
+        if rejection.reason == "expired":
+            self._end_session("expired", "session-expired")
+        elif rejection.reason == "moved" and self.state == CONNECTED:
+            self._connect(now)
+        elif rejection.reason == "behind" and self.state == CONNECTING and not self._pinned:
+            self._rejections += 1
+            if self._rejections < len(self._servers):
+                self._fail_over(now)
 
     # --- the stream
 
     def receive(self, message: Any, now: Nanos) -> None:
         """Handle a message from the server that the session is attached to."""
-        self._heard = now
+        self._last_heard_at = now
         kind = type(message)
-        if kind is Item:
-            self._on_item(message, now)
-        elif kind is Welcome:
-            self._on_welcome(message, now)
-        elif kind is Turned:
-            self._on_turned(message, now)
-        elif kind is Pong:
-            self._pings = 0
+        if kind is StreamItem:
+            self._on_stream_item(message, now)
+        elif kind is ConnectResponse:
+            self._on_connect_response(message, now)
+        elif kind is SessionRejected:
+            self._on_connection_rejected(message, now)
+        elif kind is SessionPong:
+            self._unanswered_pings = 0
 
-    def _on_item(self, item: Item, now: Nanos) -> None:
-        if self.state != ATTACHED or item.number <= self._received:
+    def _on_stream_item(self, item: StreamItem, now: Nanos) -> None:
+        if self.state != CONNECTED or item.stream_seq <= self._stream_seq:
             return
-        self._early[item.number] = item
-        attach = self.attach
-        while self.attach == attach and self.state == ATTACHED:
-            following = self._early.pop(self._received + 1, None)
-            if following is None:
+        self._out_of_order[item.stream_seq] = item
+        connection_id = self.connection_id
+        while self.connection_id == connection_id and self.state == CONNECTED:
+            next_item = self._out_of_order.pop(self._stream_seq + 1, None)
+            if next_item is None:
                 return
-            self._received += 1
-            self._on_notice(following.what, now)
+            self._stream_seq += 1
+            self._on_payload(next_item.payload, now)
 
-    def _on_notice(self, what: Notice, now: Nanos) -> None:
-        if isinstance(what, Answer):
-            self._on_answer(what, now)
-        elif isinstance(what, Event):
-            self._on_event(what)
+    def _on_payload(self, payload: StreamPayload, now: Nanos) -> None:
+        if isinstance(payload, SessionReply):
+            self._on_reply(payload, now)
+        elif isinstance(payload, WatchNotification):
+            self._on_watch_notification(payload)
         else:
-            self.seen = max(self.seen, what.zxid)
-            self._end("expired", "session-expired", what.zxid)
+            self.last_seen_zxid = max(self.last_seen_zxid, payload.zxid)
+            self._end_session("expired", "session-expired", payload.zxid)
 
-    def _on_answer(self, answer: Answer, now: Nanos) -> None:
-        self.seen = max(self.seen, answer.zxid)
-        self._progress, self._retried = now, False
-        asked = self._open.pop(answer.seq, None)
-        if asked is None:
+    def _on_reply(self, reply: SessionReply, now: Nanos) -> None:
+        self.last_seen_zxid = max(self.last_seen_zxid, reply.zxid)
+        self._last_progress_at, self._has_retried = now, False
+        request = self._outstanding.pop(reply.seq, None)
+        if request is None:
             return
-        result = answer.result
-        if asked.watch and isinstance(result, Found):
-            self._watches[watch_of(asked.body, result)] = None
-        if asked.token is not None:
-            self.owner.answered(self, asked.token, answer)
-        if isinstance(asked.body, Close) and isinstance(result, Found):
-            self._end("closed", "session-expired", answer.zxid)
-        elif isinstance(result, Refused) and result.error == "OutOfOrder":
-            self.abandon("connection-lost", move=False)
+        result = reply.result
+        if request.watch and isinstance(result, ZkSuccess):
+            self._watches[watch_for_query(request.body, result)] = None
+        if request.token is not None:
+            self.client.on_reply(self, request.token, reply)
+        if isinstance(request.body, Close) and isinstance(result, ZkSuccess):
+            self._end_session("closed", "session-expired", reply.zxid)
+        elif isinstance(result, ZkFailure) and result.error == "OutOfOrder":
+            self.abandon_session("connection-lost", fail_over=False)
 
-    def _on_event(self, event: Event) -> None:
-        self.seen = max(self.seen, event.zxid)
-        for kind in FIRES[event.kind]:
+    def _on_watch_notification(self, event: WatchNotification) -> None:
+        self.last_seen_zxid = max(self.last_seen_zxid, event.zxid)
+        for kind in WATCHES_BY_EVENT[event.kind]:
             self._watches.pop((kind, event.path), None)
-        line = seen(
+        line = observation(
             "watch",
             [event.kind, event.path],
             session=self.session,
             node=self.server,
             position=event.zxid,
         )
-        self.owner.effects.append(Observe(line))
+        self.client.effects.append(RecordObservation(line))
 
-    def _observe(self, what: str, zxid: int) -> None:
-        line = seen("session", what, session=self.session, node=self.server, position=zxid)
-        self.owner.effects.append(Observe(line))
+    def _record_session_event(self, event: str, zxid: int) -> None:
+        line = observation("session", event, session=self.session, node=self.server, position=zxid)
+        self.client.effects.append(RecordObservation(line))
 
-    def _end(self, how: str, code: str, zxid: int = 0) -> None:
+    def _end_session(self, event: str, error_code: str, zxid: int = 0) -> None:
         """The session is over, for its client at least: what is open will not be answered."""
         if self.session:
-            self._observe(how, max(zxid, self.seen, self.floor))
-        for asked in (*self._open.values(), *self._unsent):
-            if asked.token is not None:
-                self.owner.lost(self, asked.token, asked.seq, code)
-        self._begin()
+            self._record_session_event(event, max(zxid, self.last_seen_zxid, self.min_zxid))
+        for request in (*self._outstanding.values(), *self._unsent):
+            if request.token is not None:
+                self.client.on_request_lost(self, request.token, request.seq, error_code)
+        self._reset_session()
 
     # --- time
 
     def tick(self, now: Nanos) -> None:
         """Look at the time: ask again, show that the client lives, or try another server."""
         if self.state == IDLE:
-            self._ticking = False
+            self._is_timer_set = False
             return
-        self.owner.effects.append(SetTimer(self._timer, self._times.tick))
-        if self.state == JOINING:
-            if now - self._sent >= self._times.wait:
-                self._turns = 0
-                self._hello(now) if self._pinned else self._move(now)
-        elif not self._pinned and now - self._heard >= self._times.session * 2 // 3:
-            self._move(now)
-        elif self._open and now - self._progress >= self._times.wait:
-            self._press(now)
-        elif self._pings > 1 and not self._pinned:
-            self._move(now)
-        elif now - self._sent >= (self._times.wait if self._pings else self._times.session // 3):
-            self._ping(now)
+        self.client.effects.append(SetTimer(self._timer_name, self._timeouts.tick_interval))
+        if self.state == CONNECTING:
+            if now - self._last_sent_at >= self._timeouts.reply:
+                self._rejections = 0
+                self._send_connect_request(now) if self._pinned else self._fail_over(now)
+        elif not self._pinned and now - self._last_heard_at >= self._timeouts.session * 2 // 3:
+            self._fail_over(now)
+        elif self._outstanding and now - self._last_progress_at >= self._timeouts.reply:
+            self._retry_or_fail_over(now)
+        elif self._unanswered_pings > 1 and not self._pinned:
+            self._fail_over(now)
+        elif now - self._last_sent_at >= (
+            self._timeouts.reply if self._unanswered_pings else self._timeouts.session // 3
+        ):
+            self._send_ping(now)
 
-    def _press(self, now: Nanos) -> None:
+    def _retry_or_fail_over(self, now: Nanos) -> None:
         """The first request has had no answer for a while: ask again, then elsewhere."""
-        if self._retried and not self._pinned:
-            self._move(now)
+        if self._has_retried and not self._pinned:
+            self._fail_over(now)
             return
-        self._retried, self._progress = True, now
-        self._ping(now)
-        self._send(next(iter(self._open.values())), now)
+        self._has_retried, self._last_progress_at = True, now
+        self._send_ping(now)
+        self._send_request(next(iter(self._outstanding.values())), now)
 
-    def _ping(self, now: Nanos) -> None:
-        self._sent = now
-        self._pings += 1
-        self._to_server(Ping(self.session, self.attach, self._received))
+    def _send_ping(self, now: Nanos) -> None:
+        self._last_sent_at = now
+        self._unanswered_pings += 1
+        self._send_to_server(SessionPing(self.session, self.connection_id, self._stream_seq))
 
 
-class Open:
+class PendingZkOp:
     """An operation that is not over."""
 
-    __slots__ = ("link", "op", "running")
+    __slots__ = ("coroutine", "link", "op")
 
-    def __init__(self, op: Op, link: Link, running: Running) -> None:
+    def __init__(self, op: Op, link: SessionLink, coroutine: ZkOpCoroutine) -> None:
         self.op = op
         self.link = link
-        self.running = running
+        self.coroutine = coroutine
 
 
-class ZooKeeperClient:
+class ZkSessionClient:
     """A ClientCore. `syncs`: a register's read is a sync and then a getData. `tries` is where its
     numbering of tries to connect begins: above all of any earlier client of this name."""
 
-    link_type: type[Link] = Link
+    link_type: type[SessionLink] = SessionLink
 
     def __init__(
         self,
         home: NodeId,
-        nodes: tuple[NodeId, ...],
+        servers: tuple[NodeId, ...],
         timeout: Nanos,
         session_timeout: Nanos,
         *,
-        syncs: bool,
-        tries: int = 0,
+        sync_before_read: bool,
+        last_connection_id: int = 0,
     ) -> None:
         self.effects: list[Effect] = []
-        self.nodes = nodes
-        self.times = Times(session_timeout, timeout // TRIES)
+        self.servers = servers
+        self.timeouts = ZkClientTimeouts(session_timeout, timeout // ATTEMPTS_PER_OP)
         self._home = home
         self._timeout = timeout
-        self._syncs = syncs
-        self._tries = tries
-        self._links: dict[str, Link] = {}  # by timer
-        self._open: dict[int, Open] = {}  # by token
-        self._tokens = 0
-        self._limits: deque[tuple[Nanos, int]] = deque()  # deadlines, of tokens
-        self._alarm = False
+        self._sync_before_read = sync_before_read
+        self._last_connection_id = last_connection_id
+        self._links: dict[str, SessionLink] = {}  # by timer
+        self._pending_ops: dict[int, PendingZkOp] = {}  # by token
+        self._last_token = 0
+        self._deadlines: deque[tuple[Nanos, int]] = deque()  # deadlines, of tokens
+        self._is_deadline_timer_set = False
         self._now: Nanos = 0
 
     # --- ClientCore
@@ -432,225 +443,236 @@ class ZooKeeperClient:
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """Begin an operation; others may be open."""
         self._now = now
-        self._tokens += 1
-        token = self._tokens
-        self._open[token] = Open(op, self._link(op), self._run(op))
-        self._limits.append((now + self._timeout, token))
-        if not self._alarm:
-            self._alarm = True
-            self.effects.append(SetTimer(LIMIT, self._timeout))
-        self._go_on(token, None, now)
-        return self._take()
+        self._last_token += 1
+        token = self._last_token
+        self._pending_ops[token] = PendingZkOp(op, self._link_for(op), self._run_op(op))
+        self._deadlines.append((now + self._timeout, token))
+        if not self._is_deadline_timer_set:
+            self._is_deadline_timer_set = True
+            self.effects.append(SetTimer(DEADLINE_TIMER, self._timeout))
+        self._resume_op(token, None, now)
+        return self._take_effects()
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
         """Handle a message from a server to one of the sessions."""
-        if isinstance(message, (Item, Welcome, Turned, Pong)):
+        if isinstance(message, (StreamItem, ConnectResponse, SessionRejected, SessionPong)):
             for link in self._links.values():
-                if link.attach == message.attach and link.server == source:
+                if link.connection_id == message.connection_id and link.server == source:
                     self._now = now
                     link.receive(message, now)
-        return self._take()
+        return self._take_effects()
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """An operation's time is over, or a session looks at the time."""
         self._now = now
         link = self._links.get(name)
         if link is not None:
             link.tick(now)
-        elif name == LIMIT:
-            self._expire(now)
-        return self._take()
+        elif name == DEADLINE_TIMER:
+            self._time_out_ops(now)
+        return self._take_effects()
 
-    def _take(self) -> list[Effect]:
+    def _take_effects(self) -> list[Effect]:
         effects, self.effects = self.effects, []
         return effects
 
-    def _link(self, op: Op) -> Link:
+    def _link_for(self, op: Op) -> SessionLink:
         """The session that carries an operation."""
         node = None if op.node is UNSET else op.node
-        timer = "session" if node is None else f"session at {node}"
-        link = self._links.get(timer)
+        timer_name = "session" if node is None else f"session at {node}"
+        link = self._links.get(timer_name)
         if link is None:
-            at, pinned = node or self._home, node is not None
-            link = self._links[timer] = self.link_type(self, timer, at, pinned=pinned)
+            server, pinned = node or self._home, node is not None
+            link = self._links[timer_name] = self.link_type(self, timer_name, server, pinned=pinned)
         return link
 
-    def next_try(self) -> int:
+    def next_connection_id(self) -> int:
         """The number of another try to connect; they grow over all sessions of the client."""
-        self._tries += 1
-        return self._tries
+        self._last_connection_id += 1
+        return self._last_connection_id
 
     # --- requests and answers
 
-    def _go_on(self, token: int, answer: Answer | None, now: Nanos) -> None:
+    def _resume_op(self, token: int, reply: SessionReply | None, now: Nanos) -> None:
         """Run an operation up to its next request, or to its end."""
-        open_ = self._open[token]
+        pending = self._pending_ops[token]
         try:
-            body, watch = open_.running.send(answer)  # type: ignore[arg-type]
-        except StopIteration as returned:
-            self._complete(token, self._witness(returned.value, open_.link, answer))
+            body, watch = pending.coroutine.send(reply)  # type: ignore[arg-type]
+        except StopIteration as stop:
+            self._complete(token, self._add_reply_metadata(stop.value, pending.link, reply))
             return
-        open_.link.ask(token, body, watch, now)
+        pending.link.submit(token, body, watch, now)
 
-    def answered(self, link: Link, token: int, answer: Answer) -> None:
+    def on_reply(self, link: SessionLink, token: int, reply: SessionReply) -> None:
         """Complete the operation that waits for this answer."""
-        self._go_on(token, answer, self._now)
+        self._resume_op(token, reply, self._now)
 
-    def lost(self, link: Link, token: int, seq: int, code: str) -> None:
+    def on_request_lost(self, link: SessionLink, token: int, seq: int, error_code: str) -> None:
         """Complete the operation whose request was lost with its session."""
-        op = self._open[token].op
-        if op.f in READS:
-            done = fail(op, code)
+        op = self._pending_ops[token].op
+        if op.f in READ_OPERATIONS:
+            completion = fail(op, error_code)
         elif seq:
-            done = info(op, code, session=link.session, seq=seq, node=link.server)
+            completion = info(op, error_code, session=link.session, seq=seq, node=link.server)
         else:
-            done = fail(op, "unavailable")
-        self._complete(token, done)
+            completion = fail(op, "unavailable")
+        self._complete(token, completion)
 
-    def _witness(self, op: Op, link: Link, answer: Answer | None) -> Op:
-        if answer is None:
+    def _add_reply_metadata(self, op: Op, link: SessionLink, reply: SessionReply | None) -> Op:
+        if reply is None:
             return op
         return replace(
-            op, node=link.server, session=link.session, seq=answer.seq, position=answer.zxid
+            op, node=link.server, session=link.session, seq=reply.seq, position=reply.zxid
         )
 
     def _complete(self, token: int, op: Op) -> None:
-        del self._open[token]
-        self.effects.append(Complete(op))
+        del self._pending_ops[token]
+        self.effects.append(CompleteOp(op))
 
-    def _expire(self, now: Nanos) -> None:
+    def _time_out_ops(self, now: Nanos) -> None:
         """Complete the operations whose time is over. A write that was sent takes its session with
         it: what came of it is not known, and all after it depends on it."""
-        limits = self._limits
-        while limits and limits[0][0] <= now:
-            _, token = limits.popleft()
-            open_ = self._open.get(token)
-            if open_ is None:
+        deadlines = self._deadlines
+        while deadlines and deadlines[0][0] <= now:
+            _, token = deadlines.popleft()
+            pending = self._pending_ops.get(token)
+            if pending is None:
                 continue
-            link = open_.link
-            session, seq = link.session, link.drop(token)
-            if open_.op.f in READS:
-                self._complete(token, fail(open_.op, "timeout"))
+            link = pending.link
+            session, seq = link.session, link.cancel(token)
+            if pending.op.f in READ_OPERATIONS:
+                self._complete(token, fail(pending.op, "timeout"))
             elif not seq:
-                self._complete(token, fail(open_.op, ["unavailable", "no server had a session"]))
+                self._complete(token, fail(pending.op, ["unavailable", "no server had a session"]))
             else:
-                done = info(open_.op, "timeout", session=session, seq=seq, node=link.server)
-                self._complete(token, done)
-                link.abandon("connection-lost", move=True)
-        while limits and limits[0][1] not in self._open:
-            limits.popleft()
-        self._alarm = bool(limits)
-        if limits:
-            self.effects.append(SetTimer(LIMIT, limits[0][0] - now))
+                completion = info(pending.op, "timeout", session=session, seq=seq, node=link.server)
+                self._complete(token, completion)
+                link.abandon_session("connection-lost", fail_over=True)
+        while deadlines and deadlines[0][1] not in self._pending_ops:
+            deadlines.popleft()
+        self._is_deadline_timer_set = bool(deadlines)
+        if deadlines:
+            self.effects.append(SetTimer(DEADLINE_TIMER, deadlines[0][0] - now))
 
     # --- operations
 
-    def _run(self, op: Op) -> Running:
+    def _run_op(self, op: Op) -> ZkOpCoroutine:
         if op.f == "read":
-            return self._read(op)
+            return self._read_register(op)
         if op.f == "write":
-            return self._write(op)
+            return self._write_register(op)
         if op.f == "cas":
-            return self._cas(op)
-        if op.f in QUERIES:
-            return self._query(op)
-        return self._other(op)
+            return self._cas_register(op)
+        if op.f in QUERY_TYPES:
+            return self._run_query(op)
+        return self._run_write_or_sync(op)
 
-    def _read(self, op: Op) -> Running:
-        answer = yield from self._get(op)
-        return ok(op, answer.value[0] if isinstance(answer, Found) else None)
+    def _read_register(self, op: Op) -> ZkOpCoroutine:
+        result = yield from self._get_register_data(op)
+        return ok(op, result.value[0] if isinstance(result, ZkSuccess) else None)
 
-    def _get(self, op: Op) -> Generator[Asking, Answer, Found | Refused]:
+    def _get_register_data(
+        self, op: Op
+    ) -> Generator[BodyAndWatch, SessionReply, ZkSuccess | ZkFailure]:
         """getData of the register, after a sync where the system's reads are such."""
-        if self._syncs:
+        if self._sync_before_read:
             yield Sync(), False
-        answer = yield GetData(path_of(op.key)), False
-        return answer.result
+        reply = yield GetData(register_path(op.key)), False
+        return reply.result
 
-    def _write(self, op: Op) -> Running:
+    def _write_register(self, op: Op) -> ZkOpCoroutine:
         """setData; a znode that is not there is created; who comes second there sets it."""
-        path = path_of(op.key)
+        path = register_path(op.key)
         while True:
             result = (yield SetData(path, op.value, ANY_VERSION), False).result
-            if result == Refused("NoNode"):
+            if result == ZkFailure("NoNode"):
                 result = (yield Create(path, op.value), False).result
-            if isinstance(result, Found):
+            if isinstance(result, ZkSuccess):
                 return ok(op, op.value)
-            if result != Refused("NodeExists"):
-                return self._refused(op, result)
+            if result != ZkFailure("NodeExists"):
+                return self._complete_failed_write(op, result)
 
-    def _cas(self, op: Op) -> Running:
+    def _cas_register(self, op: Op) -> ZkOpCoroutine:
         old, new = op.value
-        path = path_of(op.key)
-        answer = yield from self._get(op)
-        value, stat = answer.value if isinstance(answer, Found) else (None, None)
+        path = register_path(op.key)
+        read_result = yield from self._get_register_data(op)
+        value, stat = read_result.value if isinstance(read_result, ZkSuccess) else (None, None)
         if value != old:
-            if self._syncs:
+            if self._sync_before_read:
                 return fail(op, "precondition-failed", observed=value)
             return fail(op, ["busy", "the value read, perhaps an old one, differs"])
         if stat is None:
-            make: SetData | Create = Create(path, new)
+            write: SetData | Create = Create(path, new)
         else:
-            make = SetData(path, new, _plain(stat)["version"])
-        result = (yield make, False).result
-        return self._refused(op, result) if isinstance(result, Refused) else ok(op, op.value)
+            write = SetData(path, new, _stat_to_dict(stat)["version"])
+        result = (yield write, False).result
+        return (
+            self._complete_failed_write(op, result)
+            if isinstance(result, ZkFailure)
+            else ok(op, op.value)
+        )
 
-    def _query(self, op: Op) -> Running:
+    def _run_query(self, op: Op) -> ZkOpCoroutine:
         path, watch = op.value if isinstance(op.value, (list, tuple)) else (op.value, False)
-        result = (yield QUERIES[op.f](path), bool(watch)).result
-        if isinstance(result, Refused):
-            return fail(op, error_of(result))
-        return ok(op, _plain(result.value))
+        result = (yield QUERY_TYPES[op.f](path), bool(watch)).result
+        if isinstance(result, ZkFailure):
+            return fail(op, result_to_error(result))
+        return ok(op, _stat_to_dict(result.value))
 
-    def _other(self, op: Op) -> Running:
-        write = None if op.f == "sync" else write_of(op.f, op.value)
-        if write is not None and bytes_of(write) > MESSAGE:
+    def _run_write_or_sync(self, op: Op) -> ZkOpCoroutine:
+        write = None if op.f == "sync" else invocation_to_write(op.f, op.value)
+        if write is not None and write_size(write) > MAX_REQUEST_BYTES:
             return fail(op, ["too-large", "for one message; it was not sent"])
         result = (yield write or Sync(), False).result
-        if isinstance(result, Refused):
-            return self._refused(op, result)
+        if isinstance(result, ZkFailure):
+            return self._complete_failed_write(op, result)
         value = result.value
-        return ok(op, [_plain(part) for part in value] if op.f == "multi" else _plain(value))
+        return ok(
+            op,
+            [_stat_to_dict(sub_result) for sub_result in value]
+            if op.f == "multi"
+            else _stat_to_dict(value),
+        )
 
-    def _refused(self, op: Op, result: Refused) -> Op:
+    def _complete_failed_write(self, op: Op, result: ZkFailure) -> Op:
         """A write that the tree refused, or the log at the write's place in it."""
-        code = error_of(result)
-        if code in ("session-expired", "session-moved"):
-            return fail(op, ["refused", code])
-        return info(op, "connection-lost") if code == "out-of-order" else fail(op, code)
+        error_code = result_to_error(result)
+        if error_code in ("session-expired", "session-moved"):
+            return fail(op, ["refused", error_code])
+        return info(op, "connection-lost") if error_code == "out-of-order" else fail(op, error_code)
 
 
-def _plain(value: Any) -> Any:
+def _stat_to_dict(value: Any) -> Any:
     """A result with a dict for a Stat, which that is already where it came over a wire."""
     if isinstance(value, (list, tuple)):
-        return [value[0], _plain(value[1])]
-    return asdict(value) if isinstance(value, Stat) else value
+        return [value[0], _stat_to_dict(value[1])]
+    return asdict(value) if isinstance(value, ZnodeStat) else value
 
 
-def path_of(key: Any) -> str:
+def register_path(key: Any) -> str:
     """The znode of a register.
 
-    >>> path_of(3), path_of("x")
+    >>> register_path(3), register_path("x")
     ('/k3', '/kx')
     """
     return f"/k{key}"
 
 
-def write_of(f: str, value: Any) -> Write:
+def invocation_to_write(f: str, value: Any) -> ZkWrite:
     """The write that an operation asks for; raises ValueError for what is none.
 
-    >>> write_of("create", ["/a", 1, "e"])
+    >>> invocation_to_write("create", ["/a", 1, "e"])
     Create(path='/a', data=1, flags='e')
     """
     if f == "close":
         return Close()
     if f == "multi":
-        return Multi(tuple(_part(*part) for part in value))
-    write: Write = _part(f, *value)
+        return Multi(tuple(_decode_multi_op(*sub_op) for sub_op in value))
+    write: ZkWrite = _decode_multi_op(f, *value)
     return write
 
 
-def _part(f: str, *value: Any) -> Any:
-    if f not in PARTS:
+def _decode_multi_op(f: str, *args: Any) -> Any:
+    if f not in MULTI_OP_TYPES:
         raise ValueError(f"{f!r} is no write of the service")
-    return PARTS[f](*value)
+    return MULTI_OP_TYPES[f](*args)

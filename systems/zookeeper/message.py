@@ -40,7 +40,7 @@ class Delete(Struct, frozen=True, tag=True, gc=False):
     version: int = ANY_VERSION
 
 
-class Check(Struct, frozen=True, tag=True, gc=False):
+class CheckVersion(Struct, frozen=True, tag=True, gc=False):
     """Within a Multi: a znode is there, and its version is `version`."""
 
     path: str
@@ -50,27 +50,27 @@ class Check(Struct, frozen=True, tag=True, gc=False):
 class Multi(Struct, frozen=True, tag=True, gc=False):
     """Command: all of these operations at one zxid, or none."""
 
-    ops: tuple[Create | SetData | Delete | Check, ...]
+    ops: tuple[Create | SetData | Delete | CheckVersion, ...]
 
 
 class Close(Struct, frozen=True, tag=True, gc=False):
     """The session ends, by its client's wish."""
 
 
-Write = Create | SetData | Delete | Multi | Close
-WRITES = (SetData, Create, Delete, Multi, Close)  # the most frequent first
+ZkWrite = Create | SetData | Delete | Multi | Close
+WRITE_TYPES = (SetData, Create, Delete, Multi, Close)  # the most frequent first
 
 
-class Txn(Struct, frozen=True, tag=True, gc=False):
+class SessionTxn(Struct, frozen=True, tag=True, gc=False):
     """A write of a session (the entry's client) under its request number (the entry's seq).
 
-    `attach` numbers the session's servers: one that the session has left is refused. `prev` is the
+    `connection_id` numbers the session's servers: one that the session has left is refused. `prev_write_seq` is the
     request number of the session's write before, so that none is done whose predecessor was lost.
     """
 
-    attach: int
-    prev: int
-    op: Write
+    connection_id: int
+    prev_write_seq: int
+    op: ZkWrite
 
 
 class OpenSession(Struct, frozen=True, tag=True, gc=False):
@@ -80,19 +80,19 @@ class OpenSession(Struct, frozen=True, tag=True, gc=False):
     server: str
 
 
-class Attach(Struct, frozen=True, tag=True, gc=False):
-    """The session (the entry's client) is now at this server. `attach` counts its client's tries to
+class AttachSession(Struct, frozen=True, tag=True, gc=False):
+    """The session (the entry's client) is now at this server. `connection_id` counts its client's tries to
     connect: an earlier one that comes late is refused."""
 
-    attach: int
+    connection_id: int
     server: str
 
 
-class Expire(Struct, frozen=True, tag=True, gc=False):
+class ExpireSession(Struct, frozen=True, tag=True, gc=False):
     """The leader has heard nothing of a session (the entry's client) for its timeout."""
 
 
-Command = Txn | OpenSession | Attach | Expire
+ZkCommand = SessionTxn | OpenSession | AttachSession | ExpireSession
 
 
 class Exists(Struct, frozen=True, tag=True, gc=False):
@@ -113,10 +113,10 @@ class GetChildren(Struct, frozen=True, tag=True, gc=False):
     path: str
 
 
-Query = Exists | GetData | GetChildren
+ZkQuery = Exists | GetData | GetChildren
 
 
-class Stat(Struct, frozen=True, gc=False):
+class ZnodeStat(Struct, frozen=True, gc=False):
     """A znode's numbers (ZooKeeper programmer's guide, "ZooKeeper Stat Structure"). czxid, mzxid
     and pzxid are of its creation, the last change of its data and of its list of children; version
     and cversion count those changes; ctime and mtime are ms, of the log's entries."""
@@ -134,32 +134,32 @@ class Stat(Struct, frozen=True, gc=False):
     mtime: int
 
 
-class Found(Struct, frozen=True, tag=True, gc=False):
+class ZkSuccess(Struct, frozen=True, tag=True, gc=False):
     """Done: `value` is as the table of systems.zookeeper.system has it, with Stats as Structs."""
 
     value: Any = None
 
 
-class Refused(Struct, frozen=True, tag=True, gc=False):
-    """Not done, by ZooKeeper's name for why; `at` is the place in a multi."""
+class ZkFailure(Struct, frozen=True, tag=True, gc=False):
+    """Not done, by ZooKeeper's name for why; `op_index` is the place in a multi."""
 
     error: str
-    at: int = -1
+    op_index: int = -1
 
 
-Result = Found | Refused
+ZkResult = ZkSuccess | ZkFailure
 
 
-def session_id(zxid: int) -> str:
+def format_session_id(zxid: int) -> str:
     """A session's name: the zxid of the entry that opened it.
 
-    >>> session_id(4294967298)
+    >>> format_session_id(4294967298)
     '0x100000002'
     """
     return f"0x{zxid:x}"
 
 
-CODES = {  # ZooKeeper's names for errors in the table of harness.base.errors
+ZK_ERROR_CODES = {  # ZooKeeper's names for errors in the table of harness.base.errors
     "NoNode": "no-node",
     "NodeExists": "node-exists",
     "BadVersion": "bad-version",
@@ -174,90 +174,91 @@ CODES = {  # ZooKeeper's names for errors in the table of harness.base.errors
 }
 
 
-def error_of(result: Result) -> Any:
+def result_to_error(result: ZkResult) -> Any:
     """The error of an operation with this result; None where it was done.
 
-    >>> error_of(Refused("NoNode")), error_of(Refused("BadVersion", 2))
+    >>> result_to_error(ZkFailure("NoNode")), result_to_error(ZkFailure("BadVersion", 2))
     ('no-node', ['bad-version', 'operation 2'])
     """
-    if isinstance(result, Found):
+    if isinstance(result, ZkSuccess):
         return None
-    code = CODES[result.error]
-    return code if result.at < 0 else multi_error(code, result.at)
+    code = ZK_ERROR_CODES[result.error]
+    return code if result.op_index < 0 else multi_error(code, result.op_index)
 
 
-def invocation_of(op: Write, session: str) -> tuple[str, Any]:
+def write_to_invocation(op: ZkWrite, session: str) -> tuple[str, Any]:
     """A write's `f` (closeSession for a Close) and value as an operation has them.
 
-    >>> invocation_of(Create("/a", 1), "0x1")
+    >>> write_to_invocation(Create("/a", 1), "0x1")
     ('create', ['/a', 1])
     """
     if isinstance(op, Close):
         return "closeSession", session
     if isinstance(op, Multi):
-        return "multi", [_part(part) for part in op.ops]
-    f, *value = _part(op)
+        return "multi", [_encode_multi_op(sub_op) for sub_op in op.ops]
+    f, *value = _encode_multi_op(op)
     return f, value[:2] if f == "create" and not value[2] else value
 
 
-def _part(op: Create | SetData | Delete | Check) -> list[Any]:
+def _encode_multi_op(op: Create | SetData | Delete | CheckVersion) -> list[Any]:
     if isinstance(op, Create):
         return ["create", op.path, op.data, op.flags]
     if isinstance(op, SetData):
         return ["setData", op.path, op.data, op.version]
-    return ["check" if isinstance(op, Check) else "delete", op.path, op.version]
+    return ["check" if isinstance(op, CheckVersion) else "delete", op.path, op.version]
 
 
-DATA, EXIST, CHILD = "data", "exist", "child"  # EXIST: set by an exists that found nothing
-Watch = tuple[str, str]  # one of these, and the path
+# EXIST: set by an exists that found nothing
+DATA_WATCH, EXIST_WATCH, CHILD_WATCH = ("data", "exist", "child")
+WatchKey = tuple[str, str]  # one of these, and the path
 
 # A change, and the watches that it fires (ZooKeeper programmer's guide, "Semantics of Watches").
-FIRES: dict[str, tuple[str, ...]] = {
-    "created": (EXIST,),
-    "changed": (DATA,),
-    "deleted": (DATA, CHILD),
-    "child": (CHILD,),
+WATCHES_BY_EVENT: dict[str, tuple[str, ...]] = {
+    "created": (EXIST_WATCH,),
+    "changed": (DATA_WATCH,),
+    "deleted": (DATA_WATCH, CHILD_WATCH),
+    "child": (CHILD_WATCH,),
 }
 
 
-def watch_of(query: Any, result: Found) -> Watch:
+def watch_for_query(query: Any, result: ZkSuccess) -> WatchKey:
     """The watch that a query sets with this answer."""
     if isinstance(query, GetChildren):
-        return CHILD, query.path
-    return EXIST if result.value is None else DATA, query.path
+        return CHILD_WATCH, query.path
+    return EXIST_WATCH if result.value is None else DATA_WATCH, query.path
 
 
-class Hello(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Client to server: let me have a session here, a new one where `session` is "".
 
-    `attach` counts this client's tries; `seen` is the last zxid in what it was told, and no server
-    that is behind `floor` may have it: the higher of that and its last Welcome; `next` its first
+    `connection_id` counts this client's tries; `last_seen_zxid` is the last zxid in what it was told, and no server
+    that is behind `min_zxid` may have it: the higher of that and its last Welcome; `next_seq` its first
     request that is not answered; `watches` those it still waits for.
     """
 
     session: str
-    attach: int
+    connection_id: int
     timeout_ms: int
-    seen: int
-    floor: int
-    next: int
-    watches: tuple[Watch, ...]
+    last_seen_zxid: int
+    min_zxid: int
+    next_seq: int
+    watches: tuple[WatchKey, ...]
 
 
-class Welcome(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class ConnectResponse(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Server to client: this session is here now, by the entry of the log at `zxid`."""
 
-    attach: int
+    connection_id: int
     session: str
     zxid: int
 
 
-class Turned(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to client: not here. `why`: "behind" (what the client has seen), "expired", or "moved"
+class SessionRejected(Struct, frozen=True, tag=True, array_like=True, gc=False):
+    """Server to client: not here. `reason`: "behind" (what the client has seen), "expired", or "moved"
     (this server no longer, or not since it was started, has the session)."""
 
-    attach: int
-    why: str
+    connection_id: int
+    reason: str
 
 
 class Sync(Struct, frozen=True, tag=True, gc=False):
@@ -265,44 +266,44 @@ class Sync(Struct, frozen=True, tag=True, gc=False):
     for it."""
 
 
-class Request(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Client to server: request `seq` of the session. Of a write `prev` is the number of the write
-    before; with `watch` a query sets one. `got` is how much of the stream has come."""
+class SessionRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
+    """Client to server: request `seq` of the session. Of a write `prev_write_seq` is the number of the write
+    before; with `watch` a query sets one. `stream_ack` is how much of the stream has come."""
 
     session: str
-    attach: int
+    connection_id: int
     seq: int
-    prev: int
-    got: int
-    body: Write | Query | Sync
+    prev_write_seq: int
+    stream_ack: int
+    body: ZkWrite | ZkQuery | Sync
     watch: bool = False
 
 
-class Ping(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class SessionPing(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Client to server: I live, and have so much of the stream."""
 
     session: str
-    attach: int
-    got: int
+    connection_id: int
+    stream_ack: int
 
 
-class Pong(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class SessionPong(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Server to client: the server lives."""
 
     session: str
-    attach: int
+    connection_id: int
 
 
-class Answer(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class SessionReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """What has come of request `seq`. `zxid`: of a write its own, of a query the server's last, of
     a sync the one that later reads wait for."""
 
     seq: int
     zxid: int
-    result: Result
+    result: ZkResult
 
 
-class Event(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class WatchNotification(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """A watch fires: `kind` is created, deleted, changed or child."""
 
     kind: str
@@ -310,45 +311,45 @@ class Event(Struct, frozen=True, tag=True, array_like=True, gc=False):
     zxid: int
 
 
-class Over(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class SessionExpiredNotice(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """The session is over, by the entry at `zxid`."""
 
     zxid: int
 
 
-Notice = Answer | Event | Over
+StreamPayload = SessionReply | WatchNotification | SessionExpiredNotice
 
 
-class Item(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to client: item `number` of the session's stream, from 1 for each attach."""
+class StreamItem(Struct, frozen=True, tag=True, array_like=True, gc=False):
+    """Server to client: item `stream_seq` of the session's stream, from 1 for each attach."""
 
     session: str
-    attach: int
-    number: int
-    what: Notice
+    connection_id: int
+    stream_seq: int
+    payload: StreamPayload
 
 
-class Forward(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class ForwardedWrite(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Server to leader: a write of a session that is attached here."""
 
     session: str
-    attach: int
+    connection_id: int
     seq: int
-    prev: int
-    op: Write
+    prev_write_seq: int
+    op: ZkWrite
 
 
-class Joins(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class ForwardedConnect(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Server to leader: put this session's opening ("") or move to me into the log; `client` and
-    `attach` name the try."""
+    `connection_id` name the try."""
 
     client: str
     session: str
-    attach: int
+    connection_id: int
     timeout_ms: int
 
 
-class Heard(Struct, frozen=True, tag=True, array_like=True, gc=False):
+class TouchSessions(Struct, frozen=True, tag=True, array_like=True, gc=False):
     """Server to leader: the clients of these sessions are alive."""
 
     sessions: tuple[str, ...]

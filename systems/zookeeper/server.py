@@ -12,148 +12,167 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.state_machine import Effect, Record
+from weaklink.harness.contracts.state_machine import Effect, WalRecord
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.message import Entry, index_of
-from weaklink.systems.raft.replicated_service import Host
+from weaklink.systems.raft.message import RaftEntry, position_to_index
+from weaklink.systems.raft.replicated_service import ReplicatedService
+from weaklink.systems.zookeeper.data_tree import Znode, ZnodeChange
 from weaklink.systems.zookeeper.message import (
-    CHILD,
-    DATA,
-    EXIST,
-    FIRES,
-    WRITES,
-    Answer,
-    Attach,
-    Command,
-    Event,
-    Expire,
-    Forward,
-    Found,
-    Heard,
-    Hello,
-    Item,
-    Joins,
-    Notice,
+    CHILD_WATCH,
+    DATA_WATCH,
+    EXIST_WATCH,
+    WATCHES_BY_EVENT,
+    WRITE_TYPES,
+    AttachSession,
+    ConnectRequest,
+    ConnectResponse,
+    ExpireSession,
+    ForwardedConnect,
+    ForwardedWrite,
     OpenSession,
-    Over,
-    Ping,
-    Pong,
-    Request,
+    SessionExpiredNotice,
+    SessionPing,
+    SessionPong,
+    SessionRejected,
+    SessionReply,
+    SessionRequest,
+    SessionTxn,
+    StreamItem,
+    StreamPayload,
     Sync,
-    Turned,
-    Txn,
-    Watch,
-    Welcome,
-    watch_of,
+    TouchSessions,
+    WatchKey,
+    WatchNotification,
+    ZkCommand,
+    ZkSuccess,
+    watch_for_query,
 )
-from weaklink.systems.zookeeper.state_machine import SESSION_EXPIRED, Answered, Machine
-from weaklink.systems.zookeeper.znodes import Change, Znode
+from weaklink.systems.zookeeper.state_machine import (
+    SESSION_EXPIRED,
+    AppliedWrite,
+    ZooKeeperStateMachine,
+)
 
-EARLY = 1000  # requests kept that came before their turn
-AGAIN = 100  # items said again at once
-GAPS = 1000  # writes of a session kept that came before the one they follow
-TICK = "sessions"
+MAX_OUT_OF_ORDER_REQUESTS = 1000  # requests kept that came before their turn
+MAX_RESENT_ITEMS = 100  # items said again at once
+MAX_OUT_OF_ORDER_WRITES = 1000  # writes of a session kept that came before the one they follow
+SESSION_TIMER = "sessions"
 
 
-class Waiting:
-    """A request that is not answered. Of a write `done` is set when it is applied here, of a sync
-    `index` when it is confirmed."""
+class QueuedZkRequest:
+    """A request that is not answered. Of a write `applied` is set when it is applied here, of a sync
+    `sync_zxid` when it is confirmed."""
 
-    __slots__ = ("done", "index", "is_write", "request", "sent")
+    __slots__ = ("applied", "is_forwarded", "is_write", "request", "sync_zxid")
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: SessionRequest) -> None:
         self.request = request
-        self.is_write = isinstance(request.body, WRITES)
-        self.sent = False
-        self.done: Answered | None = None
-        self.index: int | None = None
+        self.is_write = isinstance(request.body, WRITE_TYPES)
+        self.is_forwarded = False
+        self.applied: AppliedWrite | None = None
+        self.sync_zxid: int | None = None
 
 
-class Attached:
+class ClientConnection:
     """A session at the server it is attached to: its requests in order, and what it is told. It
-    handles nothing itself: the server takes requests from `queue` and calls `say`.
+    handles nothing itself: the server takes requests from `queue` and calls `append_to_stream`.
 
-    `next` is the number of the request whose turn it is; those that come early are kept. `top` is
+    `next_seq` is the number of the request whose turn it is; those that come early are kept. `max_zxid` is
     the highest zxid in an answer, here or before.
     """
 
     def __init__(
-        self, client: NodeId, welcome: Welcome, timeout: Nanos, hello: Hello, now: Nanos
+        self,
+        client: NodeId,
+        response: ConnectResponse,
+        timeout: Nanos,
+        request: ConnectRequest,
+        now: Nanos,
     ) -> None:
         self.client = client
-        self.welcome = welcome
-        self.session = welcome.session
-        self.attach = welcome.attach
+        self.connect_response = response
+        self.session = response.session
+        self.connection_id = response.connection_id
         self.timeout = timeout
-        self.heard = now
-        self.over = False
-        self.queue: deque[Waiting] = deque()
-        self.next = hello.next
-        self.top = hello.seen
-        self._early: dict[int, Request] = {}
-        self._out: deque[Item] = deque()
-        self._last_number = 0
+        self.last_heard_at = now
+        self.is_ended = False
+        self.queue: deque[QueuedZkRequest] = deque()
+        self.next_seq = request.next_seq
+        self.max_zxid = request.last_seen_zxid
+        self._out_of_order: dict[int, SessionRequest] = {}
+        self._unacked: deque[StreamItem] = deque()
+        self._last_stream_seq = 0
 
     # --- requests
 
-    def take(self, request: Request) -> list[Waiting]:
+    def enqueue(self, request: SessionRequest) -> list[QueuedZkRequest]:
         """Queue a request whose turn it is, and those after it that have arrived already; returns
         them. A request that is early is kept."""
-        if request.seq > self.next:
-            if len(self._early) < EARLY:
-                self._early[request.seq] = request
+        if request.seq > self.next_seq:
+            if len(self._out_of_order) < MAX_OUT_OF_ORDER_REQUESTS:
+                self._out_of_order[request.seq] = request
             return []
-        taken: list[Waiting] = []
-        following: Request | None = request
-        while following is not None:
-            taken.append(Waiting(following))
-            self.next += 1
-            following = self._early.pop(self.next, None)
-        self.queue.extend(taken)
-        return taken
+        enqueued: list[QueuedZkRequest] = []
+        next_request: SessionRequest | None = request
+        while next_request is not None:
+            enqueued.append(QueuedZkRequest(next_request))
+            self.next_seq += 1
+            next_request = self._out_of_order.pop(self.next_seq, None)
+        self.queue.extend(enqueued)
+        return enqueued
 
-    def to_forward(self, *, again: bool = False) -> Iterable[Forward]:
+    def take_writes_to_forward(self, *, resend: bool = False) -> Iterable[ForwardedWrite]:
         """The writes that may go to the leader now, in order. Writes behind a sync wait, so that no
-        read behind that sync sees them. With `again`, writes sent before are included."""
-        for waiting in self.queue:
-            if isinstance(waiting.request.body, Sync):
+        read behind that sync sees them. With `resend`, writes sent before are included."""
+        for queued in self.queue:
+            if isinstance(queued.request.body, Sync):
                 return
-            if waiting.is_write and waiting.done is None and (again or not waiting.sent):
-                waiting.sent = True
-                r = waiting.request
-                yield Forward(self.session, self.attach, r.seq, r.prev, r.body)  # type: ignore[arg-type]
+            if queued.is_write and queued.applied is None and (resend or not queued.is_forwarded):
+                queued.is_forwarded = True
+                request = queued.request
+                yield ForwardedWrite(
+                    self.session,
+                    self.connection_id,
+                    request.seq,
+                    request.prev_write_seq,
+                    request.body,
+                )  # type: ignore[arg-type]
 
-    def find(self, seq: int) -> Waiting | None:
+    def find_request(self, seq: int) -> QueuedZkRequest | None:
         """The queued request with this number; None if it is not queued."""
         if not self.queue:
             return None
-        place = seq - self.queue[0].request.seq
-        return self.queue[place] if 0 <= place < len(self.queue) else None
+        offset = seq - self.queue[0].request.seq
+        return self.queue[offset] if 0 <= offset < len(self.queue) else None
 
     # --- the stream to the client
 
-    def say(self, what: Notice) -> Item:
+    def append_to_stream(self, payload: StreamPayload) -> StreamItem:
         """Append an item to the client's stream, and return it."""
-        self._last_number += 1
-        if what.zxid > self.top:
-            self.top = what.zxid
-        item = Item(self.session, self.attach, self._last_number, what)
-        self._out.append(item)
+        self._last_stream_seq += 1
+        if payload.zxid > self.max_zxid:
+            self.max_zxid = payload.zxid
+        item = StreamItem(self.session, self.connection_id, self._last_stream_seq, payload)
+        self._unacked.append(item)
         return item
 
-    def has(self, got: int) -> None:
-        """Note that the client has the stream up to `got`."""
-        out = self._out
-        while out and out[0].number <= got:
-            out.popleft()
+    def acknowledge(self, stream_seq: int) -> None:
+        """Note that the client has the stream up to `stream_seq`."""
+        unacked = self._unacked
+        while unacked and unacked[0].stream_seq <= stream_seq:
+            unacked.popleft()
 
-    def unheard(self) -> list[Item]:
+    def unacked_items(self) -> list[StreamItem]:
         """The first items that the client may have missed."""
-        out = self._out
-        return list(out) if len(out) <= AGAIN else [out[i] for i in range(AGAIN)]
+        unacked = self._unacked
+        return (
+            list(unacked)
+            if len(unacked) <= MAX_RESENT_ITEMS
+            else [unacked[i] for i in range(MAX_RESENT_ITEMS)]
+        )
 
 
-class Leading:
+class LeaderSessionTracker:
     """What a leader does for sessions: it puts their writes into the log in order, and ends those
     of which nobody hears any more. It begins when it has applied an entry of its own term: by then
     its machine knows what every earlier leader put into the log for good.
@@ -163,503 +182,563 @@ class Leading:
     """
 
     def __init__(
-        self, machine: Machine, propose: Callable[[str, int, Command], object], now: Nanos
+        self,
+        machine: ZooKeeperStateMachine,
+        propose: Callable[[str, int, ZkCommand], object],
+        now: Nanos,
     ) -> None:
         self._machine = machine
         self._propose = propose
-        self._since = now
-        self._heard: dict[str, Nanos] = {}
+        self._started_at = now
+        self._last_heard_at: dict[str, Nanos] = {}
         self._expiring: set[str] = set()
-        self._last: dict[str, tuple[int, int]] = {}  # attach and number of the last proposed write
-        self._early: dict[str, dict[int, Forward]] = {}  # by the number they follow
-        self._joins: set[tuple[str, str, int]] = set()
+        # attach and number of the last proposed write
+        self._last_proposed: dict[str, tuple[int, int]] = {}
+        self._out_of_order: dict[str, dict[int, ForwardedWrite]] = {}  # by the number they follow
+        self._proposed_connects: set[tuple[str, str, int]] = set()
 
     # --- writes
 
-    def write(self, forward: Forward, now: Nanos) -> None:
+    def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
         """A write has come from the server of its session, whose client lives."""
-        name = forward.session
-        session = self._machine.sessions.get(name)
-        if session is None or forward.attach < session.attach:
+        session_id = write.session
+        session = self._machine.sessions.get(session_id)
+        if session is None or write.connection_id < session.connection_id:
             return  # its server will hear of that from the log
-        self.hear((name,), now)
-        attach, last = self._last.get(name, (0, 0))
-        if attach != forward.attach:
-            last = session.last
-        if forward.seq <= last:
+        self.touch_sessions((session_id,), now)
+        connection_id, last_seq = self._last_proposed.get(session_id, (0, 0))
+        if connection_id != write.connection_id:
+            last_seq = session.last_write_seq
+        if write.seq <= last_seq:
             return
-        if forward.prev != last:
-            early = self._early.setdefault(name, {})
-            if len(early) < GAPS:
-                early[forward.prev] = forward
+        if write.prev_write_seq != last_seq:
+            buffered = self._out_of_order.setdefault(session_id, {})
+            if len(buffered) < MAX_OUT_OF_ORDER_WRITES:
+                buffered[write.prev_write_seq] = write
             return
-        following: Forward | None = forward
-        while following is not None:
-            txn = Txn(following.attach, following.prev, following.op)
-            self._propose(name, following.seq, txn)
-            self._last[name] = (following.attach, following.seq)
-            following = self._early.get(name, {}).pop(following.seq, None)
+        next_write: ForwardedWrite | None = write
+        while next_write is not None:
+            txn = SessionTxn(next_write.connection_id, next_write.prev_write_seq, next_write.op)
+            self._propose(session_id, next_write.seq, txn)
+            self._last_proposed[session_id] = (next_write.connection_id, next_write.seq)
+            next_write = self._out_of_order.get(session_id, {}).pop(next_write.seq, None)
 
     # --- sessions
 
-    def join(self, server: str, joins: Joins, now: Nanos) -> None:
+    def propose_connect(self, server: str, request: ForwardedConnect, now: Nanos) -> None:
         """A session opens at a server, or moves to it."""
-        key = (joins.client, joins.session, joins.attach)
-        if key in self._joins:
+        key = (request.client, request.session, request.connection_id)
+        if key in self._proposed_connects:
             return
-        self._joins.add(key)
-        if joins.session:
-            self.hear((joins.session,), now)
-            self._propose(joins.session, 0, Attach(joins.attach, server))
+        self._proposed_connects.add(key)
+        if request.session:
+            self.touch_sessions((request.session,), now)
+            self._propose(request.session, 0, AttachSession(request.connection_id, server))
         else:
-            self._propose(joins.client, joins.attach, OpenSession(joins.timeout_ms, server))
+            self._propose(
+                request.client, request.connection_id, OpenSession(request.timeout_ms, server)
+            )
 
-    def hear(self, sessions: Iterable[str], now: Nanos) -> None:
+    def touch_sessions(self, session_ids: Iterable[str], now: Nanos) -> None:
         """Note that the clients of these sessions live."""
-        for name in sessions:
-            self._heard[name] = max(now, self._heard.get(name, 0))
+        for session_id in session_ids:
+            self._last_heard_at[session_id] = max(now, self._last_heard_at.get(session_id, 0))
 
-    def forgive(self, now: Nanos) -> None:
+    def reset_deadlines(self, now: Nanos) -> None:
         """Give every session its full timeout again: this leader has stood still, and heard nobody
         meanwhile."""
-        self._since = now
-        self._heard.clear()
+        self._started_at = now
+        self._last_heard_at.clear()
 
-    def forget(self, name: str) -> None:
+    def remove_session(self, session_id: str) -> None:
         """Drop a session that is over."""
-        self._heard.pop(name, None)
-        self._expiring.discard(name)
-        self._last.pop(name, None)
-        self._early.pop(name, None)
+        self._last_heard_at.pop(session_id, None)
+        self._expiring.discard(session_id)
+        self._last_proposed.pop(session_id, None)
+        self._out_of_order.pop(session_id, None)
 
-    def expire(self, now: Nanos) -> None:
+    def expire_sessions(self, now: Nanos) -> None:
         """End the sessions that were silent for their timeout; each has that from the beginning of
         this leader's time, who does not know when they were heard before."""
-        for name, session in self._machine.sessions.items():
-            silence = now - self._heard.get(name, self._since)
-            if silence > session.timeout_ms * MS and name not in self._expiring:
-                self._expiring.add(name)
-                self._propose(name, 0, Expire())
+        for session_id, session in self._machine.sessions.items():
+            silence = now - self._last_heard_at.get(session_id, self._started_at)
+            if silence > session.timeout_ms * MS and session_id not in self._expiring:
+                self._expiring.add(session_id)
+                self._propose(session_id, 0, ExpireSession())
 
 
-class Server(Host):
+class ZooKeeperServer(ReplicatedService):
     """One incarnation of a server. `tick` (ns) is how often it tells the leader which sessions it
     has heard, and a leader looks for those that nobody has heard."""
 
-    machine: Machine
-    leading_type: type[Leading] = Leading
-    attached_type: type[Attached] = Attached
+    machine: ZooKeeperStateMachine
+    session_tracker_type: type[LeaderSessionTracker] = LeaderSessionTracker
+    connection_type: type[ClientConnection] = ClientConnection
 
     def __init__(self, *args: Any, tick: Nanos, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.tick = tick
-        self.watches = Watches()
-        self.here: dict[str, Attached] = {}
-        self.leading: Leading | None = None
-        self._held: list[tuple[NodeId, Forward | Joins]] = []  # until this leader knows enough
-        self._joining: dict[tuple[str, int], tuple[NodeId, Hello]] = {}  # by entry and attach
-        self._asking: dict[int, tuple[str, int]] = {}  # token of a read index: session and request
-        self._behind: list[tuple[int, str]] = []  # confirmed syncs above what is applied
-        self._ticked: Nanos = 0
+        self.watches = WatchManager()
+        self.connections: dict[str, ClientConnection] = {}
+        self.session_tracker: LeaderSessionTracker | None = None
+        # until this leader knows enough
+        self._deferred: list[tuple[NodeId, ForwardedWrite | ForwardedConnect]] = []
+        # by entry and attach
+        self._pending_connects: dict[tuple[str, int], tuple[NodeId, ConnectRequest]] = {}
+        # token of a read index: session and request
+        self._syncs_awaiting_index: dict[int, tuple[str, int]] = {}
+        # confirmed syncs above what is applied
+        self._syncs_awaiting_apply: list[tuple[int, str]] = []
+        self._last_tick_at: Nanos = 0
         self._handlers |= {
-            Hello: self._on_hello,
-            Request: self._on_request,
-            Ping: self._on_ping,
-            Forward: self._on_forward,
-            Joins: self._on_forward,
-            Heard: self._on_heard,
+            ConnectRequest: self._on_connect_request,
+            SessionRequest: self._on_request,
+            SessionPing: self._on_ping,
+            ForwardedWrite: self._on_forwarded,
+            ForwardedConnect: self._on_forwarded,
+            TouchSessions: self._on_touch_sessions,
         }
 
-    def start(self, stored: Sequence[Record], now: Nanos) -> Iterable[Effect]:
+    def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
         """Begin with no session attached: their clients will come again."""
-        self._ticked = now
-        self.set_timer(TICK, self.tick)
-        return super().start(stored, now)
+        self._last_tick_at = now
+        self.set_timer(SESSION_TIMER, self.tick)
+        return super().start(records, now)
 
     # --- clients: sessions
 
-    def _on_hello(self, source: NodeId, hello: Hello) -> None:
+    def _on_connect_request(self, source: NodeId, request: ConnectRequest) -> None:
         """Attach a client's session here, if it may come."""
-        if not self._hears_leader(hello.timeout_ms * MS):
+        if not self._has_leader_contact(request.timeout_ms * MS):
             return
-        here = self._already(source, hello)
-        if here is not None:
-            if here.attach == hello.attach:
-                self.send(source, here.welcome)
+        connection = self._find_existing_connection(source, request)
+        if connection is not None:
+            if connection.connection_id == request.connection_id:
+                self.send(source, connection.connect_response)
             return
-        if hello.session:
-            why = self._refusal(hello)
-            if why is not None:
-                self.send(source, Turned(hello.attach, why))
+        if request.session:
+            reason = self._rejection_reason(request)
+            if reason is not None:
+                self.send(source, SessionRejected(request.connection_id, reason))
                 return
-        who = hello.session or source
-        for key in [k for k in self._joining if k[0] == who and k[1] < hello.attach]:
-            del self._joining[key]
-        self._joining[who, hello.attach] = (source, hello)
-        self._join(source, hello)
+        session_or_client = request.session or source
+        for key in [
+            k
+            for k in self._pending_connects
+            if k[0] == session_or_client and k[1] < request.connection_id
+        ]:
+            del self._pending_connects[key]
+        self._pending_connects[session_or_client, request.connection_id] = (source, request)
+        self._forward_connect(source, request)
 
-    def _already(self, source: NodeId, hello: Hello) -> Attached | None:
+    def _find_existing_connection(
+        self, source: NodeId, request: ConnectRequest
+    ) -> ClientConnection | None:
         """The session that this client has here by this or a later try."""
-        if not hello.session:
-            sessions = (a for a in self.here.values() if a.client == source)
-            return next((a for a in sessions if a.attach == hello.attach), None)
-        here = self.here.get(hello.session)
-        return here if here is not None and here.attach >= hello.attach else None
+        if not request.session:
+            candidates = (c for c in self.connections.values() if c.client == source)
+            return next((c for c in candidates if c.connection_id == request.connection_id), None)
+        connection = self.connections.get(request.session)
+        return (
+            connection
+            if connection is not None and connection.connection_id >= request.connection_id
+            else None
+        )
 
-    def _refusal(self, hello: Hello) -> str | None:
+    def _rejection_reason(self, request: ConnectRequest) -> str | None:
         """Why a session may not be attached here."""
-        if self.position < max(hello.seen, hello.floor):
+        if self.applied_position < max(request.last_seen_zxid, request.min_zxid):
             return "behind"
-        return None if hello.session in self.machine.sessions else "expired"
+        return None if request.session in self.machine.sessions else "expired"
 
-    def _join(self, source: NodeId, hello: Hello) -> None:
-        joins = Joins(source, hello.session, hello.attach, hello.timeout_ms)
-        self._to_leader(joins)
+    def _forward_connect(self, source: NodeId, request: ConnectRequest) -> None:
+        forwarded = ForwardedConnect(
+            source, request.session, request.connection_id, request.timeout_ms
+        )
+        self._send_to_leader(forwarded)
 
-    def attach(self, source: NodeId, hello: Hello, session: str) -> None:
+    def attach_session(self, source: NodeId, request: ConnectRequest, session: str) -> None:
         """The session is here now: what it has missed comes before all else."""
-        welcome = Welcome(hello.attach, session, self.position)
-        timeout = hello.timeout_ms * MS
-        here = self.attached_type(source, welcome, timeout, hello, self.now)
-        self.here[session] = here
-        self.send(source, welcome)
-        self.watches.forget(session)
-        for watch in distinct_watches(hello.watches, self.machine.znodes.nodes):
-            self.look(here, watch, hello.seen)
+        response = ConnectResponse(request.connection_id, session, self.applied_position)
+        timeout = request.timeout_ms * MS
+        connection = self.connection_type(source, response, timeout, request, self.now)
+        self.connections[session] = connection
+        self.send(source, response)
+        self.watches.remove_session(session)
+        for watch in distinct_watches(request.watches, self.machine.tree.znodes):
+            self.restore_watch(connection, watch, request.last_seen_zxid)
 
-    def look(self, here: Attached, watch: Watch, seen: int) -> None:
-        """Fire a watch that was missed since zxid `seen`, or set it again."""
-        kind = missed(watch, self.machine.znodes.nodes.get(watch[1]), seen)
-        if kind is None:
-            self.watches.add(here.session, watch)
+    def restore_watch(
+        self, connection: ClientConnection, watch: WatchKey, last_seen_zxid: int
+    ) -> None:
+        """Fire a watch that was missed since zxid `last_seen_zxid`, or set it again."""
+        event_kind = find_missed_event(
+            watch, self.machine.tree.znodes.get(watch[1]), last_seen_zxid
+        )
+        if event_kind is None:
+            self.watches.add(connection.session, watch)
         else:
-            self.say(here, Event(kind, watch[1], self.position))
+            self.send_on_stream(
+                connection, WatchNotification(event_kind, watch[1], self.applied_position)
+            )
 
-    def _leave(self, session: str) -> None:
+    def _detach_session(self, session: str) -> None:
         """Drop a session that is over, or attached elsewhere."""
-        self.here.pop(session, None)
-        self.watches.forget(session)
+        self.connections.pop(session, None)
+        self.watches.remove_session(session)
 
-    def _hears_leader(self, timeout: Nanos) -> bool:
+    def _has_leader_contact(self, timeout: Nanos) -> bool:
         """Whether this server may be of use: it would serve its old state for ever if it is cut
         off, and its clients' sessions run out meanwhile."""
-        return self.now - self.raft.heard(self.now) <= timeout
+        return self.now - self.raft.last_leader_contact(self.now) <= timeout
 
     # --- clients: requests
 
-    def _on_request(self, source: NodeId, request: Request) -> None:
-        here = self._heard_of(source, request)
-        if here is None:
+    def _on_request(self, source: NodeId, request: SessionRequest) -> None:
+        connection = self._touch_connection(source, request)
+        if connection is None:
             return
-        if request.seq < here.next:
-            self._again(here)
+        if request.seq < connection.next_seq:
+            self._retransmit(connection)
             return
-        taken = here.take(request)
-        if taken:
-            self._ask(here, taken)
-            self._forward(here)
-            self._answer(here)
+        enqueued = connection.enqueue(request)
+        if enqueued:
+            self._request_sync_indexes(connection, enqueued)
+            self._forward_writes(connection)
+            self._send_ready_replies(connection)
 
-    def _on_ping(self, source: NodeId, ping: Ping) -> None:
-        here = self._heard_of(source, ping)
-        if here is not None:
-            if self._hears_leader(self.tick):  # else the client should look for a better server
-                self.send(source, Pong(ping.session, ping.attach))
-            for item in here.unheard():
+    def _on_ping(self, source: NodeId, ping: SessionPing) -> None:
+        connection = self._touch_connection(source, ping)
+        if connection is not None:
+            # else the client should look for a better server
+            if self._has_leader_contact(self.tick):
+                self.send(source, SessionPong(ping.session, ping.connection_id))
+            for item in connection.unacked_items():
                 self.send(source, item)
 
-    def _heard_of(self, source: NodeId, message: Request | Ping) -> Attached | None:
+    def _touch_connection(
+        self, source: NodeId, message: SessionRequest | SessionPing
+    ) -> ClientConnection | None:
         """The session to which a message belongs, if it is attached here by the message's
         attach."""
-        here = self.here.get(message.session)
-        if here is None or here.attach != message.attach:
-            if here is None or here.attach < message.attach:
-                self.send(source, Turned(message.attach, "moved"))
+        connection = self.connections.get(message.session)
+        if connection is None or connection.connection_id != message.connection_id:
+            if connection is None or connection.connection_id < message.connection_id:
+                self.send(source, SessionRejected(message.connection_id, "moved"))
             return None
-        if not self._hears_leader(here.timeout):
+        if not self._has_leader_contact(connection.timeout):
             return None
-        here.heard = self.now
-        here.has(message.got)
-        return here
+        connection.last_heard_at = self.now
+        connection.acknowledge(message.stream_ack)
+        return connection
 
-    def _again(self, here: Attached) -> None:
+    def _retransmit(self, connection: ClientConnection) -> None:
         """The client asks again: something was lost, on its way there or beyond."""
-        for item in here.unheard():
-            self.send(here.client, item)
-        self._ask(here, here.queue)
-        self._forward(here, again=True)
+        for item in connection.unacked_items():
+            self.send(connection.client, item)
+        self._request_sync_indexes(connection, connection.queue)
+        self._forward_writes(connection, resend=True)
 
-    def _forward(self, here: Attached, *, again: bool = False) -> None:
-        for forward in here.to_forward(again=again):
-            self._to_leader(forward)
+    def _forward_writes(self, connection: ClientConnection, *, resend: bool = False) -> None:
+        for write in connection.take_writes_to_forward(resend=resend):
+            self._send_to_leader(write)
 
-    def _ask(self, here: Attached, syncs: Iterable[Waiting]) -> None:
+    def _request_sync_indexes(
+        self, connection: ClientConnection, requests: Iterable[QueuedZkRequest]
+    ) -> None:
         """Ask for the read index of each sync among these, again if need be."""
-        for waiting in syncs:
-            if isinstance(waiting.request.body, Sync) and waiting.index is None:
-                self._asking[self.ask_index()] = (here.session, waiting.request.seq)
+        for queued in requests:
+            if isinstance(queued.request.body, Sync) and queued.sync_zxid is None:
+                self._syncs_awaiting_index[self.request_read_index()] = (
+                    connection.session,
+                    queued.request.seq,
+                )
 
-    def _answer(self, here: Attached) -> None:
+    def _send_ready_replies(self, connection: ClientConnection) -> None:
         """Answer what can be answered, in the order it was asked."""
-        queue, synced = here.queue, False
+        queue, has_answered_sync = connection.queue, False
         while queue:
-            answer = self.answer_to(here, queue[0])
-            if answer is None:
+            reply = self.make_reply(connection, queue[0])
+            if reply is None:
                 break
-            synced = synced or queue[0].index is not None
+            has_answered_sync = has_answered_sync or queue[0].sync_zxid is not None
             queue.popleft()
-            self.say(here, answer)
-        if synced:
-            self._forward(here)
+            self.send_on_stream(connection, reply)
+        if has_answered_sync:
+            self._forward_writes(connection)
 
-    def answer_to(self, here: Attached, waiting: Waiting) -> Answer | None:
+    def make_reply(
+        self, connection: ClientConnection, queued: QueuedZkRequest
+    ) -> SessionReply | None:
         """The answer to a session's first request; None where it must wait."""
-        request = waiting.request
-        if waiting.is_write:
-            done = waiting.done or self._done_before(here, request.seq)
-            return None if done is None else Answer(request.seq, done.zxid, done.result)
+        request = queued.request
+        if queued.is_write:
+            applied = queued.applied or self._find_applied_write(connection, request.seq)
+            return (
+                None if applied is None else SessionReply(request.seq, applied.zxid, applied.result)
+            )
         if isinstance(request.body, Sync):
-            if waiting.index is None or index_of(waiting.index) > self.applied:
+            if queued.sync_zxid is None or position_to_index(queued.sync_zxid) > self.last_applied:
                 return None
-            return Answer(request.seq, max(waiting.index, here.top), Found())
+            return SessionReply(
+                request.seq, max(queued.sync_zxid, connection.max_zxid), ZkSuccess()
+            )
         result = self.machine.query(request.body)  # type: ignore[arg-type]
-        if request.watch and isinstance(result, Found):
-            self.watches.add(here.session, watch_of(request.body, result))
-        return Answer(request.seq, self.position, result)
+        if request.watch and isinstance(result, ZkSuccess):
+            self.watches.add(connection.session, watch_for_query(request.body, result))
+        return SessionReply(request.seq, self.applied_position, result)
 
-    def _done_before(self, here: Attached, seq: int) -> Answered | None:
+    def _find_applied_write(self, connection: ClientConnection, seq: int) -> AppliedWrite | None:
         """A write that was applied before its session came here."""
-        session = self.machine.sessions.get(here.session)
-        return None if session is None or seq > session.last else session.find(seq)
+        session = self.machine.sessions.get(connection.session)
+        return None if session is None or seq > session.last_write_seq else session.find_write(seq)
 
-    def say(self, here: Attached, what: Notice) -> None:
+    def send_on_stream(self, connection: ClientConnection, payload: StreamPayload) -> None:
         """Send an item to a session's client, after all earlier items."""
-        self.send(here.client, here.say(what))
+        self.send(connection.client, connection.append_to_stream(payload))
 
     # --- the leader
 
-    def _to_leader(self, message: Forward | Joins) -> None:
-        if self.raft.is_leader:
-            self._on_forward(self.me, message)
+    def _send_to_leader(self, message: ForwardedWrite | ForwardedConnect) -> None:
+        if self.raft.is_active_leader:
+            self._on_forwarded(self.node_id, message)
         elif self.raft.leader is not None:
             self.send(self.raft.leader, message)
 
-    def _on_forward(self, source: NodeId, message: Forward | Joins) -> None:
+    def _on_forwarded(self, source: NodeId, message: ForwardedWrite | ForwardedConnect) -> None:
         """A write or a join for the log, from the server that the client asked."""
-        if not self.raft.is_leader:
+        if not self.raft.is_active_leader:
             return
-        if self.leading is None:
-            self._held.append((source, message))
-        elif isinstance(message, Forward):
-            self.leading.write(message, self.now)
+        if self.session_tracker is None:
+            self._deferred.append((source, message))
+        elif isinstance(message, ForwardedWrite):
+            self.session_tracker.propose_write(message, self.now)
         else:
-            self.leading.join(source, message, self.now)
+            self.session_tracker.propose_connect(source, message, self.now)
 
-    def _on_heard(self, source: NodeId, heard: Heard) -> None:
-        if self.leading is not None:
-            self.leading.hear(heard.sessions, self.now)
+    def _on_touch_sessions(self, source: NodeId, message: TouchSessions) -> None:
+        if self.session_tracker is not None:
+            self.session_tracker.touch_sessions(message.sessions, self.now)
 
     # --- what the log says
 
-    def on_applied(self, entry: Entry[Command], result: Answered) -> None:
+    def on_applied(self, entry: RaftEntry[ZkCommand], result: AppliedWrite) -> None:
         """Watches first, then the answer, then who comes and goes."""
         machine, command = self.machine, entry.command
-        if machine.ended is not None:
-            self.watches.forget(machine.ended)
+        if machine.ended_session is not None:
+            self.watches.remove_session(machine.ended_session)
         if machine.changes:
-            self.fire(machine.changes)
-        if isinstance(command, Txn):
-            self._on_done(entry, command, result)
+            self.trigger_watches(machine.changes)
+        if isinstance(command, SessionTxn):
+            self._on_write_applied(entry, command, result)
         elif isinstance(command, OpenSession):
-            self._on_opened(entry, command, result)
-        elif isinstance(command, Attach):
-            self._on_moved(entry, command, result)
-        if machine.ended is not None:
-            self._on_ended(machine.ended, isinstance(command, Expire))
+            self._on_session_opened(entry, command, result)
+        elif isinstance(command, AttachSession):
+            self._on_session_moved(entry, command, result)
+        if machine.ended_session is not None:
+            self._on_session_ended(machine.ended_session, isinstance(command, ExpireSession))
 
-    def fire(self, changes: Iterable[tuple[str, str]]) -> None:
+    def trigger_watches(self, changes: Iterable[tuple[str, str]]) -> None:
         """Send the events of changes at this position."""
-        for session, (kind, path) in self.watches.fired(changes):
-            self.say(self.here[session], Event(kind, path, self.position))
+        for session, (kind, path) in self.watches.pop_triggered(changes):
+            self.send_on_stream(
+                self.connections[session], WatchNotification(kind, path, self.applied_position)
+            )
 
-    def _on_done(self, entry: Entry[Command], txn: Txn, result: Answered) -> None:
-        here = self.here.get(entry.client)
-        if here is None or here.attach != txn.attach:
+    def _on_write_applied(
+        self, entry: RaftEntry[ZkCommand], txn: SessionTxn, result: AppliedWrite
+    ) -> None:
+        connection = self.connections.get(entry.client)
+        if connection is None or connection.connection_id != txn.connection_id:
             return
-        waiting = here.find(entry.seq)
-        if waiting is not None and waiting.done is None:
-            waiting.done = result
-            self._answer(here)
+        queued = connection.find_request(entry.seq)
+        if queued is not None and queued.applied is None:
+            queued.applied = result
+            self._send_ready_replies(connection)
 
-    def _on_opened(self, entry: Entry[Command], command: OpenSession, result: Answered) -> None:
-        assert isinstance(result.result, Found)
+    def _on_session_opened(
+        self, entry: RaftEntry[ZkCommand], command: OpenSession, result: AppliedWrite
+    ) -> None:
+        assert isinstance(result.result, ZkSuccess)
         session = result.result.value
-        if self.leading is not None:
-            self.leading.hear((session,), self.now)
-        waiting = self._joining.pop((entry.client, entry.seq), None)
-        if waiting is not None and command.server == self.me:
-            self.attach(*waiting, session)
+        if self.session_tracker is not None:
+            self.session_tracker.touch_sessions((session,), self.now)
+        pending = self._pending_connects.pop((entry.client, entry.seq), None)
+        if pending is not None and command.server == self.node_id:
+            self.attach_session(*pending, session)
 
-    def _on_moved(self, entry: Entry[Command], command: Attach, result: Answered) -> None:
+    def _on_session_moved(
+        self, entry: RaftEntry[ZkCommand], command: AttachSession, result: AppliedWrite
+    ) -> None:
         session = entry.client
-        waiting = self._joining.pop((session, command.attach), None)
-        if result.result == SESSION_EXPIRED and waiting is not None:
-            self.send(waiting[0], Turned(command.attach, "expired"))
-        if not isinstance(result.result, Found):
+        pending = self._pending_connects.pop((session, command.connection_id), None)
+        if result.result == SESSION_EXPIRED and pending is not None:
+            self.send(pending[0], SessionRejected(command.connection_id, "expired"))
+        if not isinstance(result.result, ZkSuccess):
             return
-        here = self.here.get(session)
-        if here is not None and here.attach < command.attach:
-            self._leave(session)
-        if waiting is not None and command.server == self.me:
-            self.attach(*waiting, session)
+        connection = self.connections.get(session)
+        if connection is not None and connection.connection_id < command.connection_id:
+            self._detach_session(session)
+        if pending is not None and command.server == self.node_id:
+            self.attach_session(*pending, session)
 
-    def _on_ended(self, session: str, expired: bool) -> None:
-        if self.leading is not None:
-            self.leading.forget(session)
-        here = self.here.get(session)
-        if here is not None:
-            here.over = True  # it stays for a while, so that its client can ask again
+    def _on_session_ended(self, session: str, expired: bool) -> None:
+        if self.session_tracker is not None:
+            self.session_tracker.remove_session(session)
+        connection = self.connections.get(session)
+        if connection is not None:
+            connection.is_ended = True  # it stays for a while, so that its client can ask again
             if expired:
-                self.say(here, Over(self.position))
+                self.send_on_stream(connection, SessionExpiredNotice(self.applied_position))
 
     # --- hooks of the host
 
-    def on_era(self) -> None:
+    def on_leader_change(self) -> None:
         """Another term or leader: what was on its way to the old one is sent again."""
-        self.leading = None
-        self._held = []
-        self._asking.clear()
+        self.session_tracker = None
+        self._deferred = []
+        self._syncs_awaiting_index.clear()
         if self.raft.leader is None:
             return
-        for source, hello in self._joining.values():
-            self._join(source, hello)
-        for here in self.here.values():
-            self._ask(here, here.queue)
-            self._forward(here, again=True)
+        for source, request in self._pending_connects.values():
+            self._forward_connect(source, request)
+        for connection in self.connections.values():
+            self._request_sync_indexes(connection, connection.queue)
+            self._forward_writes(connection, resend=True)
 
-    def on_confirmed(self, token: int, position: int) -> None:
+    def on_read_index(self, token: int, position: int) -> None:
         """Take the read index for a sync."""
-        session, seq = self._asking.pop(token, ("", 0))
-        here = self.here.get(session)
-        waiting = None if here is None else here.find(seq)
-        if here is None or waiting is None or not isinstance(waiting.request.body, Sync):
+        session, seq = self._syncs_awaiting_index.pop(token, ("", 0))
+        connection = self.connections.get(session)
+        queued = None if connection is None else connection.find_request(seq)
+        if connection is None or queued is None or not isinstance(queued.request.body, Sync):
             return
-        if waiting.index is None:
-            waiting.index = position
-        if index_of(waiting.index) <= self.applied:
-            self._answer(here)
+        if queued.sync_zxid is None:
+            queued.sync_zxid = position
+        if position_to_index(queued.sync_zxid) <= self.last_applied:
+            self._send_ready_replies(connection)
         else:
-            self._behind.append((index_of(waiting.index), session))
+            self._syncs_awaiting_apply.append((position_to_index(queued.sync_zxid), session))
 
-    def on_settled(self) -> None:
+    def on_caught_up(self) -> None:
         """A leader begins when it knows all that was before it; syncs that waited are answered."""
         raft = self.raft
-        if raft.is_leader and self.leading is None and raft.log.term(self.applied) == raft.term:
-            self.leading = self.leading_type(self.machine, self.propose, self.now)
-            held, self._held = self._held, []
-            for source, message in held:
-                self._on_forward(source, message)
-        if self._behind:
-            ready = [s for index, s in self._behind if index <= self.applied]
+        if (
+            raft.is_active_leader
+            and self.session_tracker is None
+            and raft.log.term_at(self.last_applied) == raft.term
+        ):
+            self.session_tracker = self.session_tracker_type(self.machine, self.propose, self.now)
+            deferred, self._deferred = self._deferred, []
+            for source, message in deferred:
+                self._on_forwarded(source, message)
+        if self._syncs_awaiting_apply:
+            ready = [s for index, s in self._syncs_awaiting_apply if index <= self.last_applied]
             if ready:
-                self._behind = [b for b in self._behind if b[0] > self.applied]
+                self._syncs_awaiting_apply = [
+                    sync for sync in self._syncs_awaiting_apply if sync[0] > self.last_applied
+                ]
                 for session in dict.fromkeys(ready):
-                    if here := self.here.get(session):
-                        self._answer(here)
+                    if connection := self.connections.get(session):
+                        self._send_ready_replies(connection)
 
-    def on_restored(self) -> None:
+    def on_snapshot_restored(self) -> None:
         """A snapshot has replaced the state, and nobody knows what its sessions have missed: their
         clients come again, and say what they have seen."""
-        for here in list(self.here.values()):
-            self._leave(here.session)
-            self.send(here.client, Turned(here.attach, "moved"))
+        for connection in list(self.connections.values()):
+            self._detach_session(connection.session)
+            self.send(connection.client, SessionRejected(connection.connection_id, "moved"))
 
-    def on_timer(self, name: str) -> None:
+    def on_service_timer(self, name: str) -> None:
         """Tell the leader who lives, or as leader see who does not."""
-        if name != TICK:
+        if name != SESSION_TIMER:
             return
-        stood_still = self.now - self._ticked > 2 * self.tick
-        since, self._ticked = self._ticked, self.now
-        self.set_timer(TICK, self.tick)
-        for here in list(self.here.values()):
-            if self.now - here.heard > 2 * here.timeout:
-                self._leave(here.session)
-        heard = tuple(h.session for h in self.here.values() if h.heard >= since and not h.over)
-        if self.leading is not None:
-            if stood_still:
-                self.leading.forgive(self.now)
-            self.leading.hear(heard, self.now)
-            self.leading.expire(self.now)
-        elif heard and self.raft.leader is not None and not self.raft.is_leader:
-            self.send(self.raft.leader, Heard(heard))
+        was_paused = self.now - self._last_tick_at > 2 * self.tick
+        previous_tick_at, self._last_tick_at = self._last_tick_at, self.now
+        self.set_timer(SESSION_TIMER, self.tick)
+        for connection in list(self.connections.values()):
+            if self.now - connection.last_heard_at > 2 * connection.timeout:
+                self._detach_session(connection.session)
+        live_sessions = tuple(
+            c.session
+            for c in self.connections.values()
+            if c.last_heard_at >= previous_tick_at and not c.is_ended
+        )
+        if self.session_tracker is not None:
+            if was_paused:
+                self.session_tracker.reset_deadlines(self.now)
+            self.session_tracker.touch_sessions(live_sessions, self.now)
+            self.session_tracker.expire_sessions(self.now)
+        elif live_sessions and self.raft.leader is not None and not self.raft.is_active_leader:
+            self.send(self.raft.leader, TouchSessions(live_sessions))
 
 
-class Watches:
+class WatchManager:
     """The watches set at one server, by kind and path, with the sessions that set them, in
     order."""
 
     def __init__(self) -> None:
-        self._set: dict[Watch, dict[str, None]] = {}
-        self._of: dict[str, dict[Watch, None]] = {}  # by session
+        self._sessions_by_watch: dict[WatchKey, dict[str, None]] = {}
+        self._watches_by_session: dict[str, dict[WatchKey, None]] = {}  # by session
 
-    def add(self, session: str, watch: Watch) -> None:
+    def add(self, session: str, watch: WatchKey) -> None:
         """Set a watch; one that is set already stays one."""
-        self._set.setdefault(watch, {})[session] = None
-        self._of.setdefault(session, {})[watch] = None
+        self._sessions_by_watch.setdefault(watch, {})[session] = None
+        self._watches_by_session.setdefault(session, {})[watch] = None
 
-    def of(self, session: str) -> tuple[Watch, ...]:
+    def list_watches(self, session: str) -> tuple[WatchKey, ...]:
         """The watches of a session."""
-        return tuple(self._of.get(session, ()))
+        return tuple(self._watches_by_session.get(session, ()))
 
-    def remove(self, session: str, watch: Watch) -> None:
+    def remove(self, session: str, watch: WatchKey) -> None:
         """Remove a watch that has fired."""
-        del self._of[session][watch]
-        left = self._set[watch]
-        del left[session]
-        if not left:
-            del self._set[watch]
+        del self._watches_by_session[session][watch]
+        sessions = self._sessions_by_watch[watch]
+        del sessions[session]
+        if not sessions:
+            del self._sessions_by_watch[watch]
 
-    def forget(self, session: str) -> None:
+    def remove_session(self, session: str) -> None:
         """Remove all watches of a session that is gone."""
-        for watch in self.of(session):
+        for watch in self.list_watches(session):
             self.remove(session, watch)
-        self._of.pop(session, None)
+        self._watches_by_session.pop(session, None)
 
-    def fired(self, changes: Iterable[Change]) -> Iterator[tuple[str, Change]]:
+    def pop_triggered(self, changes: Iterable[ZnodeChange]) -> Iterator[tuple[str, ZnodeChange]]:
         """Remove the watches that these changes fire; yields each session once for each change."""
-        if not self._set:
+        if not self._sessions_by_watch:
             return
         for change in changes:
             kind, path = change
             sessions: dict[str, None] = {}
-            for name in FIRES[kind]:
-                sessions |= self._set.pop((name, path), {})
+            for watch_kind in WATCHES_BY_EVENT[kind]:
+                sessions |= self._sessions_by_watch.pop((watch_kind, path), {})
             for session in sessions:
-                for name in FIRES[kind]:
-                    self._of[session].pop((name, path), None)
+                for watch_kind in WATCHES_BY_EVENT[kind]:
+                    self._watches_by_session[session].pop((watch_kind, path), None)
                 yield session, change
 
 
-def distinct_watches(watches: Iterable[Watch], znodes: Mapping[str, Znode]) -> list[Watch]:
+def distinct_watches(watches: Iterable[WatchKey], znodes: Mapping[str, Znode]) -> list[WatchKey]:
     """A session's watches, without those on the children of a deleted znode whose data is watched,
     too: one deletion is one event."""
     watches = dict.fromkeys(watches)
     return [
         (kind, path)
         for kind, path in watches
-        if not (kind == CHILD and (DATA, path) in watches and path not in znodes)
+        if not (kind == CHILD_WATCH and (DATA_WATCH, path) in watches and path not in znodes)
     ]
 
 
-def missed(watch: Watch, znode: Znode | None, seen: int) -> str | None:
-    """What has become of a watch's znode since the state at zxid `seen`, as the event to send: a
+def find_missed_event(watch: WatchKey, znode: Znode | None, last_seen_zxid: int) -> str | None:
+    """What has become of a watch's znode since the state at zxid `last_seen_zxid`, as the event to send: a
     server to which a session comes knows the tree as it is, and not each change on the way there.
     None where the watch still stands."""
     kind, _ = watch
-    if kind == EXIST:
+    if kind == EXIST_WATCH:
         return None if znode is None else "created"
     if znode is None:
         return "deleted"
-    if kind == CHILD:
-        return "child" if znode.pzxid > seen else None
-    return "changed" if znode.mzxid > seen else None
+    if kind == CHILD_WATCH:
+        return "child" if znode.pzxid > last_seen_zxid else None
+    return "changed" if znode.mzxid > last_seen_zxid else None

@@ -14,187 +14,215 @@ from typing import Any
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
-from weaklink.systems.raft.message import Entry
-from weaklink.systems.raft.state_machine import mark
-from weaklink.systems.zookeeper.message import (
-    Attach,
-    Close,
-    Command,
-    Expire,
-    Found,
-    OpenSession,
-    Query,
-    Refused,
-    Result,
-    Txn,
-    error_of,
-    invocation_of,
-    session_id,
+from weaklink.systems.raft.kv_state_machine import hash_item
+from weaklink.systems.raft.message import RaftEntry
+from weaklink.systems.zookeeper.data_tree import (
+    DEFAULT_MAX_TREE_BYTES,
+    DataTree,
+    Znode,
+    ZnodeChange,
+    write_size,
 )
-from weaklink.systems.zookeeper.znodes import MEMORY, Change, Znode, Znodes, bytes_of
+from weaklink.systems.zookeeper.message import (
+    AttachSession,
+    Close,
+    ExpireSession,
+    OpenSession,
+    SessionTxn,
+    ZkCommand,
+    ZkFailure,
+    ZkQuery,
+    ZkResult,
+    ZkSuccess,
+    format_session_id,
+    result_to_error,
+    write_to_invocation,
+)
 
-SESSION_EXPIRED = Refused("SessionExpired")
-SESSION_MOVED = Refused("SessionMoved")
-OUT_OF_ORDER = Refused("OutOfOrder")  # the session's write before it was lost
+SESSION_EXPIRED = ZkFailure("SessionExpired")
+SESSION_MOVED = ZkFailure("SessionMoved")
+OUT_OF_ORDER = ZkFailure("OutOfOrder")  # the session's write before it was lost
 
-KEPT = 128  # results kept for a session; its client has fewer writes open at a time
-SLICE = 5_000  # znodes in one part of a snapshot, at most
-SLICE_SESSIONS = 100  # sessions, with what each was answered and owns, likewise
-SLICE_BYTES = 500_000  # and about so many bytes of data
+MAX_CACHED_RESULTS = 128  # results kept for a session; its client has fewer writes open at a time
+MAX_ZNODES_PER_CHUNK = 5_000  # znodes in one part of a snapshot, at most
+MAX_SESSIONS_PER_CHUNK = 100  # sessions, with what each was answered and owns, likewise
+MAX_CHUNK_BYTES = 500_000  # and about so many bytes of data
 
 
-class Answered(Struct, frozen=True, array_like=True, gc=False):
+class AppliedWrite(Struct, frozen=True, array_like=True, gc=False):
     """A session's write that was done or refused: its number, at which zxid, and how."""
 
     seq: int
     zxid: int
-    result: Result
+    result: ZkResult
 
 
-class Session(Struct, frozen=True, gc=False):
-    """An open session. `attach` counts its servers, `last` is the number of its last write,
-    `answered` the last KEPT of them."""
+class ReplicatedSession(Struct, frozen=True, gc=False):
+    """An open session. `connection_id` counts its servers, `last_write_seq` is the number of its last write,
+    `recent_writes` the last KEPT of them."""
 
     timeout_ms: int
     server: str
-    attach: int = 1
-    last: int = 0
-    answered: tuple[Answered, ...] = ()
+    connection_id: int = 1
+    last_write_seq: int = 0
+    recent_writes: tuple[AppliedWrite, ...] = ()
 
-    def find(self, seq: int) -> Answered | None:
+    def find_write(self, seq: int) -> AppliedWrite | None:
         """What came of a write, if it was done and is remembered."""
-        return next((a for a in reversed(self.answered) if a.seq == seq), None)
+        return next((write for write in reversed(self.recent_writes) if write.seq == seq), None)
 
 
-class Machine:
-    """Tree and sessions. `changes` are those of the last entry, in order, for watches; `ended` is
+class ZooKeeperStateMachine:
+    """Tree and sessions. `changes` are those of the last entry, in order, for watches; `ended_session` is
     the session that the last entry closed, or None."""
 
-    znodes_type: type[Znodes] = Znodes
+    tree_type: type[DataTree] = DataTree
 
-    def __init__(self, tree_limit: int = MEMORY) -> None:
-        self.znodes = self.znodes_type(tree_limit)
-        self.sessions: dict[str, Session] = {}
-        self.ended: str | None = None
-        self._digest = 0  # of the sessions
+    def __init__(self, tree_limit: int = DEFAULT_MAX_TREE_BYTES) -> None:
+        self.tree = self.tree_type(tree_limit)
+        self.sessions: dict[str, ReplicatedSession] = {}
+        self.ended_session: str | None = None
+        self._sessions_digest = 0  # of the sessions
 
     @property
     def digest(self) -> int:
         """A number that follows from the state alone."""
-        return self.znodes.digest ^ self._digest
+        return self.tree.digest ^ self._sessions_digest
 
     @property
-    def changes(self) -> list[Change]:
+    def changes(self) -> list[ZnodeChange]:
         """(created, deleted, changed or child, path) of the last entry, in order."""
-        return self.znodes.changes
+        return self.tree.changes
 
-    def query(self, query: Query) -> Result:
+    def query(self, query: ZkQuery) -> ZkResult:
         """Look something up in the tree."""
-        return self.znodes.query(query)
+        return self.tree.query(query)
 
-    def weigh(self, command: Command) -> int:
+    def estimate_size(self, command: ZkCommand) -> int:
         """The bytes of the data in a command."""
-        return bytes_of(command.op) if isinstance(command, Txn) else 0
+        return write_size(command.op) if isinstance(command, SessionTxn) else 0
 
-    def apply(self, entry: Entry[Command], zxid: int) -> Answered:
+    def apply(self, entry: RaftEntry[ZkCommand], zxid: int) -> AppliedWrite:
         """Carry out an entry of the log."""
-        self.znodes.changes = []
-        self.ended = None
+        self.tree.changes = []
+        self.ended_session = None
         command = entry.command
-        if isinstance(command, Txn):
-            return self._txn(entry.client, entry.seq, command, zxid, entry.time)
+        if isinstance(command, SessionTxn):
+            return self._apply_txn(entry.client, entry.seq, command, zxid, entry.time_ms)
         if isinstance(command, OpenSession):
-            name = session_id(zxid)
-            self._put(name, Session(command.timeout_ms, command.server))
-            return Answered(entry.seq, zxid, Found(name))
+            new_session_id = format_session_id(zxid)
+            self._put_session(new_session_id, ReplicatedSession(command.timeout_ms, command.server))
+            return AppliedWrite(entry.seq, zxid, ZkSuccess(new_session_id))
         session = self.sessions.get(entry.client)
         if session is None:
-            return Answered(entry.seq, zxid, SESSION_EXPIRED)
-        if isinstance(command, Attach):
-            return Answered(entry.seq, zxid, self._attach(entry.client, session, command))
-        assert isinstance(command, Expire)
-        self._end(entry.client, zxid)
-        return Answered(entry.seq, zxid, Found())
+            return AppliedWrite(entry.seq, zxid, SESSION_EXPIRED)
+        if isinstance(command, AttachSession):
+            return AppliedWrite(
+                entry.seq, zxid, self._attach_session(entry.client, session, command)
+            )
+        assert isinstance(command, ExpireSession)
+        self._end_session(entry.client, zxid)
+        return AppliedWrite(entry.seq, zxid, ZkSuccess())
 
     # --- a session's writes
 
-    def _txn(self, name: str, seq: int, txn: Txn, zxid: int, time: int) -> Answered:
-        session = self.sessions.get(name)
+    def _apply_txn(
+        self, session_id: str, seq: int, txn: SessionTxn, zxid: int, time_ms: int
+    ) -> AppliedWrite:
+        session = self.sessions.get(session_id)
         if session is None:
-            return Answered(seq, zxid, self._of_closed(name, txn, zxid, time))
-        if txn.attach < session.attach:
-            return Answered(seq, zxid, SESSION_MOVED)
-        if seq <= session.last:
-            return session.find(seq) or Answered(seq, zxid, OUT_OF_ORDER)
-        if txn.prev != session.last:
-            return Answered(seq, zxid, OUT_OF_ORDER)
+            return AppliedWrite(
+                seq, zxid, self._apply_txn_without_session(session_id, txn, zxid, time_ms)
+            )
+        if txn.connection_id < session.connection_id:
+            return AppliedWrite(seq, zxid, SESSION_MOVED)
+        if seq <= session.last_write_seq:
+            return session.find_write(seq) or AppliedWrite(seq, zxid, OUT_OF_ORDER)
+        if txn.prev_write_seq != session.last_write_seq:
+            return AppliedWrite(seq, zxid, OUT_OF_ORDER)
         if isinstance(txn.op, Close):
-            self._end(name, zxid)
-            return Answered(seq, zxid, Found())
-        done = Answered(seq, zxid, self.write(txn.op, zxid, time, name))
-        answers = (*session.answered, done)[-KEPT:]
-        self._put(name, Session(session.timeout_ms, session.server, session.attach, seq, answers))
-        return done
+            self._end_session(session_id, zxid)
+            return AppliedWrite(seq, zxid, ZkSuccess())
+        applied = AppliedWrite(seq, zxid, self.apply_write(txn.op, zxid, time_ms, session_id))
+        recent_writes = (*session.recent_writes, applied)[-MAX_CACHED_RESULTS:]
+        self._put_session(
+            session_id,
+            ReplicatedSession(
+                session.timeout_ms, session.server, session.connection_id, seq, recent_writes
+            ),
+        )
+        return applied
 
-    def write(self, op: Any, zxid: int, time: int, name: str) -> Result:
-        """What an open session's write does to the tree; `time` in ms, of the entry."""
-        return self.znodes.write(op, zxid, time, name)
+    def apply_write(self, op: Any, zxid: int, time_ms: int, session_id: str) -> ZkResult:
+        """What an open session's write does to the tree; `time_ms` in ms, of the entry."""
+        return self.tree.apply_write(op, zxid, time_ms, session_id)
 
-    def _of_closed(self, name: str, txn: Txn, zxid: int, time: int) -> Result:
+    def _apply_txn_without_session(
+        self, session_id: str, txn: SessionTxn, zxid: int, time_ms: int
+    ) -> ZkResult:
         """The result of a write whose session is over."""
         return SESSION_EXPIRED
 
-    def _attach(self, name: str, session: Session, command: Attach) -> Result:
+    def _attach_session(
+        self, session_id: str, session: ReplicatedSession, command: AttachSession
+    ) -> ZkResult:
         """A session moves, unless its client has moved on since it asked for that."""
-        if command.attach <= session.attach:
-            same = (command.attach, command.server) == (session.attach, session.server)
-            return Found(name) if same else SESSION_MOVED
-        self._put(name, replace(session, server=command.server, attach=command.attach))
-        return Found(name)
+        if command.connection_id <= session.connection_id:
+            is_duplicate = (command.connection_id, command.server) == (
+                session.connection_id,
+                session.server,
+            )
+            return ZkSuccess(session_id) if is_duplicate else SESSION_MOVED
+        self._put_session(
+            session_id, replace(session, server=command.server, connection_id=command.connection_id)
+        )
+        return ZkSuccess(session_id)
 
-    def _end(self, name: str, zxid: int) -> None:
+    def _end_session(self, session_id: str, zxid: int) -> None:
         """A session is over, and its ephemerals with it."""
-        self.ended = name
-        self._put(name, None)
-        self.znodes.delete_all(name, zxid)
+        self.ended_session = session_id
+        self._put_session(session_id, None)
+        self.tree.delete_ephemerals(session_id, zxid)
 
-    def describe(self, entry: Entry[Command], position: int, result: Answered) -> dict[str, Any]:
+    def describe_entry(
+        self, entry: RaftEntry[ZkCommand], position: int, result: AppliedWrite
+    ) -> dict[str, Any]:
         """An entry as a dump of the log shows it: as the operation that asked for it."""
         command = entry.command
-        line: dict[str, Any] = {"session": None, "seq": 0, "time": entry.time}
-        line["error"] = error_of(result.result)
-        if isinstance(command, Txn):
-            line |= {"session": entry.client, "seq": entry.seq}
-            line["type"], line["value"] = invocation_of(command.op, entry.client)
+        fields: dict[str, Any] = {"session": None, "seq": 0, "time": entry.time_ms}
+        fields["error"] = result_to_error(result.result)
+        if isinstance(command, SessionTxn):
+            fields |= {"session": entry.client, "seq": entry.seq}
+            fields["type"], fields["value"] = write_to_invocation(command.op, entry.client)
             if result.zxid != position:
-                line["error"] = "duplicate"
+                fields["error"] = "duplicate"
         elif isinstance(command, OpenSession):
-            opened = {"session": session_id(position), "timeout_ms": command.timeout_ms}
-            return line | {"type": "createSession", "value": opened}
-        elif isinstance(command, Attach):
+            opened = {"session": format_session_id(position), "timeout_ms": command.timeout_ms}
+            return fields | {"type": "createSession", "value": opened}
+        elif isinstance(command, AttachSession):
             moved = {"session": entry.client, "node": command.server}
-            return line | {"type": "attach", "value": moved}
+            return fields | {"type": "attach", "value": moved}
         else:
-            line |= {"type": "closeSession", "value": entry.client}
-        if line["type"] == "closeSession":
-            line["expired"] = isinstance(command, Expire)
-        return line
+            fields |= {"type": "closeSession", "value": entry.client}
+        if fields["type"] == "closeSession":
+            fields["expired"] = isinstance(command, ExpireSession)
+        return fields
 
-    def _put(self, name: str, session: Session | None) -> None:
-        old = self.sessions.get(name)
+    def _put_session(self, session_id: str, session: ReplicatedSession | None) -> None:
+        old = self.sessions.get(session_id)
         if old is not None:
-            self._digest ^= _mark(name, old)
+            self._sessions_digest ^= _hash_session(session_id, old)
         if session is None:
-            self.sessions.pop(name, None)
+            self.sessions.pop(session_id, None)
             return
-        self.sessions[name] = session
-        self._digest ^= _mark(name, session)
+        self.sessions[session_id] = session
+        self._sessions_digest ^= _hash_session(session_id, session)
 
     # --- the whole state
 
-    def state(self) -> dict[str, Any]:
+    def dump_state(self) -> dict[str, Any]:
         """JSON-able: znodes by path, sessions by name."""
-        nodes = self.znodes.nodes
+        znodes = self.tree.znodes
         return {
             "znodes": {
                 path: [
@@ -204,71 +232,87 @@ class Machine:
                     z.pzxid,
                     z.version,
                     z.cversion,
-                    z.owner,
+                    z.ephemeral_owner,
                     z.ctime,
                     z.mtime,
                 ]
-                for path, z in sorted(nodes.items())
+                for path, z in sorted(znodes.items())
             },
             "sessions": {
-                name: [s.timeout_ms, s.server, s.attach, s.last]
-                for name, s in sorted(self.sessions.items())
+                session_id: [s.timeout_ms, s.server, s.connection_id, s.last_write_seq]
+                for session_id, s in sorted(self.sessions.items())
             },
         }
 
-    def save(self) -> Iterator[bytes]:
+    def snapshot(self) -> Iterator[bytes]:
         """The state now, in parts of bounded size; nothing that happens later changes it."""
-        owned = {name: tuple(paths) for name, paths in self.znodes.ephemerals.items() if paths}
-        return _parts(dict(self.znodes.nodes), owned, dict(self.sessions))
+        ephemerals = {
+            session_id: tuple(paths) for session_id, paths in self.tree.ephemerals.items() if paths
+        }
+        return _encode_snapshot_chunks(dict(self.tree.znodes), ephemerals, dict(self.sessions))
 
-    def load(self, parts: Iterable[bytes]) -> None:
+    def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by the one that was saved in these parts."""
-        sound = iter(parts)
-        limit = self.znodes.limit
-        self.znodes = znodes = self.znodes_type(limit)
+        remaining = iter(chunks)
+        limit = self.tree.max_bytes
+        self.tree = tree = self.tree_type(limit)
         self.sessions = {}
-        owned: dict[str, tuple[str, ...]] = {}
-        for _ in range(_count(next(sound))):
-            self.sessions |= _sessions(next(sound))
-            owned |= _owned(next(sound))
-        for part in sound:
-            for path, node in _znodes(part):
-                znodes.restore(path, node)
-        znodes.ephemerals = {name: dict.fromkeys(paths) for name, paths in owned.items()}
-        self._digest = 0
-        for name, session in self.sessions.items():
-            self._digest ^= _mark(name, session)
+        ephemerals: dict[str, tuple[str, ...]] = {}
+        for _ in range(_decode_count(next(remaining))):
+            self.sessions |= _decode_sessions(next(remaining))
+            ephemerals |= _decode_ephemerals(next(remaining))
+        for chunk in remaining:
+            for path, znode in _decode_znodes(chunk):
+                tree.restore_znode(path, znode)
+        tree.ephemerals = {
+            session_id: dict.fromkeys(paths) for session_id, paths in ephemerals.items()
+        }
+        self._sessions_digest = 0
+        for session_id, session in self.sessions.items():
+            self._sessions_digest ^= _hash_session(session_id, session)
 
 
 _encode = msgpack.Encoder().encode
-_count = msgpack.Decoder(int).decode
-_owned = msgpack.Decoder(dict[str, tuple[str, ...]]).decode
-_sessions = msgpack.Decoder(dict[str, Session]).decode
-_znodes = msgpack.Decoder(list[tuple[str, Znode]]).decode
+_decode_count = msgpack.Decoder(int).decode
+_decode_ephemerals = msgpack.Decoder(dict[str, tuple[str, ...]]).decode
+_decode_sessions = msgpack.Decoder(dict[str, ReplicatedSession]).decode
+_decode_znodes = msgpack.Decoder(list[tuple[str, Znode]]).decode
 
 
-def _parts(
-    nodes: dict[str, Znode], owned: dict[str, tuple[str, ...]], sessions: dict[str, Session]
+def _encode_snapshot_chunks(
+    znodes: dict[str, Znode],
+    ephemerals: dict[str, tuple[str, ...]],
+    sessions: dict[str, ReplicatedSession],
 ) -> Iterator[bytes]:
     """Yields the parts of a snapshot one after another, while the machine goes on: the number of
     parts with sessions, each part of sessions and one of what they own, and the znodes."""
-    names = list(dict.fromkeys((*sessions, *owned)))
-    starts = range(0, len(names), SLICE_SESSIONS)
+    session_ids = list(dict.fromkeys((*sessions, *ephemerals)))
+    starts = range(0, len(session_ids), MAX_SESSIONS_PER_CHUNK)
     yield _encode(len(starts))
     for start in starts:
-        some = names[start : start + SLICE_SESSIONS]
-        yield _encode({name: sessions[name] for name in some if name in sessions})
-        yield _encode({name: owned[name] for name in some if name in owned})
-    part: list[tuple[str, Znode]] = []
+        batch = session_ids[start : start + MAX_SESSIONS_PER_CHUNK]
+        yield _encode(
+            {session_id: sessions[session_id] for session_id in batch if session_id in sessions}
+        )
+        yield _encode(
+            {session_id: ephemerals[session_id] for session_id in batch if session_id in ephemerals}
+        )
+    chunk: list[tuple[str, Znode]] = []
     size = 0
-    for item in nodes.items():
-        part.append(item)
-        size += item[1].length
-        if len(part) >= SLICE or size >= SLICE_BYTES:
-            yield _encode(part)
-            part, size = [], 0
-    yield _encode(part)
+    for item in znodes.items():
+        chunk.append(item)
+        size += item[1].data_length
+        if len(chunk) >= MAX_ZNODES_PER_CHUNK or size >= MAX_CHUNK_BYTES:
+            yield _encode(chunk)
+            chunk, size = [], 0
+    yield _encode(chunk)
 
 
-def _mark(name: str, session: Session) -> int:
-    return mark(name, session.timeout_ms, session.server, session.attach, session.last)
+def _hash_session(session_id: str, session: ReplicatedSession) -> int:
+    return hash_item(
+        session_id,
+        session.timeout_ms,
+        session.server,
+        session.connection_id,
+        session.last_write_seq,
+    )

@@ -49,55 +49,56 @@ from msgspec import UNSET, Meta, UnsetType
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.options import Options, Period
-from weaklink.harness.contracts.state_machine import ClientCore, Core
+from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeStateMachine
 from weaklink.harness.contracts.system import (
-    Carries,
-    Invariants,
+    CarriedOperations,
+    InvariantChecker,
     StateMachineSystem,
     SystemCapabilities,
     node_names,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.raft.invariant import ReplicaInvariants
-from weaklink.systems.raft.message import record_types, wire_types
-from weaklink.systems.raft.raft import Timing
-from weaklink.systems.raft.replicated_service import Retention
-from weaklink.systems.raft.store import (
-    ADMINISTRATION,
-    PATIENT,
-    Administrable,
+from weaklink.systems.raft.invariants import RaftInvariants
+from weaklink.systems.raft.kv_store import (
+    ADMIN_TIMEOUT_FACTOR,
+    RAFT_ADMIN_OPERATIONS,
+    RaftAdminRouter,
     check_spares,
 )
-from weaklink.systems.zookeeper.client import ZooKeeperClient
+from weaklink.systems.raft.message import raft_message_union, raft_record_union
+from weaklink.systems.raft.raft import RaftTimeouts
+from weaklink.systems.raft.replicated_service import LogRetention
+from weaklink.systems.zookeeper.client import ZkSessionClient
+from weaklink.systems.zookeeper.data_tree import DEFAULT_MAX_TREE_BYTES
 from weaklink.systems.zookeeper.message import (
-    Command,
-    Forward,
-    Heard,
-    Hello,
-    Item,
-    Joins,
-    Ping,
-    Pong,
-    Query,
-    Request,
+    ConnectRequest,
+    ConnectResponse,
+    ForwardedConnect,
+    ForwardedWrite,
+    SessionPing,
+    SessionPong,
+    SessionRejected,
+    SessionRequest,
+    StreamItem,
     Sync,
-    Turned,
-    Welcome,
-    Write,
+    TouchSessions,
+    ZkCommand,
+    ZkQuery,
+    ZkWrite,
 )
-from weaklink.systems.zookeeper.server import Server
-from weaklink.systems.zookeeper.state_machine import Machine
-from weaklink.systems.zookeeper.znodes import MEMORY
+from weaklink.systems.zookeeper.server import ZooKeeperServer
+from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
 
 OPERATIONS = frozenset(
     {
         *("read", "write", "cas"),
         *("create", "delete", "exists", "getData", "setData", "getChildren", "sync"),
         *("multi", "close"),
-        *ADMINISTRATION,
+        *RAFT_ADMIN_OPERATIONS,
     }
 )
-TICKS = 6  # of a session's timeout, one such part is how often servers tell whom they have heard
+# of a session's timeout, one such part is how often servers tell whom they have heard
+TICKS_PER_SESSION_TIMEOUT = 6
 
 
 class ZooKeeperOptions(Options):
@@ -126,71 +127,73 @@ class ZooKeeperOptions(Options):
     snapshot_every: Annotated[int, Meta(ge=0)] = 10_000
     keep_log: bool = False
     spares: Annotated[int, Meta(ge=0)] = 0
-    tree_limit: Annotated[int, Meta(ge=0)] = MEMORY
+    tree_limit: Annotated[int, Meta(ge=0)] = DEFAULT_MAX_TREE_BYTES
     bug: str | UnsetType = UNSET
 
 
-class ZooKeeper(StateMachineSystem):
+class BundledZooKeeper(StateMachineSystem):
     """A ZooKeeper-like coordination service on the bundled Raft log."""
 
     name = "zookeeper"
     roles = frozenset({"leader", "follower"})
     supports = OPERATIONS
     message = (
-        wire_types(Command)
-        | Hello
-        | Welcome
-        | Turned
-        | Request
-        | Item
-        | Ping
-        | Pong
-        | Forward
-        | Joins
-        | Heard
+        raft_message_union(ZkCommand)
+        | ConnectRequest
+        | ConnectResponse
+        | SessionRejected
+        | SessionRequest
+        | StreamItem
+        | SessionPing
+        | SessionPong
+        | ForwardedWrite
+        | ForwardedConnect
+        | TouchSessions
     )
-    record = record_types(Command)
+    record = raft_record_union(ZkCommand)
     capabilities = SystemCapabilities(
         states=frozenset({"snapshot"}),
         carried_operations={
-            Request: Carries.of("body", Write | Query | Sync),
-            Forward: Carries.of("op", Write),
+            SessionRequest: CarriedOperations.from_union("body", ZkWrite | ZkQuery | Sync),
+            ForwardedWrite: CarriedOperations.from_union("op", ZkWrite),
         },
     )
 
     def __init__(self, nodes: int = 3, options: ZooKeeperOptions = ZooKeeperOptions()) -> None:
         check_spares(options.spares, nodes)
         self.nodes = node_names(nodes)
-        self.spare = options.spares
+        self.spares = options.spares
         self.read_mode = options.read_mode
         self.timeout = options.timeout
         self.session_timeout = options.session_timeout
-        self.timing = Timing(options.election_timeout, options.heartbeat)
-        self.retention = Retention(options.snapshot_every, options.keep_log)
+        self.timeouts = RaftTimeouts(options.election_timeout, options.heartbeat)
+        self.retention = LogRetention(options.snapshot_every, options.keep_log)
         self.tree_limit = options.tree_limit
-        self.node_type: type[Server] = Server
-        self.machine_type: type[Machine] = Machine
-        self.client_type: type[ZooKeeperClient] = ZooKeeperClient
+        self.node_type: type[ZooKeeperServer] = ZooKeeperServer
+        self.machine_type: type[ZooKeeperStateMachine] = ZooKeeperStateMachine
+        self.client_type: type[ZkSessionClient] = ZkSessionClient
 
-    def node(self, me: NodeId, rng: Random) -> Core:
+    def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
         """A new server."""
         return self.node_type(
-            me,
+            node_id,
             self.nodes,
             self.machine_type(self.tree_limit),
             rng,
-            self.timing,
+            self.timeouts,
             self.retention,
-            spare=self.spare,
-            tick=self.session_timeout // TICKS,
+            spares=self.spares,
+            tick=self.session_timeout // TICKS_PER_SESSION_TIMEOUT,
         )
 
-    def client(self, me: NodeId, home: NodeId, rng: Random) -> ClientCore:
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """A client whose session begins at `home`."""
-        syncs = self.read_mode == "sync"
-        core = self.client_type(home, self.nodes, self.timeout, self.session_timeout, syncs=syncs)
-        return Administrable(core, self.nodes, PATIENT * self.timeout)
+        sync_before_read = self.read_mode == "sync"
+        client = self.client_type(
+            home, self.nodes, self.timeout, self.session_timeout, sync_before_read=sync_before_read
+        )
+        return RaftAdminRouter(client, self.nodes, ADMIN_TIMEOUT_FACTOR * self.timeout)
 
-    def invariants(self) -> Invariants:
+    def invariants(self) -> InvariantChecker:
         """The promises of the log; also, servers at one zxid hold one tree."""
-        return ReplicaInvariants()
+        return RaftInvariants()

@@ -1,4 +1,4 @@
-"""A node of the echo system (harness/testing/echo.py) as an ordinary program, with the standard
+"""A node of the echo system (harness/testing/echo_system.py) as an ordinary program, with the standard
 library alone: `echo_node.py NAME DATA n1=PORT ...`. A message is a packet, a record a line."""
 
 import json
@@ -9,40 +9,40 @@ import threading
 import time
 from pathlib import Path
 
-me, log = sys.argv[1], Path(sys.argv[2], "log").open("a+b", buffering=0)
-places = {name: ("127.0.0.1", int(port)) for name, port in (w.split("=") for w in sys.argv[3:])}
-line = socket.socket(type=socket.SOCK_DGRAM)
-line.bind(places[me])
-door = socket.create_server(places[me])  # by which it is seen to be up
-line.settimeout(0.05)
-PADDING = 2000  # bytes: a record takes several sectors, so that it can be torn
-values, heard, alarms, timers = [], [], [], {}
-count = 0
+node_name, wal = sys.argv[1], Path(sys.argv[2], "log").open("a+b", buffering=0)
+addresses = {name: ("127.0.0.1", int(port)) for name, port in (w.split("=") for w in sys.argv[3:])}
+udp_socket = socket.socket(type=socket.SOCK_DGRAM)
+udp_socket.bind(addresses[node_name])
+readiness_listener = socket.create_server(addresses[node_name])  # by which it is seen to be up
+udp_socket.settimeout(0.05)
+RECORD_SIZE = 2000  # bytes: a record takes several sectors, so that it can be torn
+values, received_numbers, alarms, timers = [], [], [], {}
+request_count = 0
 
 
-def send(to, *message):
-    line.sendto(json.dumps(message).encode(), tuple(to))
+def send(address, *message):
+    udp_socket.sendto(json.dumps(message).encode(), tuple(address))
 
 
 def persist(record, *, replaces=False):
-    log.write(json.dumps([replaces, record]).rjust(PADDING).encode() + b"\n")
-    os.fsync(log)
+    wal.write(json.dumps([replaces, record]).rjust(RECORD_SIZE).encode() + b"\n")
+    os.fsync(wal)
 
 
-def ring(delay, since):
-    alarms.append([delay, time.time_ns() - since])
+def fire_alarm(delay, started_ns):
+    alarms.append([delay, time.time_ns() - started_ns])
 
 
-def silence(*delays):
+def cancel_timers(*delays):
     for delay in delays:
         if delay in timers:
             timers.pop(delay).cancel()
 
 
-def obey(client, f, value):
+def handle_request(client, f, value):
     """The reply; ... where it is sent otherwise."""
-    global count
-    count += f != "dump"
+    global request_count
+    request_count += f != "dump"
     if f in ("put", "hasty"):
         values.append(value)
         if f == "hasty":
@@ -53,46 +53,54 @@ def obey(client, f, value):
         values[:] = {"shrink": [value], "compact": values, "forget": []}[f]
         persist(values, replaces=True)
     if f == "forget":
-        silence(*timers)
-        heard[:], alarms[:], count = [], [], 0
+        cancel_timers(*timers)
+        received_numbers[:], alarms[:], request_count = [], [], 0
     elif f == "tell":
-        for one in value[1]:
-            send(places[value[0]], "number", one)
+        for number in value[1]:
+            send(addresses[value[0]], "number", number)
     elif f == "relay":
-        send(places[value], "there", client, time.time_ns())
+        send(addresses[value], "there", client, time.time_ns())
         return ...
     elif f in ("alarm", "silence"):
-        silence(value)
+        cancel_timers(value)
         if f == "alarm":
-            timers[value] = threading.Timer(value / 1e9, ring, (value, time.time_ns()))
+            timers[value] = threading.Timer(value / 1e9, fire_alarm, (value, time.time_ns()))
             timers[value].start()
     elif f == "role":
         sys.stderr.write(f"{value}\n")
-    told = {"echo": value, "clock": time.time_ns(), "list": values, "dump": values}
-    return {**told, "heard": heard, "alarms": alarms, "count": count, "see": count}.get(f)
+    replies = {"echo": value, "clock": time.time_ns(), "list": values, "dump": values}
+    return {
+        **replies,
+        "heard": received_numbers,
+        "alarms": alarms,
+        "count": request_count,
+        "see": request_count,
+    }.get(f)
 
 
-log.seek(0)
-whole = log.read().split(b"\n")[:-1]  # the rest is torn
-log.truncate(sum(len(one) + 1 for one in whole))
-for replaces, record in map(json.loads, whole):
+wal.seek(0)
+complete_lines = wal.read().split(b"\n")[:-1]  # the rest is torn
+wal.truncate(sum(len(one) + 1 for one in complete_lines))
+for replaces, record in map(json.loads, complete_lines):
     values[:] = record if replaces else values + record
-threading.Thread(target=lambda: [door.accept()[0].close() for _ in iter(int, 1)]).start()
+threading.Thread(
+    target=lambda: [readiness_listener.accept()[0].close() for _ in iter(int, 1)]
+).start()
 while True:
     try:
-        packet, source = line.recvfrom(1 << 16)
+        packet, source = udp_socket.recvfrom(1 << 16)
     except TimeoutError:
         time.time()  # by which it is seen that its clock was moved
         continue
     kind, *rest = json.loads(packet)
     try:
         if kind == "number":
-            heard.append(rest[0])
+            received_numbers.append(rest[0])
         elif kind == "there":
             send(source, "back", *rest)
         elif kind == "back":
             send(rest[0], time.time_ns() - rest[1])
-        elif (reply := obey(source, *rest)) is not ...:
+        elif (reply := handle_request(source, *rest)) is not ...:
             send(source, reply)
     except OSError:  # the disk is full
         os._exit(1)

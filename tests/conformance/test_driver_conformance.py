@@ -8,39 +8,49 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.contracts.nemesis import ACTIONS
+from weaklink.harness.contracts.nemesis import ALL_ACTIONS
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.testing.driver_conformance import (
-    OF_PROGRAMS,
-    PROMISES,
-    keep,
-    processes_share_a_client,
+    CONFORMANCE_CHECKS,
+    EXTERNAL_PROGRAM_OVERRIDES,
+    check_pipelined_processes_share_client,
+    run_conformance_checks,
 )
 
-PROGRAM = {"system": "tests.conformance.echo_program:EchoProgram", "needs": ACTIONS}
+PROGRAM_OPTIONS = {"system": "tests.conformance.echo_program:EchoProgram", "needs": ALL_ACTIONS}
 DRIVERS = [SimDriver, pytest.param(LiveDriver, marks=pytest.mark.live)]
 
 
-@pytest.mark.parametrize("group", PROMISES)
+@pytest.mark.parametrize("group", CONFORMANCE_CHECKS)
 @pytest.mark.parametrize("driver", DRIVERS)
-def test_driver_keeps_its_promises(driver: Any, group: str, tmp_path: Path) -> None:
-    keep(driver, tmp_path, *PROMISES[group])
+def test_driver_passes_conformance_suite(driver: Any, group: str, tmp_path: Path) -> None:
+    run_conformance_checks(driver, tmp_path, *CONFORMANCE_CHECKS[group])
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
-def test_driver_gives_processes_one_client_where_a_plan_has_a_pipeline(
-    driver: Any, tmp_path: Path
-) -> None:
-    keep(driver, tmp_path, processes_share_a_client, pipeline=2)
+def test_pipelined_processes_share_one_client(driver: Any, tmp_path: Path) -> None:
+    run_conformance_checks(driver, tmp_path, check_pipelined_processes_share_client, pipeline=2)
 
 
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc")
-@pytest.mark.parametrize("group", [*PROMISES, "pipeline"])
-def test_simulated_world_keeps_the_promises_for_programs(group: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("group", [*CONFORMANCE_CHECKS, "pipeline"])
+def test_process_simulator_passes_conformance_suite(group: str, tmp_path: Path) -> None:
     if group == "pipeline":
-        keep(ProcessSimDriver, tmp_path, processes_share_a_client, pipeline=2, **PROGRAM)
+        run_conformance_checks(
+            ProcessSimDriver,
+            tmp_path,
+            check_pipelined_processes_share_client,
+            pipeline=2,
+            **PROGRAM_OPTIONS,
+        )
     else:
-        promises = filter(None, (OF_PROGRAMS.get(one, one) for one in PROMISES[group]))
-        keep(ProcessSimDriver, tmp_path, *promises, **PROGRAM)
+        scenarios = filter(
+            None,
+            (
+                EXTERNAL_PROGRAM_OVERRIDES.get(scenario, scenario)
+                for scenario in CONFORMANCE_CHECKS[group]
+            ),
+        )
+        run_conformance_checks(ProcessSimDriver, tmp_path, *scenarios, **PROGRAM_OPTIONS)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests import conftest
-from tests.golden.trace import difference, names, path_of, played
+from tests.golden.trace_files import diff_traces, list_traces, replay_trace, trace_path
 from weaklink.bugs.craq import VARIANTS as CRAQ
 from weaklink.bugs.raft import VARIANTS as RAFT
 from weaklink.bugs.zookeeper import VARIANTS as ZOOKEEPER
 
-CHANGED = [  # a trace, and a core that is changed in what the trace is about
+TRACES_AND_BUGS = [  # a trace, and a core that is changed in what the trace is about
     ("election", "vote-not-persisted"),
     ("log_repair", "no-hints"),
     ("log_repair", "elect-shorter-log"),
@@ -35,37 +35,37 @@ CHANGED = [  # a trace, and a core that is changed in what the trace is about
 ]
 
 
-@pytest.mark.parametrize("name", names())
-def test_cores_do_as_the_trace_says(name: str, request: pytest.FixtureRequest) -> None:
-    written = path_of(name).read_text()
-    now = played(written)
+@pytest.mark.parametrize("name", list_traces())
+def test_state_machines_match_golden_trace(name: str, request: pytest.FixtureRequest) -> None:
+    recorded = trace_path(name).read_text()
+    actual = replay_trace(recorded)
     if request.config.getoption("--rewrite"):
-        assert "    !! " not in now, now[-400:]
-        path_of(name).write_text(now)
+        assert "    !! " not in actual, actual[-400:]
+        trace_path(name).write_text(actual)
         return
-    diff = difference(name, written, now)
+    diff = diff_traces(name, recorded, actual)
     if diff:
         pytest.fail(f"{diff}\nIf it should be so: pytest tests/golden --rewrite", pytrace=False)
 
 
-@pytest.mark.parametrize(("name", "bug"), CHANGED)
-def test_changed_core_differs_from_the_trace(name: str, bug: str) -> None:
+@pytest.mark.parametrize(("name", "bug"), TRACES_AND_BUGS)
+def test_seeded_bug_changes_golden_trace(name: str, bug: str) -> None:
     variant = {**RAFT, **ZOOKEEPER, **CRAQ}[bug]
-    written = path_of(name).read_text()
-    diff = difference(name, written, played(written, variant.make))
+    recorded = trace_path(name).read_text()
+    diff = diff_traces(name, recorded, replay_trace(recorded, variant.apply))
     assert [line for line in diff.splitlines()[2:] if line[0] in "+-"]
 
 
-def test_trace_that_asks_for_what_is_not_there_says_so() -> None:
+def test_invalid_trace_command_is_reported() -> None:
     text = "quietly service raft nodes=3\n\n# why\ndeliver n1->n2 5\n"
-    assert played(text) == text + "    !! there are 1 messages on n1->n2\n"
-    assert "!! what is 'dance'?" in played("dance\nquietly service raft nodes=3\n")
+    assert replay_trace(text) == text + "    !! there are 1 messages on n1->n2\n"
+    assert "!! what is 'dance'?" in replay_trace("dance\nquietly service raft nodes=3\n")
 
 
-def test_same_trace_is_the_same_text_whatever_its_old_effects() -> None:
-    written = path_of("watch").read_text()
-    bare = "".join(line for line in written.splitlines(True) if not line.startswith(" "))
-    assert len(bare) < len(written) and played(bare) == written
+def test_replay_ignores_recorded_effects() -> None:
+    recorded = trace_path("watch").read_text()
+    commands_only = "".join(line for line in recorded.splitlines(True) if not line.startswith(" "))
+    assert len(commands_only) < len(recorded) and replay_trace(commands_only) == recorded
 
 
 def test_traces_are_not_rewritten_in_ci(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from random import Random
 
-ODD = [
+ODD_TOKENS = [
     *(
         b"null",
         b"true",
@@ -27,21 +27,21 @@ ODD = [
 _TOKEN = re.compile(rb"[\w.]+|\S")
 
 
-def mutated(data: bytes, rng: Random) -> bytes:
+def corrupt_bytes(data: bytes, rng: Random) -> bytes:
     """The same with a few changes: a word replaced, a piece lost, doubled or moved, a cut end."""
     for _ in range(rng.randint(1, 3)):
         start = rng.randrange(len(data) + 1)
         end = min(len(data), start + rng.choice((1, 3, 20, 200)))
-        how = rng.randrange(8)
-        if how < 4 and (word := _TOKEN.search(data, start)):
-            data = data[: word.start()] + rng.choice(ODD) + data[word.end() :]
-        elif how == 4:
+        mutation = rng.randrange(8)
+        if mutation < 4 and (token := _TOKEN.search(data, start)):
+            data = data[: token.start()] + rng.choice(ODD_TOKENS) + data[token.end() :]
+        elif mutation == 4:
             data = data[:start] + data[end:]
-        elif how == 5:
+        elif mutation == 5:
             data = data[:end] + data[start:]
-        elif how == 6:
-            to = rng.randrange(len(data) + 1)
-            data = data[:to] + data[start:end] + data[to:]
+        elif mutation == 6:
+            position = rng.randrange(len(data) + 1)
+            data = data[:position] + data[start:end] + data[position:]
         elif rng.random() < 0.3:
             data = data[:start]
     return data

@@ -11,7 +11,7 @@ import pytest
 from weaklink.harness.base.options import OptionErrors, convert_options, format_path, options_type
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.build import validate
+from weaklink.harness.runner.build import find_plan_errors
 
 
 def option_errors(call: Callable[..., object], *args: Any, **kwargs: Any) -> list[tuple[str, str]]:
@@ -28,13 +28,13 @@ def invalid_paths(call: Callable[..., object], *args: Any, **kwargs: Any) -> lis
 
 def plan_errors(plan: Plan) -> list[tuple[str, str]]:
     """Return the dotted path and the code of each error in a plan's components."""
-    return [(format_path(error.path), error.code) for error in validate(plan)]
+    return [(format_path(error.path), error.code) for error in find_plan_errors(plan)]
 
 
 def build_workload(
     factory: Callable[..., Workload], *, nodes: Sequence[str], rng: Random, **options: Any
 ) -> Workload:
     """Build a workload from options as a plan writes them."""
-    declared = options_type(factory)
-    assert declared is not None
-    return factory(convert_options(declared, options), nodes=nodes, rng=rng)
+    options_class = options_type(factory)
+    assert options_class is not None
+    return factory(convert_options(options_class, options), nodes=nodes, rng=rng)

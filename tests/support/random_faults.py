@@ -11,117 +11,121 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.base.rng import stream
+from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
-    Command,
-    Ending,
-    Inject,
-    Invoke,
-    Setup,
-    Stop,
+    DriverCommand,
+    DriverConfig,
+    DriverResult,
+    InjectCommand,
+    InvokeCommand,
+    StopCommand,
     SystemSpec,
-    Wake,
+    WakeCommand,
 )
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
-    Cut,
-    Kill,
-    Mend,
-    Outcome,
-    Pause,
-    Resume,
-    Shape,
-    Start,
-    View,
+    ActionResult,
+    ClusterView,
+    DropLinks,
+    HealLinks,
+    KillNode,
+    PauseNode,
+    ResumeNode,
+    ShapeLinks,
+    StartNode,
 )
 from weaklink.harness.contracts.system import System
 from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.history.node_state import Dump
+from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
 
-Make = Callable[[Random, int, System, int], Op]  # random, a number never given before, thread
-Kind = Callable[[View, Random], Sequence[Action]]
-NAMED = frozenset({Kill, Pause, Cut, Shape, Start, Resume, Mend})
+OpFactory = Callable[[Random, int, System, int], Op]  # random, a number never given before, thread
+FaultChooser = Callable[[ClusterView, Random], Sequence[Action]]
+REQUIRED_ACTIONS = frozenset(
+    {KillNode, PauseNode, DropLinks, ShapeLinks, StartNode, ResumeNode, HealLinks}
+)
 
 
-class Weather:
+class RandomNemesis:
     """A nemesis whose "storm" does anything at random and whose "calm" heals all."""
 
-    needs = NAMED
+    needs = REQUIRED_ACTIONS
 
-    def __init__(self, kinds: Sequence[str | Kind]) -> None:
+    def __init__(self, kinds: Sequence[str | FaultChooser]) -> None:
         self.kinds = tuple(kinds)
         self.tags: dict[str, None] = {}
-        self.made = 0
+        self.tag_count = 0
 
-    def plan(self, op: Op, view: View, rng: Random) -> Sequence[Action]:
+    def plan(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         if op.f == "calm":
-            return self._heal(view)
+            return self._heal_all(view)
         for kind in rng.choices(self.kinds, k=9):
-            act: Kind = kind if callable(kind) else getattr(self, "_" + kind)
-            if actions := act(view, rng):
+            choose: FaultChooser = kind if callable(kind) else getattr(self, "_" + kind)
+            if actions := choose(view, rng):
                 return actions  # and not a start where all are up
         return ()
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[Outcome]) -> Op:
+    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[ActionResult]) -> Op:
         return replace(op, type=INFO, value=[str(a) for a in actions])
 
-    def _heal(self, view: View) -> list[Action]:
-        actions: list[Action] = [Mend(tag) for tag in self.tags]
+    def _heal_all(self, view: ClusterView) -> list[Action]:
+        actions: list[Action] = [HealLinks(tag) for tag in self.tags]
         self.tags.clear()
-        actions += [Resume(node) for node in sorted(view.paused)]
-        return actions + [Start(node) for node in view.nodes if node not in view.up]
+        actions += [ResumeNode(node) for node in sorted(view.paused)]
+        return actions + [StartNode(node) for node in view.nodes if node not in view.up]
 
-    def _calm(self, view: View, rng: Random) -> list[Action]:
-        return self._heal(view)
+    def _calm(self, view: ClusterView, rng: Random) -> list[Action]:
+        return self._heal_all(view)
 
-    def _kill(self, view: View, rng: Random) -> list[Action]:
+    def _kill(self, view: ClusterView, rng: Random) -> list[Action]:
         up = sorted(view.up)
-        return [Kill(n) for n in rng.sample(up, min(len(up), rng.choice((1, 1, 2, len(up)))))]
+        return [KillNode(n) for n in rng.sample(up, min(len(up), rng.choice((1, 1, 2, len(up)))))]
 
-    def _leader(self, view: View, rng: Random) -> list[Action]:
-        leader = view.with_role("leader")
-        return [rng.choice((Kill, Pause))(n) for n in leader if n not in view.paused]
+    def _leader(self, view: ClusterView, rng: Random) -> list[Action]:
+        leader = view.nodes_with_role("leader")
+        return [rng.choice((KillNode, PauseNode))(n) for n in leader if n not in view.paused]
 
-    def _start(self, view: View, rng: Random) -> list[Action]:
+    def _start(self, view: ClusterView, rng: Random) -> list[Action]:
         down = [n for n in view.nodes if n not in view.up]
-        return [Start(n) for n in down if rng.random() < 0.7]
+        return [StartNode(n) for n in down if rng.random() < 0.7]
 
-    def _pause(self, view: View, rng: Random) -> list[Action]:
-        return [Pause(n) for n in sorted(view.up - view.paused) if rng.random() < 0.4]
+    def _pause(self, view: ClusterView, rng: Random) -> list[Action]:
+        return [PauseNode(n) for n in sorted(view.up - view.paused) if rng.random() < 0.4]
 
-    def _resume(self, view: View, rng: Random) -> list[Action]:
-        return [Resume(n) for n in sorted(view.paused) if rng.random() < 0.7]
+    def _resume(self, view: ClusterView, rng: Random) -> list[Action]:
+        return [ResumeNode(n) for n in sorted(view.paused) if rng.random() < 0.7]
 
-    def _tag(self) -> str:
-        self.made += 1
-        self.tags[f"t{self.made}"] = None
-        return f"t{self.made}"
+    def _new_tag(self) -> str:
+        self.tag_count += 1
+        self.tags[f"t{self.tag_count}"] = None
+        return f"t{self.tag_count}"
 
-    def _links(self, view: View, rng: Random, share: float) -> tuple[tuple[str, str], ...]:
-        ends = (*view.nodes, CLIENTS) if rng.random() < 0.3 else view.nodes
-        links = [(a, b) for a in ends for b in ends if a != b]
-        return tuple(link for link in links if rng.random() < share)
+    def _random_links(
+        self, view: ClusterView, rng: Random, probability: float
+    ) -> tuple[tuple[str, str], ...]:
+        endpoints = (*view.nodes, CLIENTS) if rng.random() < 0.3 else view.nodes
+        links = [(a, b) for a in endpoints for b in endpoints if a != b]
+        return tuple(link for link in links if rng.random() < probability)
 
-    def _cut(self, view: View, rng: Random) -> list[Action]:
-        links = self._links(view, rng, rng.choice((0.2, 0.5)))
-        return [Cut(self._tag(), links)] if links else []
+    def _cut(self, view: ClusterView, rng: Random) -> list[Action]:
+        links = self._random_links(view, rng, rng.choice((0.2, 0.5)))
+        return [DropLinks(self._new_tag(), links)] if links else []
 
-    def _split(self, view: View, rng: Random) -> list[Action]:
+    def _split(self, view: ClusterView, rng: Random) -> list[Action]:
         side = {n: rng.random() < 0.5 for n in view.nodes}
-        alone = view.with_role("leader")
-        if alone and rng.random() < 0.5:
-            side = {n: n in alone for n in view.nodes}
+        leaders = view.nodes_with_role("leader")
+        if leaders and rng.random() < 0.5:
+            side = {n: n in leaders for n in view.nodes}
         links = tuple((a, b) for a in side for b in side if side[a] != side[b])
-        return [Cut(self._tag(), links)] if links else []
+        return [DropLinks(self._new_tag(), links)] if links else []
 
-    def _shape(self, view: View, rng: Random) -> list[Action]:
-        links = self._links(view, rng, rng.choice((0.3, 1.0)))
+    def _shape(self, view: ClusterView, rng: Random) -> list[Action]:
+        links = self._random_links(view, rng, rng.choice((0.3, 1.0)))
         if not links:
             return []
-        shape = Shape(
-            self._tag(),
+        shape = ShapeLinks(
+            self._new_tag(),
             links,
             delay=rng.choice((0, 1, 20, 80)) * MS,
             jitter=rng.choice((0, 1, 20)) * MS,
@@ -131,123 +135,130 @@ class Weather:
         )
         return [shape]
 
-    def _mend(self, view: View, rng: Random) -> list[Action]:
-        gone = [tag for tag in self.tags if rng.random() < 0.5]
-        for tag in gone:
+    def _mend(self, view: ClusterView, rng: Random) -> list[Action]:
+        healed = [tag for tag in self.tags if rng.random() < 0.5]
+        for tag in healed:
             del self.tags[tag]
-        return [Mend(tag) for tag in gone]
+        return [HealLinks(tag) for tag in healed]
 
 
-KINDS = (
+DEFAULT_FAULT_KINDS = (
     *("kill", "leader", "start", "start", "pause", "resume", "resume", "cut", "split", "split"),
     *("shape", "mend", "mend", "calm"),
 )
 
 
-class Storm:
-    """The interpreter's part: `clients` processes invoke what `make` gives them, until `lasts` is
-    over; then all heals, clients go on for `recovery`, less busily, and `finals` are done one by
+class StressInterpreter:
+    """The interpreter's part: `clients` processes invoke what `make_op` gives them, until `fault_duration` is
+    over; then all heals, clients go on for `recovery`, less busily, and `final_ops` are done one by
     one."""
 
     def __init__(
         self,
         system: System,
-        make: Make,
+        make_op: OpFactory,
         rng: Random,
         *,
         clients: int,
-        lasts: Nanos,
+        fault_duration: Nanos,
         recovery: Nanos = 5 * SECOND,
-        every: Nanos = 80 * MS,
-        pause: Nanos = 40 * MS,
-        finals: Sequence[Op] = (),
+        fault_interval: Nanos = 80 * MS,
+        think_time: Nanos = 40 * MS,
+        final_ops: Sequence[Op] = (),
     ) -> None:
-        self.system, self.make, self.rng = system, make, rng
-        self.clients, self.lasts, self.end = clients, lasts, lasts + recovery
-        self.every, self.pause = every, pause
-        self.finals = list(finals)
+        self.system, self.make_op, self.rng = system, make_op, rng
+        self.clients, self.fault_duration, self.end = (
+            clients,
+            fault_duration,
+            fault_duration + recovery,
+        )
+        self.fault_interval, self.think_time = fault_interval, think_time
+        self.final_ops = list(final_ops)
         self.history: list[Op] = []
-        self.healed: Nanos = -1
-        self.queue: list[tuple[Nanos, int, Callable[[Nanos], list[Command]]]] = []
-        self.n = self.made = self.open = 0
-        self.process = {t: t for t in range(clients)}
-        self.thread = {t: t for t in range(clients)}
+        self.healed_at: Nanos = -1
+        self.queue: list[tuple[Nanos, int, Callable[[Nanos], list[DriverCommand]]]] = []
+        self.event_count = self.op_count = self.pending_count = 0
+        self.process_by_thread = {t: t for t in range(clients)}
+        self.thread_by_process = {t: t for t in range(clients)}
         self.stopped = False
-        self.is_acting = False  # what the nemesis does may take time
+        self.is_nemesis_busy = False  # what the nemesis does may take time
 
-    def start(self, now: Nanos) -> Sequence[Command]:
+    def start(self, now: Nanos) -> Sequence[DriverCommand]:
         for t in range(self.clients):
-            self._at(now + self.rng.randrange(self.pause), lambda now, t=t: self._next(t, now))
-        self._at(now + self.every, self._storm)
-        self._at(self.lasts, self._calm)
-        return self._due(now)
+            self._schedule(
+                now + self.rng.randrange(self.think_time),
+                lambda now, t=t: self._invoke_next(t, now),
+            )
+        self._schedule(now + self.fault_interval, self._inject_fault)
+        self._schedule(self.fault_duration, self._heal_faults)
+        return self._run_due_events(now)
 
-    def observed(self, op: Op, now: Nanos) -> Sequence[Any]:
+    def on_observation(self, op: Op, now: Nanos) -> Sequence[Any]:
         self._record(op, now)
         return ()
 
-    def woken(self, now: Nanos) -> Sequence[Command]:
-        return self._due(now)
+    def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
+        return self._run_due_events(now)
 
-    def completed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         self._record(op, now)
         if op.process == NEMESIS:
-            self.is_acting = False
-            if op.f == "calm" and now >= self.lasts:
-                self.healed = now
-            return self._due(now)
-        self.open -= 1
-        thread = self.thread[op.process]
+            self.is_nemesis_busy = False
+            if op.f == "calm" and now >= self.fault_duration:
+                self.healed_at = now
+            return self._run_due_events(now)
+        self.pending_count -= 1
+        thread = self.thread_by_process[op.process]
         if op.type == INFO:
-            process = self.process[thread] = op.process + self.clients
-            self.thread[process] = thread
-        pause = self.pause if now < self.lasts else 4 * self.pause
-        wait = self.rng.randrange(pause) if now < self.end else 0
-        self._at(now + wait, lambda now: self._next(thread, now))
-        return self._due(now)
+            process = self.process_by_thread[thread] = op.process + self.clients
+            self.thread_by_process[process] = thread
+        think_time = self.think_time if now < self.fault_duration else 4 * self.think_time
+        delay = self.rng.randrange(think_time) if now < self.end else 0
+        self._schedule(now + delay, lambda now: self._invoke_next(thread, now))
+        return self._run_due_events(now)
 
-    def _at(self, time: Nanos, act: Callable[[Nanos], list[Command]]) -> None:
-        self.n += 1
-        heappush(self.queue, (time, self.n, act))
+    def _schedule(self, time: Nanos, callback: Callable[[Nanos], list[DriverCommand]]) -> None:
+        self.event_count += 1
+        heappush(self.queue, (time, self.event_count, callback))
 
-    def _due(self, now: Nanos) -> list[Command]:
-        commands: list[Command] = []
+    def _run_due_events(self, now: Nanos) -> list[DriverCommand]:
+        commands: list[DriverCommand] = []
         while self.queue and self.queue[0][0] <= now:
             commands += heappop(self.queue)[2](now)
         if self.queue:
-            commands.append(Wake(self.queue[0][0]))
-        elif not self.open and not self.stopped:
+            commands.append(WakeCommand(self.queue[0][0]))
+        elif not self.pending_count and not self.stopped:
             self.stopped = True
-            commands.append(Stop())
+            commands.append(StopCommand())
         return commands
 
-    def _next(self, thread: int, now: Nanos) -> list[Command]:
+    def _invoke_next(self, thread: int, now: Nanos) -> list[DriverCommand]:
         if now < self.end:
-            op = self.make(self.rng, self.made, self.system, thread)
-        elif self.finals:
-            op = self.finals.pop(0)
+            op = self.make_op(self.rng, self.op_count, self.system, thread)
+        elif self.final_ops:
+            op = self.final_ops.pop(0)
         else:
             return []
-        self.made += 1
-        op = replace(op, process=self.process[thread], type=INVOKE)
-        self.open += 1
-        return [Invoke(thread, self._record(op, now))]
+        self.op_count += 1
+        op = replace(op, process=self.process_by_thread[thread], type=INVOKE)
+        self.pending_count += 1
+        return [InvokeCommand(thread, self._record(op, now))]
 
-    def _storm(self, now: Nanos) -> list[Command]:
-        if now >= self.lasts:
+    def _inject_fault(self, now: Nanos) -> list[DriverCommand]:
+        if now >= self.fault_duration:
             return []
-        self._at(now + self.rng.randrange(2 * self.every), self._storm)
-        if self.is_acting:
+        self._schedule(now + self.rng.randrange(2 * self.fault_interval), self._inject_fault)
+        if self.is_nemesis_busy:
             return []
-        self.is_acting = True
-        return [Inject(self._record(invoke("storm", process=NEMESIS), now))]
+        self.is_nemesis_busy = True
+        return [InjectCommand(self._record(invoke("storm", process=NEMESIS), now))]
 
-    def _calm(self, now: Nanos) -> list[Command]:
-        if self.is_acting:
-            self._at(now + 10 * MS, self._calm)
+    def _heal_faults(self, now: Nanos) -> list[DriverCommand]:
+        if self.is_nemesis_busy:
+            self._schedule(now + 10 * MS, self._heal_faults)
             return []
-        self.is_acting = True
-        return [Inject(self._record(invoke("calm", process=NEMESIS), now))]
+        self.is_nemesis_busy = True
+        return [InjectCommand(self._record(invoke("calm", process=NEMESIS), now))]
 
     def _record(self, op: Op, now: Nanos) -> Op:
         op = replace(op, index=len(self.history), time=now)
@@ -255,74 +266,76 @@ class Storm:
         return op
 
 
-class Run:
+class StressRun:
     """A storm that is over: its history, and how it ended."""
 
-    def __init__(self, storm: Storm, ending: Ending) -> None:
-        self.history = storm.history
-        self.client_ops = [op for op in storm.history if op.is_client]
-        self.healed, self.end = storm.healed, storm.end
-        self.ending = ending
+    def __init__(self, interpreter: StressInterpreter, result: DriverResult) -> None:
+        self.history = interpreter.history
+        self.client_ops = [op for op in interpreter.history if op.is_client]
+        self.healed_at, self.end = interpreter.healed_at, interpreter.end
+        self.result = result
 
     @property
-    def recovery(self) -> Nanos:
+    def recovery_time(self) -> Nanos:
         """From the healing to the first acknowledged write that was called after it."""
-        called: dict[Any, Nanos] = {}
+        invoked_at: dict[Any, Nanos] = {}
         for op in self.client_ops:
             if op.type == INVOKE:
-                called[op.process] = op.time
-            elif op.type == OK and op.f == "write" and called[op.process] >= self.healed:
-                return op.time - self.healed
+                invoked_at[op.process] = op.time
+            elif op.type == OK and op.f == "write" and invoked_at[op.process] >= self.healed_at:
+                return op.time - self.healed_at
         raise AssertionError("no write was acknowledged after the healing")
 
     @property
-    def dumps(self) -> list[Dump]:
+    def dumps(self) -> list[NodeState]:
         """What each node held at the end."""
-        return list(self.ending.dumps.values())
+        return list(self.result.node_states.values())
 
 
-def run_storm(
-    name: str,
+def run_stress_test(
+    system_name: str,
     seed: int | str,
     *,
-    make: Make,
+    make_op: OpFactory,
     nodes: int = 3,
     clients: int = 5,
-    lasts: Nanos = 3 * SECOND,
-    kinds: Sequence[str | Kind] = KINDS,
+    fault_duration: Nanos = 3 * SECOND,
+    kinds: Sequence[str | FaultChooser] = DEFAULT_FAULT_KINDS,
     final_keys: Sequence[Any] = (),
     options: dict[str, Any] | None = None,
-    driver: dict[str, Any] | None = None,
-    **storm_options: Any,
-) -> Run:
+    driver_options: dict[str, Any] | None = None,
+    **interpreter_options: Any,
+) -> StressRun:
     """Run one storm in the simulator; final reads of each key through each node."""
     from weaklink.harness.runner.components import build_system
 
-    spec = SystemSpec(name, nodes, options or {})
+    spec = SystemSpec(system_name, nodes, options or {})
     system = build_system(spec)
-    finals = [invoke("read", key=key, node=n) for key in final_keys for n in system.nodes]
-    storm = Storm(
-        system, make, stream(seed, "storm"), clients=clients, lasts=lasts, finals=finals,
-        **storm_options,
+    final_ops = [invoke("read", key=key, node=n) for key in final_keys for n in system.nodes]
+    interpreter = StressInterpreter(
+        system, make_op, random_stream(seed, "storm"), clients=clients, fault_duration=fault_duration, final_ops=final_ops,
+        **interpreter_options,
     )  # fmt: skip
-    setup = Setup(
-        spec, system, Weather(kinds), seed, clients,
-        options={"check_every": 50, **(driver or {})},
+    config = DriverConfig(
+        spec, system, RandomNemesis(kinds), seed, clients,
+        options={"check_every": 50, **(driver_options or {})},
     )  # fmt: skip
-    ending = SimDriver().drive(setup, storm, lambda status: None)
-    return Run(storm, ending)
+    result = SimDriver().drive(config, interpreter, lambda status: None)
+    return StressRun(interpreter, result)
 
 
-def register_op(keys: int = 3, reads: float = 0.5, cas: float = 0.25, pin: float = 0.3) -> Make:
+def register_op_factory(
+    keys: int = 3, read_ratio: float = 0.5, cas_ratio: float = 0.25, pin_probability: float = 0.3
+) -> OpFactory:
     """Reads, writes of values never used before, and cas from one of the last values written."""
 
     def make(rng: Random, number: int, system: System, thread: int) -> Op:
         key = rng.randrange(keys)
-        node = rng.choice(system.nodes) if rng.random() < pin else UNSET
-        dice = rng.random()
-        if dice < reads:
+        node = rng.choice(system.nodes) if rng.random() < pin_probability else UNSET
+        roll = rng.random()
+        if roll < read_ratio:
             return invoke("read", key=key, node=node)
-        if dice < reads + cas:
+        if roll < read_ratio + cas_ratio:
             old = max(0, number - rng.randrange(1, 12))
             return invoke("cas", (old, number), key=key, node=node)
         return invoke("write", number, key=key, node=node)

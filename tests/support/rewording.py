@@ -90,7 +90,7 @@ class CrashingChecker:
         raise KeyError(7)
 
 
-def _plan(system: Any, workload: str = "register", **keys: Any) -> dict[str, Any]:
+def _make_plan(system: Any, workload: str = "register", **keys: Any) -> dict[str, Any]:
     defaults = {"time_limit": "2s", "rate": 30, "concurrency": 3, "recovery_time": "1s"}
     return {"name": "scenario", "system": system, "workload": workload, **defaults, **keys}
 
@@ -101,7 +101,7 @@ def _simulated_plans() -> dict[str, Any]:
         "stale read": min(saved.glob("toy/*/plan.yaml")),
         "invariant": min(saved.glob("layouts/*/plan.yaml")),
         "fault not scheduled": min(saved.glob("early/*/plan.yaml")),
-        "assertion in a bundled node": _plan(
+        "assertion in a bundled node": _make_plan(
             {
                 "name": "raft",
                 "bug": "elect-shorter-log",
@@ -123,8 +123,8 @@ def _simulated_plans() -> dict[str, Any]:
             ],
             driver_options={"invariants": False},
         ),
-        "too few operations": _plan("raft", rate=1),
-        "missing violation": _plan("raft", expect={"linearizable": "invalid"}),
+        "too few operations": _make_plan("raft", rate=1),
+        "missing violation": _make_plan("raft", expect={"linearizable": "invalid"}),
     }
 
 
@@ -134,7 +134,7 @@ def _live_plans() -> dict[str, Any]:
 
 
 def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
-    from weaklink.harness.cli.execution import attempt
+    from weaklink.harness.cli.execution import run_catching_errors
     from weaklink.harness.plan.parser import read_plan
     from weaklink.harness.report import attribution
     from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -143,13 +143,16 @@ def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
     for name, source in plans.items():
         with TemporaryDirectory() as scratch:
             options = RunOptions(
-                results=Path(scratch),
+                results_dir=Path(scratch),
                 retention=Retention.NONE,
                 on_checked=lambda *arguments: checked.append(arguments),
             )
-            run = attempt(read_plan(source), options)
+            run = run_catching_errors(read_plan(source), options)
         if run.error:
-            summary = {"attribution": attribution.for_error(run.error).who, "text": run.headline}
+            summary = {
+                "attribution": attribution.attribute_error(run.error).who,
+                "text": run.headline,
+            }
         else:
             summary = _summarize(*checked[-1], run.results, run.notes)
         yield name, summary | {"signature": run.failure, "exit": run.exit}
@@ -157,38 +160,44 @@ def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
 
 def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
     """Check random histories of every model, of transactions and of ZooKeeper."""
-    from tests.unit.checker.test_frozen import DRAWN
-    from weaklink import CasRegister, History, Linearizable, load
-    from weaklink.harness.runner.run import check_all
-    from weaklink.harness.store.run_result import judge
+    from tests.unit.checker.test_golden_verdicts import GENERATED_CASES
+    from weaklink import CasRegisterModel, History, LinearizabilityChecker, load
+    from weaklink.harness.runner.run import run_checkers
+    from weaklink.harness.store.run_result import compare_with_expected
 
     results = {
         f"{kind}/{seed}": generate(Random(f"{kind}/{seed}"))
-        for kind, (count, generate) in DRAWN.items()
+        for kind, (count, generate) in GENERATED_CASES.items()
         if kind.endswith(", few") or kind in ("transactions", "zookeeper")
         for seed in range(count // 20)
     }
     history = load(DATA / "histories/cas-needs-its-write.jsonl")
-    results |= check_all({"time limit": Linearizable(CasRegister())}, history, limit=1)
-    results |= check_all({"checker crash": CrashingChecker()}, history)
+    results |= run_checkers(
+        {"time limit": LinearizabilityChecker(CasRegisterModel())}, history, time_limit=1
+    )
+    results |= run_checkers({"checker crash": CrashingChecker()}, history)
     for name, result in results.items():
-        if (judged := judge(name, result, {})).exit:
-            summary = _summarize(History([]), {name: result}, {name: judged}, ())
-            yield name, summary | {"exit": judged.exit}
+        if (outcome := compare_with_expected(name, result, {})).exit_code:
+            summary = _summarize(History([]), {name: result}, {name: outcome}, ())
+            yield name, summary | {"exit": outcome.exit_code}
 
 
-def _summarize(history: Any, results: Any, judged: Any, notes: Any) -> dict[str, Any]:
-    from weaklink.harness.base.notes import NoteCode
+def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[str, Any]:
+    from weaklink.harness.base.run_notes import NoteCode
     from weaklink.harness.report import attribution
-    from weaklink.harness.store.run_result import decisive, failure_signatures, headline
+    from weaklink.harness.store.run_result import (
+        failure_signatures,
+        format_headline,
+        primary_failures,
+    )
 
-    check, first = next(iter(decisive(judged).items()))
+    check, first = next(iter(primary_failures(outcomes).items()))
     anomaly = next(iter(results[check].anomalies), None)
     notes = [note for note in notes if note.code != NoteCode.CONTROLLER_STALLED]  # Machine load.
     return {
-        "signatures": [str(signature) for signature in failure_signatures(judged)],
-        "attribution": attribution.for_verdict(check, first, anomaly, history, notes).who,
-        "text": f"{headline(judged)} {first.cause}",
+        "signatures": [str(signature) for signature in failure_signatures(outcomes)],
+        "attribution": attribution.attribute_verdict(check, first, anomaly, history, notes).who,
+        "text": f"{format_headline(outcomes)} {first.cause}",
     }
 
 

@@ -27,57 +27,59 @@ import hypothesis
 import pytest
 from hypothesis import is_hypothesis_test, settings
 
-from weaklink.harness.base.durations import SECOND, typed
+from weaklink.harness.base.durations import SECOND, parse_duration_flag
 
 settings.register_profile("day", deadline=None, derandomize=True, max_examples=30)
 settings.register_profile("night", deadline=None, database=None)
-HANGS = 1200  # seconds after its share in which a test has not come to an end
+HANG_TIMEOUT_S = 1200  # seconds after its share in which a test has not come to an end
 
-_seeds = pytest.StashKey["Seeds"]()
-_night = pytest.StashKey["Night"]()
+_SEEDS_KEY = pytest.StashKey["Seeds"]()
+_NIGHTLY_BUDGET_KEY = pytest.StashKey["Night"]()
 
 
-class Enough(Exception):
+class SeedsExhaustedError(Exception):
     """Every number held, and they were not the usual ones."""
 
 
 class Seeds:
     """What a test draws its cases from: the usual numbers, unless there are others."""
 
-    def __init__(self, others: Iterable[int] | None) -> None:
-        self.others = others
+    def __init__(self, override: Iterable[int] | None) -> None:
+        self.override = override
         self.seed: int | None = None  # that of the case at hand
-        self.cases = 0
+        self.case_count = 0
 
-    def __call__(self, usual: int | Iterable[int]) -> Iterator[int]:
+    def __call__(self, default: int | Iterable[int]) -> Iterator[int]:
         """One by one; 3 means 0, 1 and 2."""
-        its = range(usual) if isinstance(usual, int) else usual
-        for seed in its if self.others is None else self.others:
+        default_seeds = range(default) if isinstance(default, int) else default
+        for seed in default_seeds if self.override is None else self.override:
             self.seed = seed
             yield seed
-            self.cases += 1
+            self.case_count += 1
         self.seed = None
-        if self.others is not None:
-            raise Enough
+        if self.override is not None:
+            raise SeedsExhaustedError
 
 
-class Night:
+class NightlyBudget:
     """Shares the time that is left among the tests that are."""
 
-    def __init__(self, seconds: float, tests: int) -> None:
-        self.end = time.monotonic() + seconds
+    def __init__(self, seconds: float, test_count: int) -> None:
+        self.deadline = time.monotonic() + seconds
         self.workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", 1))
-        self.tests = tests
+        self.remaining_tests = test_count
 
-    def fresh(self) -> Iterator[int]:
+    def fresh_seeds(self) -> Iterator[int]:
         """New numbers until the share of one test is spent, but one at least."""
         now = time.monotonic()
-        share = (self.end - now) * self.workers / max(self.tests, self.workers)
-        self.tests -= self.workers  # the others have done as many, more or less
-        draw = SystemRandom()
-        yield draw.randrange(10**9)
-        while time.monotonic() < now + share:
-            yield draw.randrange(10**9)
+        time_slice_s = (
+            (self.deadline - now) * self.workers / max(self.remaining_tests, self.workers)
+        )
+        self.remaining_tests -= self.workers  # the others have done as many, more or less
+        rng = SystemRandom()
+        yield rng.randrange(10**9)
+        while time.monotonic() < now + time_slice_s:
+            yield rng.randrange(10**9)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -94,15 +96,19 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     budget = config.getoption("--night")
     if budget:
-        others = [item for item in items if not _draws(item)]
-        config.hook.pytest_deselected(items=others)
-        items[:] = [item for item in items if _draws(item)]
-        night = config.stash[_night] = Night(typed(budget) / SECOND, len(items))
+        deselected = [item for item in items if not _is_randomized(item)]
+        config.hook.pytest_deselected(items=deselected)
+        items[:] = [item for item in items if _is_randomized(item)]
+        nightly = config.stash[_NIGHTLY_BUDGET_KEY] = NightlyBudget(
+            parse_duration_flag(budget) / SECOND, len(items)
+        )
         for item in items:
-            item.add_marker(pytest.mark.timeout(night.end - time.monotonic() + HANGS))
+            item.add_marker(
+                pytest.mark.timeout(nightly.deadline - time.monotonic() + HANG_TIMEOUT_S)
+            )
 
 
-def _draws(item: pytest.Item) -> bool:
+def _is_randomized(item: pytest.Item) -> bool:
     """Whether it goes through random cases."""
     return "seeds" in getattr(item, "fixturenames", ()) or is_hypothesis_test(
         getattr(item, "obj", None)
@@ -112,22 +118,27 @@ def _draws(item: pytest.Item) -> bool:
 @pytest.fixture
 def seeds(request: pytest.FixtureRequest) -> Seeds:
     """The numbers that a test draws its cases from."""
-    return _seeds_of(request.node)
+    return _get_seeds(request.node)
 
 
-def _seeds_of(item: pytest.Item) -> Seeds:
-    if _seeds not in item.stash:
-        one, night = item.config.getoption("--seed"), item.config.stash.get(_night, None)
-        others = [one] if one is not None else night.fresh() if night else None
-        item.stash[_seeds] = Seeds(others)
-    return item.stash[_seeds]
+def _get_seeds(item: pytest.Item) -> Seeds:
+    if _SEEDS_KEY not in item.stash:
+        fixed_seed, nightly = (
+            item.config.getoption("--seed"),
+            item.config.stash.get(_NIGHTLY_BUDGET_KEY, None),
+        )
+        override = (
+            [fixed_seed] if fixed_seed is not None else nightly.fresh_seeds() if nightly else None
+        )
+        item.stash[_SEEDS_KEY] = Seeds(override)
+    return item.stash[_SEEDS_KEY]
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     """Run a test that other numbers than the usual are for."""
-    seeds = _seeds_of(pyfuncitem)
-    if seeds.others is None or not _draws(pyfuncitem):
+    seeds = _get_seeds(pyfuncitem)
+    if seeds.override is None or not _is_randomized(pyfuncitem):
         return None
     test = pyfuncitem.obj
     arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}
@@ -136,7 +147,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
             test(**arguments)
         for seed in seeds(()) if is_hypothesis_test(test) else ():
             hypothesis.seed(seed)(test)(**arguments)
-    except Enough:
+    except SeedsExhaustedError:
         pass
     return True
 
@@ -145,9 +156,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 def pytest_runtest_makereport(item: pytest.Item) -> object:
     """A report says at which number a test failed, and how many cases it went through."""
     report = yield
-    its = item.stash.get(_seeds, None)
-    if its and report.when == "call":
-        report.user_properties += [("seed", its.seed), ("cases", its.cases)]
+    item_seeds = item.stash.get(_SEEDS_KEY, None)
+    if item_seeds and report.when == "call":
+        report.user_properties += [("seed", item_seeds.seed), ("cases", item_seeds.case_count)]
     return report
 
 

@@ -5,20 +5,22 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from weaklink.harness.drivers.process_sim.simulator import World
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
 
-def alone(
-    log: Path, *commands: Sequence[str], environment: Mapping[str, str], folder: str = ""
-) -> World:
+def run_on_simulated_host(
+    log: Path, *commands: Sequence[str], environment: Mapping[str, str], directory: str = ""
+) -> ProcessSimulator:
     """Start these at the same time, and run them until the last one has ended: the world, which is
     closed."""
-    world = World(1, ["n1"])
+    simulator = ProcessSimulator(1, ["n1"])
     try:
         for command in commands:
-            process = world.start("n1", command, environment, folder=folder, log=str(log))
-        world.ended = lambda ended: setattr(world, "is_over", ended is process)
-        world.run()
+            process = simulator.start("n1", command, environment, cwd=directory, log_path=str(log))
+        simulator.on_process_exit = lambda exited: setattr(
+            simulator, "should_stop", exited is process
+        )
+        simulator.run()
     finally:
-        world.close()
-    return world
+        simulator.close()
+    return simulator

@@ -36,7 +36,9 @@ def find_matches_on_own_text(sources: Mapping[str, str]) -> set[tuple[str, str]]
             for operand in map(_search_operand, nodes)
             for literal in _literals(operand, constants)
         }
-        searched |= {(name, phrase) for it in needles for phrase in _PHRASE.findall(it.value)}
+        searched |= {
+            (name, phrase) for needle in needles for phrase in _PHRASE.findall(needle.value)
+        }
         docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
         excluded = needles | docstrings
         written += [node.value for node in nodes if _is_string(node) and node not in excluded]

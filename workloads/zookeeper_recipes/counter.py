@@ -18,111 +18,125 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.zookeeper_recipes.counter import Count as CountChecker
-from weaklink.checker.zookeeper_recipes.herd import Retries
+from weaklink.checker.zookeeper_recipes.counter import CounterRecipeChecker as CountChecker
+from weaklink.checker.zookeeper_recipes.herd_effect import CounterRetryChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, Period, Probability
-from weaklink.harness.client.composite_ops import Do, Recipe, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.client.composite_ops import RecipeClient, RecipeCoroutine, RecipeSleep, SubOp
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok
-from weaklink.workloads.register import TRIES, TRY_AGAIN
+from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
 from weaklink.workloads.zookeeper_recipes.critical_section import (
-    AGAIN,
-    FASTER,
-    Clients,
-    Step,
-    create_once,
-    done,
-    ended,
+    CONFLICT_CODES,
+    RETRY_DELAY,
+    RecipeClientWrapper,
+    RecipeSubroutine,
+    complete_ok,
+    create_if_missing,
+    propagate_failure,
 )
 from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
-NEEDS = frozenset({"create", "getData", "setData", "sync"})
+REQUIRED_OPERATIONS = frozenset({"create", "getData", "setData", "sync"})
 
 
-class Rules(Struct, frozen=True):
-    """`patience` is how long an operation is tried again, `think` how long an increment waits
-    between its read and its write, `limit` the time for a whole operation; all in ns."""
+class CounterRecipeSettings(Struct, frozen=True):
+    """`retry_timeout` is how long an operation is tried again, `think_time` how long an increment waits
+    between its read and its write, `op_timeout` the time for a whole operation; all in ns."""
 
-    patience: Nanos
-    think: Nanos
-    limit: Nanos
+    retry_timeout: Nanos
+    think_time: Nanos
+    op_timeout: Nanos
 
 
-class Counter(Recipe):
+class CounterRecipeClient(RecipeClient):
     """A client of counters."""
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random, rules: Rules) -> None:
-        super().__init__(inner, rules.limit)
-        self.rules = rules
-        self.total = 0  # requests of all its increments
+    def __init__(
+        self,
+        inner: ClientStateMachine,
+        client_id: NodeId,
+        rng: Random,
+        settings: CounterRecipeSettings,
+    ) -> None:
+        super().__init__(inner, settings.op_timeout)
+        self.settings = settings
+        self.total_requests = 0  # requests of all its increments
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Carry out one operation."""
         if op.f == "increment":
-            end = yield from self.increment(op, now + self.rules.patience)
-            self.total += self.requests
-            return end
+            completion = yield from self.increment(op, now + self.settings.retry_timeout)
+            self.total_requests += self.request_count
+            return completion
         if op.f == "read":
-            return (yield from self.read(op, now + self.rules.patience))
+            return (yield from self.read(op, now + self.settings.retry_timeout))
         if op.f == "prepare":
-            return (yield from create_once(op, counter_path(op.key), 0))
-        yield Sleep(0)
-        return ok(op, self.total)
+            return (yield from create_if_missing(op, counter_path(op.key), 0))
+        yield RecipeSleep(0)
+        return ok(op, self.total_requests)
 
-    def increment(self, op: Op, until: Nanos) -> Running:
+    def increment(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
         """Ok with the value made, at the zxid of its setData; fails as busy when its patience is at
         an end."""
         path = counter_path(op.key)
         while True:
-            answer = yield from self.look(path)
-            if answer.type != OK and answer.code != "no-node":
-                if self.now >= until:
-                    return fail(op, answer.error)
-                yield Sleep(AGAIN)
+            read_result = yield from self.read_versioned(path)
+            if read_result.type != OK and read_result.code != "no-node":
+                if self.now >= deadline:
+                    return fail(op, read_result.error)
+                yield RecipeSleep(RETRY_DELAY)
                 continue
-            if self.rules.think:
-                yield Sleep(self.rules.think)
-            value = 1 + (answer.value[0] if answer.type == OK else 0)
-            wrote = yield from self.put(path, value, answer)
-            if wrote.type == OK:
-                return done(op, value, wrote)
-            if wrote.type == INFO:
-                return info(op, wrote.error, value=value, node=wrote.node, session=wrote.session)
-            if wrote.code not in FASTER:
-                return ended(op, wrote)
-            if self.now >= until:
+            if self.settings.think_time:
+                yield RecipeSleep(self.settings.think_time)
+            value = 1 + (read_result.value[0] if read_result.type == OK else 0)
+            write_result = yield from self.write_if_unchanged(path, value, read_result)
+            if write_result.type == OK:
+                return complete_ok(op, value, write_result)
+            if write_result.type == INFO:
+                return info(
+                    op,
+                    write_result.error,
+                    value=value,
+                    node=write_result.node,
+                    session=write_result.session,
+                )
+            if write_result.code not in CONFLICT_CODES:
+                return propagate_failure(op, write_result)
+            if self.now >= deadline:
                 return fail(op, ["busy", "others were faster each time"])
 
-    def look(self, path: str) -> Step:
+    def read_versioned(self, path: str) -> RecipeSubroutine:
         """Read the counter, with its version."""
-        answer: Op = yield Do("getData", path)
-        return answer
+        read_result: Op = yield SubOp("getData", path)
+        return read_result
 
-    def put(self, path: str, value: int, answer: Op) -> Step:
+    def write_if_unchanged(self, path: str, value: int, read_result: Op) -> RecipeSubroutine:
         """Write, on the condition that it is still as it was read."""
-        if answer.type == OK:
-            wrote: Op = yield Do("setData", [path, value, answer.value[1]["version"]])
+        if read_result.type == OK:
+            write_result: Op = yield SubOp(
+                "setData", [path, value, read_result.value[1]["version"]]
+            )
         else:
-            wrote = yield Do("create", [path, value])
-        return wrote
+            write_result = yield SubOp("create", [path, value])
+        return write_result
 
-    def read(self, op: Op, until: Nanos) -> Running:
+    def read(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
         """Ok with the value: no older than what had been answered before it was called."""
         path = counter_path(op.key)
         while True:
-            synced: Op = yield Do("sync", path)
-            answer: Op = yield Do("getData", path)
-            is_there = answer.type == OK
-            known = is_there or answer.code == "no-node"
-            if synced.type == OK and known and answer.session == synced.session:
-                return done(op, answer.value[0] if is_there else 0, answer)
-            if self.now >= until:
+            synced: Op = yield SubOp("sync", path)
+            read_result: Op = yield SubOp("getData", path)
+            exists = read_result.type == OK
+            is_definite = exists or read_result.code == "no-node"
+            if synced.type == OK and is_definite and read_result.session == synced.session:
+                return complete_ok(op, read_result.value[0] if exists else 0, read_result)
+            if self.now >= deadline:
                 return fail(op, ["unavailable", "no sync and read in one session"])
-            yield Sleep(AGAIN)
+            yield RecipeSleep(RETRY_DELAY)
 
 
 def counter_path(key: Any) -> str:
@@ -146,21 +160,29 @@ class CounterRecipeOptions(RecipeOptions):
 
 def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of increments and reads."""
-    keys, reads, timeout = numbered_keys(options.keys), options.read_ratio, options.retry_timeout
+    keys, read_ratio, timeout = (
+        numbered_keys(options.keys),
+        options.read_ratio,
+        options.retry_timeout,
+    )
 
-    def some(ctx: gen.Context) -> Op:
-        f = "read" if rng.random() < reads else "increment"
+    def next_op(ctx: gen.Context) -> Op:
+        f = "read" if rng.random() < read_ratio else "increment"
         return invoke(f, key=keys[int(rng.random() * len(keys))])
 
     return Workload(
         name="counter",
-        needs=NEEDS,
-        generator=gen.lift(some),
-        final=gen.retry([invoke("read", key=key) for key in keys], TRIES, TRY_AGAIN),
+        required_operations=REQUIRED_OPERATIONS,
+        generator=gen.to_generator(next_op),
+        final_generator=gen.retry(
+            [invoke("read", key=key) for key in keys], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+        ),
         checkers={"counter": CountChecker()},
         system_options=options.system_options(),
-        wrap=Clients(Counter, Rules(timeout, 0, timeout + 60 * SECOND)),
-        asks=frozenset({"increment", "read"}),
+        wrap_client=RecipeClientWrapper(
+            CounterRecipeClient, CounterRecipeSettings(timeout, 0, timeout + 60 * SECOND)
+        ),
+        workload_operations=frozenset({"increment", "read"}),
     )
 
 
@@ -178,16 +200,18 @@ class CounterHerdOptions(RecipeOptions):
 
 def counter_herd(options: CounterHerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload in which every client increments once."""
-    far = 100_000 * SECOND
-    rules = Rules(far, options.think_time, far)
-    turn = [invoke(f, key=1) for f in ("increment", "requests")]
+    long_timeout = 100_000 * SECOND
+    settings = CounterRecipeSettings(long_timeout, options.think_time, long_timeout)
+    ops = [invoke(f, key=1) for f in ("increment", "requests")]
     return Workload(
         name="counter-herd",
-        needs=NEEDS,
-        generator=gen.then(invoke("prepare", key=1), gen.each_thread(turn)),
-        final=gen.retry([invoke("read", key=1)], TRIES, TRY_AGAIN),
-        checkers={"counter": CountChecker(), "retries": Retries()},
+        required_operations=REQUIRED_OPERATIONS,
+        generator=gen.then(invoke("prepare", key=1), gen.each_thread(ops)),
+        final_generator=gen.retry(
+            [invoke("read", key=1)], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+        ),
+        checkers={"counter": CountChecker(), "retries": CounterRetryChecker()},
         system_options=options.system_options(),
-        wrap=Clients(Counter, rules),
-        asks=frozenset({"increment", "requests"}),
+        wrap_client=RecipeClientWrapper(CounterRecipeClient, settings),
+        workload_operations=frozenset({"increment", "requests"}),
     )

@@ -9,7 +9,7 @@ A holder that is frozen past its session goes on as if nothing had happened, in 
 is the mistake which the guard is there for. A holder that writes several znodes looks before each
 whether its session has ended.
 
-`Clients` puts a recipe's client around the system's; `Turns` has each acquire, work and release.
+`RecipeClientWrapper` puts a recipe's client around the system's; `LockOpGenerator` has each acquire, work and release.
 """
 
 from __future__ import annotations
@@ -24,90 +24,107 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.client.composite_ops import Die, Do, Freeze, Recipe, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore
-from weaklink.harness.generator.base import bits_of
+from weaklink.harness.client.composite_ops import (
+    CrashClient,
+    PauseClient,
+    RecipeClient,
+    RecipeCoroutine,
+    RecipeSleep,
+    SubOp,
+)
+from weaklink.harness.contracts.state_machine import ClientStateMachine
+from weaklink.harness.generator.base import bit_indices
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, fail, info, invoke, ok
-from weaklink.workloads.register import Listening
+from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
-ANY = -1  # any version
-NAMES = "abcdefgh"  # of the protected znodes, in the order in which they are written
-AGAIN = 50 * MS  # after a refusal that says nothing but "not now"
-TRIES = 20  # of one step, before it is given up
-FASTER = ("bad-version", "node-exists")  # codes that say that another client was
-GONE = ("expired", "closed")  # what a session line says of one that has ended
+ANY_VERSION = -1  # any version
+PART_NAMES = "abcdefgh"  # of the protected znodes, in the order in which they are written
+RETRY_DELAY = 50 * MS  # after a refusal that says nothing but "not now"
+MAX_STEP_ATTEMPTS = 20  # of one step, before it is given up
+CONFLICT_CODES = ("bad-version", "node-exists")  # codes that say that another client was
+SESSION_END_STATES = ("expired", "closed")  # what a session line says of one that has ended
 
-Step = Generator[Any, Op, Op]  # a part of a recipe that does one operation
+RecipeSubroutine = Generator[Any, Op, Op]  # a part of a recipe that does one operation
 
 
-class Rules(Struct, frozen=True):
+class LockHolderSettings(Struct, frozen=True):
     """The clients' behaviour. Shares are of critical sections; times are in ns."""
 
-    guard: bool = True
-    freeze: float = 0.0
-    freeze_for: Nanos = 0
-    die: float = 0.0
+    fencing: bool = True
+    pause_probability: float = 0.0
+    pause_duration: Nanos = 0
+    crash_probability: float = 0.0
     parts: int = 1
-    patience: Nanos = 0  # how long an acquire waits
-    limit: Nanos = 0  # of a whole operation
-    hold: Nanos = 0  # how long the operation `work` takes
+    retry_timeout: Nanos = 0  # how long an acquire waits
+    op_timeout: Nanos = 0  # of a whole operation
+    hold_time: Nanos = 0  # how long the operation `work` takes
 
 
-def mishaps(options: HolderOptions, margin: Nanos = 30 * SECOND) -> dict[str, Any]:
-    """Return the fields of `Rules` that `options` determine.
+def holder_settings_kwargs(options: HolderOptions, margin: Nanos = 30 * SECOND) -> dict[str, Any]:
+    """Return the fields of `LockHolderSettings` that `options` determine.
 
     A pause outlasts the session. An operation may take `margin` longer than its wait and pause.
     """
-    freeze_for = options.session * 3 // 2 + SECOND
+    pause_duration = options.session * 3 // 2 + SECOND
     return {
         "freeze": options.pause_probability,
-        "freeze_for": freeze_for,
+        "freeze_for": pause_duration,
         "die": options.crash_probability,
         "patience": options.retry_timeout,
-        "limit": options.retry_timeout + freeze_for + margin,
+        "limit": options.retry_timeout + pause_duration + margin,
     }
 
 
-class Critical(Recipe):
+class LockHolderClient(RecipeClient):
     """What the clients of all locks share: only the holder writes, reads and repairs."""
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random, rules: Rules) -> None:
-        super().__init__(inner, rules.limit)
-        self.me = me
+    def __init__(
+        self,
+        inner: ClientStateMachine,
+        client_id: NodeId,
+        rng: Random,
+        settings: LockHolderSettings,
+    ) -> None:
+        super().__init__(inner, settings.op_timeout)
+        self.client_id = client_id
         self.rng = rng
-        self.rules = rules
+        self.settings = settings
         self.token: int | None = None  # None: it holds nothing
         self.session: Any = None  # that its lock znode is of
 
     # --- what became of the session
 
-    def begin(self) -> None:
+    def reset_session(self) -> None:
         """Forget what was observed so far, and that a znode was made."""
-        self.clear()
+        self.clear_mailbox()
         self.session = None
 
-    def forget(self) -> None:
+    def discard_watch_events(self) -> None:
         """Forget watch events that nobody waited for, but not the end of the lock's session."""
-        self.mailbox = deque(line for line in self.mailbox if self._is_mine(line))
+        self.mailbox = deque(event for event in self.mailbox if self._is_own_session_end(event))
 
     @property
-    def lost(self) -> bool:
+    def session_lost(self) -> bool:
         """Whether the session that the lock's znode is of has ended, and the lock with it."""
-        return any(self._is_mine(line) for line in self.mailbox)
+        return any(self._is_own_session_end(event) for event in self.mailbox)
 
     @property
-    def stops(self) -> bool:
+    def must_stop(self) -> bool:
         """Whether it must not go on with what it does."""
-        return self.rules.parts > 1 and self.lost
+        return self.settings.parts > 1 and self.session_lost
 
-    def _is_mine(self, line: Op) -> bool:
-        return self.session is not None and is_end(line) and line.session in (self.session, UNSET)
+    def _is_own_session_end(self, event: Op) -> bool:
+        return (
+            self.session is not None
+            and is_session_end(event)
+            and event.session in (self.session, UNSET)
+        )
 
     # --- the operations
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """Carry out one operation."""
         if op.f == "acquire":
             return (yield from self.acquire(op))
@@ -118,268 +135,288 @@ class Critical(Recipe):
         if op.f == "write":
             return (yield from self.write(op))
         if op.f == "release":
-            done = yield from self.release(op)
+            completion = yield from self.release(op)
             self.token = None
-            return done
+            return completion
         if op.f == "work":
-            yield Sleep(self.rules.hold)
+            yield RecipeSleep(self.settings.hold_time)
             return ok(op)
         return (yield from self.read(op) if op.f == "read" else self.repair(op))
 
-    def prepare(self, op: Op) -> Running:
+    def prepare(self, op: Op) -> RecipeCoroutine:
         """Make what the lock needs, once for all clients."""
-        yield Sleep(0)
+        yield RecipeSleep(0)
         return ok(op)
 
-    def acquire(self, op: Op) -> Running:
+    def acquire(self, op: Op) -> RecipeCoroutine:
         """Get the lock: ok with its token, and the requests and events it took."""
         raise NotImplementedError
 
-    def release(self, op: Op) -> Running:
+    def release(self, op: Op) -> RecipeCoroutine:
         """Give the lock back."""
         raise NotImplementedError
 
-    def got(self, op: Op, token: int, last: Op) -> Op:
+    def complete_acquire(self, op: Op, token: int, last_result: Op) -> Op:
         """The ok completion of an acquire."""
         self.token = token
-        value = {"token": token, "requests": self.requests, "events": self.events}
-        return done(op, value, last)
+        value = {"token": token, "requests": self.request_count, "events": self.event_count}
+        return complete_ok(op, value, last_result)
 
-    def write(self, op: Op) -> Running:
+    def write(self, op: Op) -> RecipeCoroutine:
         """Write the value to each znode in turn: ok with [token, value] at the last one's zxid."""
-        rng, rules = self.rng, self.rules
-        dies_after = -1
-        if rng.random() < rules.die:
-            dies_after = rng.randrange(1, rules.parts) if rules.parts > 1 else 0
-        elif rng.random() < rules.freeze:
-            yield Freeze(rules.freeze_for)
-        for i, path in enumerate(self.paths(op)):
-            if i == dies_after:
-                yield Die()
-            if self.stops:
-                return self._half_way(op, i)
-            last = yield from self.put(path, op.value)
-            if last.type != OK and i == 0:
-                return ended(op, last)
-            if last.type != OK:
-                return info(op, ["refused", f"after {i} of {rules.parts} znodes: {last.error}"])
-        return done(op, [self.token, op.value], last)
+        rng, settings = self.rng, self.settings
+        crash_index = -1
+        if rng.random() < settings.crash_probability:
+            crash_index = rng.randrange(1, settings.parts) if settings.parts > 1 else 0
+        elif rng.random() < settings.pause_probability:
+            yield PauseClient(settings.pause_duration)
+        for i, path in enumerate(self.protected_paths(op)):
+            if i == crash_index:
+                yield CrashClient()
+            if self.must_stop:
+                return self._complete_interrupted_write(op, i)
+            last_result = yield from self.write_znode(path, op.value)
+            if last_result.type != OK and i == 0:
+                return propagate_failure(op, last_result)
+            if last_result.type != OK:
+                return info(
+                    op, ["refused", f"after {i} of {settings.parts} znodes: {last_result.error}"]
+                )
+        return complete_ok(op, [self.token, op.value], last_result)
 
-    def _half_way(self, op: Op, count: int) -> Op:
-        if not count:
+    def _complete_interrupted_write(self, op: Op, parts_written: int) -> Op:
+        if not parts_written:
             return fail(op, ["unavailable", "the session had ended, and the lock with it"])
-        return info(op, ["unavailable", f"the session ended after {count} of {self.rules.parts}"])
+        return info(
+            op, ["unavailable", f"the session ended after {parts_written} of {self.settings.parts}"]
+        )
 
-    def read(self, op: Op) -> Running:
+    def read(self, op: Op) -> RecipeCoroutine:
         """The values of all protected znodes, in the order in which they are written."""
         values = []
-        for path in self.paths(op):
-            last = yield from self.get(path)
-            if last.type != OK and last.code != "no-node":
-                return ended(op, last)
-            values.append(last.value[0][1] if last.type == OK else None)
-        if self.lost:
+        for path in self.protected_paths(op):
+            last_result = yield from self.read_znode(path)
+            if last_result.type != OK and last_result.code != "no-node":
+                return propagate_failure(op, last_result)
+            values.append(last_result.value[0][1] if last_result.type == OK else None)
+        if self.session_lost:
             return fail(op, ["unavailable", "the session ended while it read"])
-        return done(op, values, last)
+        return complete_ok(op, values, last_result)
 
-    def repair(self, op: Op) -> Running:
+    def repair(self, op: Op) -> RecipeCoroutine:
         """Finish what the holder before has left half done: all that is unlike the first znode,
         which is always written first, is made like it. Ok with how many were put right."""
-        first, mended = None, 0
-        for i, path in enumerate(self.paths(op)):
-            last = yield from self.get(path)
-            if last.type != OK and last.code != "no-node":
-                return ended(op, last)
-            value = last.value[0][1] if last.type == OK else None
+        first, repaired = None, 0
+        for i, path in enumerate(self.protected_paths(op)):
+            last_result = yield from self.read_znode(path)
+            if last_result.type != OK and last_result.code != "no-node":
+                return propagate_failure(op, last_result)
+            value = last_result.value[0][1] if last_result.type == OK else None
             if i == 0:
                 first = value
             elif value != first:
-                if self.lost:
+                if self.session_lost:
                     return fail(op, ["unavailable", "the session ended while it repaired"])
-                last = yield from self.put(path, first)
-                if last.type != OK:
-                    return ended(op, last)
-                mended += 1
-        return done(op, mended, last)
+                last_result = yield from self.write_znode(path, first)
+                if last_result.type != OK:
+                    return propagate_failure(op, last_result)
+                repaired += 1
+        return complete_ok(op, repaired, last_result)
 
     # --- the protected znodes
 
-    def paths(self, op: Op) -> list[str]:
+    def protected_paths(self, op: Op) -> list[str]:
         """The protected znodes of the lock that an operation names."""
-        return [f"/data-{op.key}-{name}" for name in NAMES[: self.rules.parts]]
+        return [f"/data-{op.key}-{name}" for name in PART_NAMES[: self.settings.parts]]
 
-    def get(self, path: str) -> Step:
+    def read_znode(self, path: str) -> RecipeSubroutine:
         """getData; again, in a new session if need be, where it could not be asked."""
-        for _ in range(TRIES):
-            answer: Op = yield Do("getData", path)
-            if answer.type == OK or answer.code == "no-node":
+        for _ in range(MAX_STEP_ATTEMPTS):
+            response: Op = yield SubOp("getData", path)
+            if response.type == OK or response.code == "no-node":
                 break
-            if self.stops:
+            if self.must_stop:
                 break
-            yield Sleep(AGAIN)
-        return answer
+            yield RecipeSleep(RETRY_DELAY)
+        return response
 
-    def put(self, path: str, value: Any) -> Step:
+    def write_znode(self, path: str, value: Any) -> RecipeSubroutine:
         """Make a znode [token, value], by its guard if there is one."""
         assert self.token is not None
-        for _ in range(TRIES):
-            answer = yield from self.get(path)
-            if answer.type != OK and answer.code != "no-node":
-                return answer
-            if self.stops:
-                return fail(answer, ["unavailable", "the session had ended"])
-            if answer.type == FAIL:
-                wrote: Op = yield Do("create", [path, [self.token, value]])
-            elif self.rules.guard and answer.value[0][0] > self.token:
-                return fail(answer, ["refused", "by the guard: the register has a newer token"])
+        for _ in range(MAX_STEP_ATTEMPTS):
+            response = yield from self.read_znode(path)
+            if response.type != OK and response.code != "no-node":
+                return response
+            if self.must_stop:
+                return fail(response, ["unavailable", "the session had ended"])
+            if response.type == FAIL:
+                write_result: Op = yield SubOp("create", [path, [self.token, value]])
+            elif self.settings.fencing and response.value[0][0] > self.token:
+                return fail(response, ["refused", "by the guard: the register has a newer token"])
             else:
-                version = answer.value[1]["version"] if self.rules.guard else ANY
-                wrote = yield Do("setData", [path, [self.token, value], version])
-            if wrote.code not in ("bad-version", "node-exists", "no-node"):
-                return wrote
-        return wrote
+                version = response.value[1]["version"] if self.settings.fencing else ANY_VERSION
+                write_result = yield SubOp("setData", [path, [self.token, value], version])
+            if write_result.code not in ("bad-version", "node-exists", "no-node"):
+                return write_result
+        return write_result
 
 
-def create_once(op: Op, path: str, data: Any = None) -> Running:
+def create_if_missing(op: Op, path: str, data: Any = None) -> RecipeCoroutine:
     """Create a znode that all clients need, unless it is there."""
-    created: Op = yield Do("create", [path, data])
-    return ok(op) if created.code in (None, "node-exists") else ended(op, created)
+    created: Op = yield SubOp("create", [path, data])
+    return ok(op) if created.code in (None, "node-exists") else propagate_failure(op, created)
 
 
-def is_end(line: Op) -> bool:
+def is_session_end(event: Op) -> bool:
     """Whether an observed line says that a session has ended."""
-    return line.f == "session" and line.value in GONE
+    return event.f == "session" and event.value in SESSION_END_STATES
 
 
-def done(op: Op, value: Any, last: Op) -> Op:
+def complete_ok(op: Op, value: Any, last_result: Op) -> Op:
     """The ok of a recipe's operation, with the witness of the last thing that it did."""
-    return ok(op, value, node=last.node, session=last.session, position=last.position)
+    return ok(
+        op, value, node=last_result.node, session=last_result.session, position=last_result.position
+    )
 
 
-def ended(op: Op, last: Op) -> Op:
+def propagate_failure(op: Op, last_result: Op) -> Op:
     """The completion of a recipe's operation of which one step did not come out ok."""
-    finish = info if last.type == INFO else fail
-    return finish(op, last.error, node=last.node, session=last.session, position=last.position)
+    finish = info if last_result.type == INFO else fail
+    return finish(
+        op,
+        last_result.error,
+        node=last_result.node,
+        session=last_result.session,
+        position=last_result.position,
+    )
 
 
-class Clients(Struct, frozen=True):
-    """Workload.wrap: puts a recipe's client around the system's. `rules` are the recipe's own."""
+class RecipeClientWrapper(Struct, frozen=True):
+    """Workload.wrap: puts a recipe's client around the system's. `settings` are the recipe's own."""
 
-    recipe: Callable[[ClientCore, NodeId, Random, Any], ClientCore]
-    rules: Any
+    recipe: Callable[[ClientStateMachine, NodeId, Random, Any], ClientStateMachine]
+    settings: Any
 
-    def __call__(self, core: ClientCore, me: NodeId, rng: Random) -> ClientCore:
-        """The recipe's client around the system's client `core`."""
-        return self.recipe(core, me, rng, self.rules)
+    def __call__(
+        self, inner: ClientStateMachine, client_id: NodeId, rng: Random
+    ) -> ClientStateMachine:
+        """The recipe's client around the system's client `inner`."""
+        return self.recipe(inner, client_id, rng, self.settings)
 
 
-class Translator(Recipe):
-    """A client that says a workload's operations in the system's own words. `rules` are what all
+class OpAdapter(RecipeClient):
+    """A client that says a workload's operations in the system's own words. `settings` are what all
     clients of the workload are told."""
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random, rules: Any = None) -> None:
+    def __init__(
+        self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
+    ) -> None:
         super().__init__(inner, 60 * SECOND)  # the system's client gives up sooner
-        self.me = me
-        self.rules = rules
+        self.client_id = client_id
+        self.settings = settings
 
 
 NEMESIS_BIT = 1
-LAST_TRIES = 5  # of a lock's last acquire
+FINAL_ACQUIRE_ATTEMPTS = 5  # of a lock's last acquire
 
 
-class Turns:
-    """Makes the clients' operations, and is told (`heard`) how each ended.
+class LockOpGenerator:
+    """Makes the clients' operations, and is told (`on_event`) how each ended.
 
     A process acquires one of the locks `keys`, does `inside` there and releases it. Where the
     acquire does not come out ok it begins anew. Written values are counted up, so that none is
-    written twice. Anybody whose process knows nothing of is idle. `takes` and `gives` are the
+    written twice. Anybody whose process knows nothing of is idle. `acquire_f` and `release_f` are the
     names of the first and the last operation of a circle.
     """
 
-    takes = "acquire"
-    gives = "release"
+    acquire_f = "acquire"
+    release_f = "release"
 
-    def __init__(self, keys: Sequence[Any], inside: Sequence[str], rng: Random) -> None:
-        self._keys, self._inside, self._rng = keys, inside, rng
+    def __init__(self, keys: Sequence[Any], critical_ops: Sequence[str], rng: Random) -> None:
+        self._keys, self._critical_ops, self._rng = keys, critical_ops, rng
         self._values = count(1)
-        self._left: dict[Any, list[str]] = {}  # by process, in its critical section: what to do
-        self._key: dict[Any, Any] = {}  # by process: the lock it holds or asks for
+        # by process, in its critical section: what to do
+        self._remaining_ops: dict[Any, list[str]] = {}
+        self._key_by_process: dict[Any, Any] = {}  # by process: the lock it holds or asks for
 
     def __call__(self, ctx: gen.Context) -> Op | None:
         """The next operation, of any process that is free: so idle ones soon queue up."""
-        free = [ctx.processes[bit] for bit in bits_of(ctx.free & ~NEMESIS_BIT)]
-        process = free[ctx.spread(len(free))]
-        if (op := self.goes_on(process)) is not None:
+        free = [ctx.processes[bit] for bit in bit_indices(ctx.free & ~NEMESIS_BIT)]
+        process = free[ctx.pick_index(len(free))]
+        if (op := self.next_op_for(process)) is not None:
             return op
-        return self.begins(process, self._keys[int(self._rng.random() * len(self._keys))])
+        return self.start_acquire(process, self._keys[int(self._rng.random() * len(self._keys))])
 
-    def begins(self, process: Any, key: Any) -> Op:
+    def start_acquire(self, process: Any, key: Any) -> Op:
         """The op that acquires this lock for a process."""
-        self._key[process] = key
-        self._left[process] = [self.takes]  # until it is heard of
-        return invoke(self.takes, process=process, key=key)
+        self._key_by_process[process] = key
+        self._remaining_ops[process] = [self.acquire_f]  # until it is heard of
+        return invoke(self.acquire_f, process=process, key=key)
 
-    def goes_on(self, process: Any) -> Op | None:
+    def next_op_for(self, process: Any) -> Op | None:
         """The next operation of a process in its critical section; None for any other."""
-        if not self._left.get(process):
+        if not self._remaining_ops.get(process):
             return None
-        f = self._left[process][0]
+        f = self._remaining_ops[process][0]
         value = next(self._values) if f == "write" else None
-        return invoke(f, value, process=process, key=self._key[process])
+        return invoke(f, value, process=process, key=self._key_by_process[process])
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """Go on with the next of its circle, or begin anew."""
         process = event.process
         if event.type == INVOKE or not isinstance(process, int):
             return
         if event.type == INFO:
-            self._left.pop(process, None)
-        elif event.f == self.takes:
-            self._left[process] = [*self._inside, self.gives] if event.type == OK else []
-        elif self._left.get(process):
-            self._left[process] = self._left[process][1:]
+            self._remaining_ops.pop(process, None)
+        elif event.f == self.acquire_f:
+            self._remaining_ops[process] = (
+                [*self._critical_ops, self.release_f] if event.type == OK else []
+            )
+        elif self._remaining_ops.get(process):
+            self._remaining_ops[process] = self._remaining_ops[process][1:]
 
-    def ends(self, process: Any) -> None:
+    def abandon_cycle(self, process: Any) -> None:
         """A process has nothing left to do in its circle, and begins anew."""
-        self._left.pop(process, None)
+        self._remaining_ops.pop(process, None)
 
-    def releases(self, ctx: gen.Context) -> Op | None:
+    def next_final_release(self, ctx: gen.Context) -> Op | None:
         """For the end of a run: a release for each process that may still hold a lock, then None.
         What ended after the time was up has not been heard of, so some hold nothing."""
-        for bit in bits_of(ctx.free & ~NEMESIS_BIT):
+        for bit in bit_indices(ctx.free & ~NEMESIS_BIT):
             process = ctx.processes[bit]
-            if self._left.pop(process, None):
-                return invoke(self.gives, process=process, key=self._key[process])
+            if self._remaining_ops.pop(process, None):
+                return invoke(self.release_f, process=process, key=self._key_by_process[process])
         return None
 
 
-class Once:
+class FinalLockOpGenerator:
     """For the end of a run: one thread acquires, uses and releases each lock once more, in at most
     TRIES tries."""
 
-    def __init__(self, turns: Turns, keys: Sequence[Any]) -> None:
-        self._turns = turns
-        self._todo = [key for key in keys for _ in range(LAST_TRIES)]
+    def __init__(self, lock_ops: LockOpGenerator, keys: Sequence[Any]) -> None:
+        self._lock_ops = lock_ops
+        self._pending_keys = [key for key in keys for _ in range(FINAL_ACQUIRE_ATTEMPTS)]
 
     def __call__(self, ctx: gen.Context) -> Op | None:
         """The thread's next operation."""
-        process = next(ctx.processes[bit] for bit in bits_of(ctx.free))
-        if (op := self._turns.goes_on(process)) is not None:
+        process = next(ctx.processes[bit] for bit in bit_indices(ctx.free))
+        if (op := self._lock_ops.next_op_for(process)) is not None:
             return op
-        if not self._todo:
+        if not self._pending_keys:
             return None
-        return self._turns.begins(process, self._todo.pop(0))
+        return self._lock_ops.start_acquire(process, self._pending_keys.pop(0))
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """A lock that was acquired need not be tried again."""
-        self._turns.heard(event)
-        if event.f == self._turns.takes and event.type == OK:
-            self._todo = [key for key in self._todo if key != event.key]
+        self._lock_ops.on_event(event)
+        if event.f == self._lock_ops.acquire_f and event.type == OK:
+            self._pending_keys = [key for key in self._pending_keys if key != event.key]
 
 
-def final(turns: Turns, keys: Sequence[Any]) -> gen.Generator:
+def final_lock_generator(lock_ops: LockOpGenerator, keys: Sequence[Any]) -> gen.Generator:
     """What clients do after all is healed: locks are given back, then each is used once more."""
-    once = Once(turns, keys)
+    final_ops = FinalLockOpGenerator(lock_ops, keys)
     return gen.phases(
-        gen.lift(turns.releases), gen.on_threads([0], Listening(once, gen.lift(once)))
+        gen.to_generator(lock_ops.next_final_release),
+        gen.on_threads([0], FeedbackGenerator(final_ops, gen.to_generator(final_ops))),
     )

@@ -18,72 +18,79 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from weaklink.checker.zookeeper_recipes.leader import Leader
-from weaklink.checker.zookeeper_recipes.lock import LEADER, Progress
+from weaklink.checker.zookeeper_recipes.leader_election import LeaderElectionChecker
+from weaklink.checker.zookeeper_recipes.lock import LEADER_VOCABULARY, LockProgressChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import serialize_duration
 from weaklink.harness.base.options import Count
-from weaklink.harness.client.composite_ops import Running
+from weaklink.harness.client.composite_ops import RecipeCoroutine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, Op, fail
-from weaklink.workloads.register import Listening
+from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
-    Clients,
-    Rules,
-    Turns,
-    final,
-    mishaps,
+    LockHolderSettings,
+    LockOpGenerator,
+    RecipeClientWrapper,
+    final_lock_generator,
+    holder_settings_kwargs,
 )
-from weaklink.workloads.zookeeper_recipes.lock import NEEDS, ScalableLock
+from weaklink.workloads.zookeeper_recipes.lock import REQUIRED_OPERATIONS, ScalableLock
 from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
-STOPPED = "it does not lead: the session of its znode has ended"
+NOT_LEADER_MESSAGE = "it does not lead: the session of its znode has ended"
 
 
-class Candidate(ScalableLock):
+class ElectionCandidate(ScalableLock):
     """A client that stands for leader, writes as leader, and resigns."""
 
-    def queue(self, key: Any) -> str:
+    def parent_path(self, key: Any) -> str:
         """The parent of the candidates."""
         return f"/election-{key}"
 
     @property
-    def stops(self) -> bool:
+    def must_stop(self) -> bool:
         """A leader stops as soon as it hears that its session has ended."""
-        return self.lost
+        return self.session_lost
 
-    def run(self, op: Op, now: int) -> Running:
+    def run(self, op: Op, now: int) -> RecipeCoroutine:
         """Carry out one operation."""
         if op.f == "lead":
-            done = yield from self.acquire(op)
-            return fail(op, ["busy", "others led all the time"]) if done.code == "busy" else done
+            completion = yield from self.acquire(op)
+            return (
+                fail(op, ["busy", "others led all the time"])
+                if completion.code == "busy"
+                else completion
+            )
         if self.token is None:
-            return fail(op, ["not-asked", STOPPED])
+            return fail(op, ["not-asked", NOT_LEADER_MESSAGE])
         if op.f == "write":
-            done = yield from self.write(op)
-            return self._stopped(op) if done.type == FAIL and self.stops else done
-        done = yield from self.release(op)
+            completion = yield from self.write(op)
+            return self._step_down(op) if completion.type == FAIL and self.must_stop else completion
+        completion = yield from self.release(op)
         self.token = None
-        return self._stopped(op) if done.type == FAIL else done
+        return self._step_down(op) if completion.type == FAIL else completion
 
-    def _stopped(self, op: Op) -> Op:
+    def _step_down(self, op: Op) -> Op:
         self.token = None
-        return fail(op, ["unavailable", STOPPED])
+        return fail(op, ["unavailable", NOT_LEADER_MESSAGE])
 
 
-class Terms(Turns):
+class ElectionOpGenerator(LockOpGenerator):
     """Candidates lead, write and resign; one that has stopped stands again."""
 
-    takes = "lead"
-    gives = "resign"
+    acquire_f = "lead"
+    release_f = "resign"
 
-    def heard(self, event: Op) -> None:
+    def on_event(self, event: Op) -> None:
         """A leader that has stopped has nothing to resign from."""
-        super().heard(event)
-        has_stopped = event.error in (["unavailable", STOPPED], ["not-asked", STOPPED])
+        super().on_event(event)
+        has_stopped = event.error in (
+            ["unavailable", NOT_LEADER_MESSAGE],
+            ["not-asked", NOT_LEADER_MESSAGE],
+        )
         if event.type == FAIL and event.f == "write" and has_stopped:
-            self.ends(event.process)
+            self.abandon_cycle(event.process)
 
 
 class ElectionOptions(HolderOptions):
@@ -102,17 +109,19 @@ def election(options: ElectionOptions, *, nodes: Sequence[NodeId], rng: Random) 
     """Build a workload of candidates that lead, write and resign."""
     keys = numbered_keys(options.keys)
     session = serialize_duration(options.session)
-    terms = Terms(keys, ["write"] * options.writes, rng)
+    election_ops = ElectionOpGenerator(keys, ["write"] * options.writes, rng)
     return Workload(
         name="election",
-        needs=NEEDS,
-        generator=Listening(terms, gen.lift(terms)),
-        final=final(terms, keys),
+        required_operations=REQUIRED_OPERATIONS,
+        generator=FeedbackGenerator(election_ops, gen.to_generator(election_ops)),
+        final_generator=final_lock_generator(election_ops, keys),
         checkers={
-            "leader": Leader(),
-            "progress": Progress(session=session, speech=LEADER),
+            "leader": LeaderElectionChecker(),
+            "progress": LockProgressChecker(session_timeout=session, vocab=LEADER_VOCABULARY),
         },
         system_options=options.system_options(),
-        wrap=Clients(Candidate, Rules(**mishaps(options))),
-        asks=frozenset({"lead", "write", "resign"}),
+        wrap_client=RecipeClientWrapper(
+            ElectionCandidate, LockHolderSettings(**holder_settings_kwargs(options))
+        ),
+        workload_operations=frozenset({"lead", "write", "resign"}),
     )

@@ -15,99 +15,110 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.transactions import STRICTEST, Transactions
+from weaklink.checker.transactions import DEFAULT_LEVEL, TransactionChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import Count, Duration, Probability
-from weaklink.harness.client.composite_ops import Do, Recipe, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.client.composite_ops import RecipeClient, RecipeCoroutine, RecipeSleep, SubOp
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op, fail
-from weaklink.workloads.transactions import MAX_TXN_LENGTH, IsolationLevels, Transacting
+from weaklink.workloads.transactions import MAX_TXN_LENGTH, IsolationLevels, TxnOpGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
-    AGAIN,
-    FASTER,
-    Clients,
-    Step,
-    done,
-    ended,
+    CONFLICT_CODES,
+    RETRY_DELAY,
+    RecipeClientWrapper,
+    RecipeSubroutine,
+    complete_ok,
+    propagate_failure,
 )
 from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
-NEEDS = frozenset({"create", "getData", "setData", "multi"})
+REQUIRED_OPERATIONS = frozenset({"create", "getData", "setData", "multi"})
 
 
-class Rules(Struct, frozen=True):
-    """`patience` is how long a transaction is tried again, in ns."""
+class ListAppendSettings(Struct, frozen=True):
+    """`retry_timeout` is how long a transaction is tried again, in ns."""
 
-    patience: Nanos
+    retry_timeout: Nanos
 
 
-class Lists(Recipe):
+class ListAppendClient(RecipeClient):
     """A client of lists."""
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random, rules: Rules) -> None:
-        super().__init__(inner, rules.patience + 60 * SECOND)
-        self.rules = rules
+    def __init__(
+        self,
+        inner: ClientStateMachine,
+        client_id: NodeId,
+        rng: Random,
+        settings: ListAppendSettings,
+    ) -> None:
+        super().__init__(inner, settings.retry_timeout + 60 * SECOND)
+        self.settings = settings
 
-    def run(self, op: Op, now: Nanos) -> Running:
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
         """One transaction; fails as busy when its patience is at an end."""
-        until = now + self.rules.patience
+        deadline = now + self.settings.retry_timeout
         while True:
             reads: dict[Any, Op] = {}
             for key in dict.fromkeys(key for _, key, _ in op.value):
-                reads[key] = yield from self.look(list_path(key))
-            refused = [
-                answer
-                for answer in reads.values()
-                if answer.type != OK and answer.code != "no-node"
+                reads[key] = yield from self.read_versioned(list_path(key))
+            failed_reads = [
+                response
+                for response in reads.values()
+                if response.type != OK and response.code != "no-node"
             ]
-            if not refused:
-                results, lists = carry_out(op.value, reads)
-                wrote: Op = yield from self.commit(self.steps(reads, lists))
-                if wrote.type == OK:
-                    return done(op, results, wrote)
-                if wrote.type == INFO or wrote.code not in FASTER:
-                    return ended(op, wrote)
-            if self.now >= until:
-                return fail(op, refused[0].error if refused else ["busy", "others were faster"])
-            yield Sleep(AGAIN if refused else 0)
+            if not failed_reads:
+                results, lists = apply_micro_ops(op.value, reads)
+                commit_result: Op = yield from self.commit(self.build_multi_ops(reads, lists))
+                if commit_result.type == OK:
+                    return complete_ok(op, results, commit_result)
+                if commit_result.type == INFO or commit_result.code not in CONFLICT_CODES:
+                    return propagate_failure(op, commit_result)
+            if self.now >= deadline:
+                return fail(
+                    op, failed_reads[0].error if failed_reads else ["busy", "others were faster"]
+                )
+            yield RecipeSleep(RETRY_DELAY if failed_reads else 0)
 
-    def look(self, path: str) -> Step:
+    def read_versioned(self, path: str) -> RecipeSubroutine:
         """Read a list, with its version."""
-        answer: Op = yield Do("getData", path)
-        return answer
+        response: Op = yield SubOp("getData", path)
+        return response
 
-    def steps(self, reads: Mapping[Any, Op], lists: Mapping[Any, Sequence[Any]]) -> list[Any]:
+    def build_multi_ops(
+        self, reads: Mapping[Any, Op], lists: Mapping[Any, Sequence[Any]]
+    ) -> list[Any]:
         """The parts of the multi: writes for the `lists` that are new, checks for the others."""
-        steps: list[Any] = []
-        for key, answer in reads.items():
+        multi_ops: list[Any] = []
+        for key, response in reads.items():
             path = list_path(key)
-            if answer.type != OK:
-                steps.append(["create", path, list(lists.get(key, ()))])
+            if response.type != OK:
+                multi_ops.append(["create", path, list(lists.get(key, ()))])
             elif key in lists:
-                steps.append(["setData", path, list(lists[key]), answer.value[1]["version"]])
+                multi_ops.append(["setData", path, list(lists[key]), response.value[1]["version"]])
             else:
-                steps.append(["check", path, answer.value[1]["version"]])
-        return steps
+                multi_ops.append(["check", path, response.value[1]["version"]])
+        return multi_ops
 
-    def commit(self, steps: list[Any]) -> Step:
+    def commit(self, multi_ops: list[Any]) -> RecipeSubroutine:
         """Carry out all steps, or none."""
-        wrote: Op = yield Do("multi", steps)
-        return wrote
+        commit_result: Op = yield SubOp("multi", multi_ops)
+        return commit_result
 
 
-def carry_out(
-    parts: Sequence[Any], reads: Mapping[Any, Op]
+def apply_micro_ops(
+    micro_ops: Sequence[Any], reads: Mapping[Any, Op]
 ) -> tuple[list[Any], dict[Any, list[Any]]]:
     """The answer to a transaction, given the `reads` of its keys' lists, and the lists that it has
     changed."""
     lists = {
-        key: list(answer.value[0]) if answer.type == OK else [] for key, answer in reads.items()
+        key: list(response.value[0]) if response.type == OK else []
+        for key, response in reads.items()
     }
     results, changed = [], {}
-    for f, key, value in parts:
+    for f, key, value in micro_ops:
         if f == "append":
             lists[key] = [*lists[key], value]
             changed[key] = lists[key]
@@ -133,19 +144,21 @@ class ListAppendOptions(RecipeOptions):
     keys: Count = 8
     read_ratio: Probability = 0.5
     retry_timeout: Duration = 5 * SECOND
-    level: IsolationLevels = STRICTEST
+    level: IsolationLevels = DEFAULT_LEVEL
 
 
 def list_append(options: ListAppendOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload of transactions that read and append."""
-    client = Transacting(options.keys, options.read_ratio, MAX_TXN_LENGTH, rng)
+    txn_generator = TxnOpGenerator(options.keys, options.read_ratio, MAX_TXN_LENGTH, rng)
     return Workload(
         name="list-append",
-        needs=NEEDS,
-        generator=gen.lift(client),
-        final=client.finals(),
-        checkers={"transactions": Transactions(options.level)},
+        required_operations=REQUIRED_OPERATIONS,
+        generator=gen.to_generator(txn_generator),
+        final_generator=txn_generator.make_final_reads(),
+        checkers={"transactions": TransactionChecker(options.level)},
         system_options=options.system_options(),
-        wrap=Clients(Lists, Rules(options.retry_timeout)),
-        asks=frozenset({"txn"}),
+        wrap_client=RecipeClientWrapper(
+            ListAppendClient, ListAppendSettings(options.retry_timeout)
+        ),
+        workload_operations=frozenset({"txn"}),
     )

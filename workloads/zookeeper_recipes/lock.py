@@ -24,259 +24,285 @@ from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
-from weaklink.checker.zookeeper_recipes.herd import Herd, Messages
-from weaklink.checker.zookeeper_recipes.lock import Atomicity, Lock, Progress
+from weaklink.checker.zookeeper_recipes.herd_effect import (
+    HerdEffectChecker,
+    LockMessageCountChecker,
+)
+from weaklink.checker.zookeeper_recipes.lock import (
+    LockAtomicityChecker,
+    LockProgressChecker,
+    LockRecipeChecker,
+)
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, serialize_duration
 from weaklink.harness.base.options import Count, Duration, OptionCode, OptionError, Period
-from weaklink.harness.client.composite_ops import Await, Do, Running, Sleep
-from weaklink.harness.contracts.state_machine import ClientCore
+from weaklink.harness.client.composite_ops import AwaitEvent, RecipeCoroutine, RecipeSleep, SubOp
+from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.contracts.workload import Workload, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, INFO, OK, WATCH, Op, fail, info, invoke
-from weaklink.workloads.register import Listening
+from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.critical_section import (
-    AGAIN,
-    ANY,
-    NAMES,
-    TRIES,
-    Clients,
-    Critical,
-    Rules,
-    Step,
-    Turns,
-    create_once,
-    done,
-    ended,
-    final,
-    is_end,
-    mishaps,
+    ANY_VERSION,
+    MAX_STEP_ATTEMPTS,
+    PART_NAMES,
+    RETRY_DELAY,
+    LockHolderClient,
+    LockHolderSettings,
+    LockOpGenerator,
+    RecipeClientWrapper,
+    RecipeSubroutine,
+    complete_ok,
+    create_if_missing,
+    final_lock_generator,
+    holder_settings_kwargs,
+    is_session_end,
+    propagate_failure,
 )
 from weaklink.workloads.zookeeper_recipes.options import HolderOptions, RecipeOptions
 
 
-class Waiting(Critical):
+class WatchingLockClient(LockHolderClient):
     """What both locks do while another client holds them."""
 
-    def wait(self, path: str, until: int) -> Step:
+    def wait_for_deletion(self, path: str, deadline: int) -> RecipeSubroutine:
         """Until a znode is gone, or was gone already, or it could not be asked, or the session that
         the watch is of has ended; None at the end of patience."""
-        seen: Op = yield from self.look(path)
-        if seen.type != OK or seen.value is None:
-            return seen
-        line: Op = yield Await(_deletion_of(path), max(0, until - self.now))
-        if line is not None and is_end(line):
-            self.mailbox.append(line)  # whoever asks later whether it is lost must see it
-        return line
+        response: Op = yield from self.watch_exists(path)
+        if response.type != OK or response.value is None:
+            return response
+        event: Op = yield AwaitEvent(_match_deletion(path), max(0, deadline - self.now))
+        if event is not None and is_session_end(event):
+            self.mailbox.append(event)  # whoever asks later whether it is lost must see it
+        return event
 
-    def look(self, path: str) -> Step:
+    def watch_exists(self, path: str) -> RecipeSubroutine:
         """Ask whether a znode exists, and watch it in the same request."""
-        seen: Op = yield Do("exists", [path, True])
-        return seen
+        response: Op = yield SubOp("exists", [path, True])
+        return response
 
 
-class SimpleLock(Waiting):
+class SimpleLock(WatchingLockClient):
     """Create, or wait until it is deleted and try again."""
 
-    def acquire(self, op: Op) -> Running:
+    def acquire(self, op: Op) -> RecipeCoroutine:
         """Create the lock's znode. Fails as busy at the end of its patience, leaving nothing."""
-        self.begin()
-        path, until = simple_path(op.key), self.now + self.rules.patience
-        while self.now < until:
-            self.forget()
-            created: Op = yield Do("create", [path, self.me, "e"])
+        self.reset_session()
+        path, deadline = simple_lock_path(op.key), self.now + self.settings.retry_timeout
+        while self.now < deadline:
+            self.discard_watch_events()
+            created: Op = yield SubOp("create", [path, self.client_id, "e"])
             if created.type == OK:
                 self.session = created.session
-                return self.got(op, created.value[1]["czxid"], created)
+                return self.complete_acquire(op, created.value[1]["czxid"], created)
             if created.type != INFO and created.code != "node-exists":
-                return ended(op, created)
-            if (yield from self.wait(path, until)) is None:
+                return propagate_failure(op, created)
+            if (yield from self.wait_for_deletion(path, deadline)) is None:
                 break
         return fail(op, ["busy", "another held the lock all the time"])
 
-    def release(self, op: Op) -> Running:
+    def release(self, op: Op) -> RecipeCoroutine:
         """Delete it, unless the session has ended: then it may be another's."""
-        for _ in range(TRIES):
-            if self.lost:
+        for _ in range(MAX_STEP_ATTEMPTS):
+            if self.session_lost:
                 return fail(op, ["unavailable", "the session had ended, and the lock with it"])
-            gone: Op = yield Do("delete", [simple_path(op.key), ANY])
-            if gone.type != FAIL or gone.code == "no-node":
-                return _released(op, gone, self.requests)
-            yield Sleep(AGAIN)  # it was not done, so the lock is still its own
-        return info(op, gone.error)
+            deleted: Op = yield SubOp("delete", [simple_lock_path(op.key), ANY_VERSION])
+            if deleted.type != FAIL or deleted.code == "no-node":
+                return _complete_release(op, deleted, self.request_count)
+            yield RecipeSleep(RETRY_DELAY)  # it was not done, so the lock is still its own
+        return info(op, deleted.error)
 
 
-class ScalableLock(Waiting):
+class ScalableLock(WatchingLockClient):
     """Queues up, and watches the znode just before its own."""
 
-    def __init__(self, inner: ClientCore, me: NodeId, rng: Random, rules: Rules) -> None:
-        super().__init__(inner, me, rng, rules)
+    def __init__(
+        self,
+        inner: ClientStateMachine,
+        client_id: NodeId,
+        rng: Random,
+        settings: LockHolderSettings,
+    ) -> None:
+        super().__init__(inner, client_id, rng, settings)
         self.own_path = ""  # the path of its own znode
         self.attempt = 0  # counts the znodes that it asked for
 
-    def queue(self, key: Any) -> str:
+    def parent_path(self, key: Any) -> str:
         """The parent of the queue."""
-        return queue_path(key)
+        return lock_queue_path(key)
 
-    def order(self, names: list[str]) -> list[str]:
+    def sort_by_sequence(self, names: list[str]) -> list[str]:
         """The names in the order of the queue."""
-        return sorted(names, key=_number)
+        return sorted(names, key=_sequence_suffix)
 
-    def acquire(self, op: Op) -> Running:
+    def acquire(self, op: Op) -> RecipeCoroutine:
         """Queue up until it is the first. Fails as busy at the end of its patience, and deletes its
         own znode."""
-        self.begin()
-        until = self.now + self.rules.patience
-        created = yield from self.enter(op.key, until)
+        self.reset_session()
+        deadline = self.now + self.settings.retry_timeout
+        created = yield from self.enqueue(op.key, deadline)
         if created.type != OK:
-            return ended(op, created)
+            return propagate_failure(op, created)
         (self.own_path, stat), self.session = created.value, created.session
-        while self.now < until:
-            self.forget()
-            children: Op = yield Do("getChildren", self.queue(op.key))
+        while self.now < deadline:
+            self.discard_watch_events()
+            children: Op = yield SubOp("getChildren", self.parent_path(op.key))
             if children.type == OK:
-                yield from self.remove(op.key, self.orphans(children.value[0]), children)
-                order = self.order(children.value[0])
-                if name_of(self.own_path) not in order:
+                yield from self.delete_znodes(
+                    op.key, self.find_orphans(children.value[0]), children
+                )
+                order = self.sort_by_sequence(children.value[0])
+                if znode_name(self.own_path) not in order:
                     return fail(op, ["unavailable", "its znode is gone, with its session"])
-                if name_of(self.own_path) == order[0]:
-                    return self.got(op, stat["czxid"], children)
-                before = self.before(order, order.index(name_of(self.own_path)))
-                yield from self.wait(f"{self.queue(op.key)}/{before}", until)
+                if znode_name(self.own_path) == order[0]:
+                    return self.complete_acquire(op, stat["czxid"], children)
+                predecessor = self.predecessor(order, order.index(znode_name(self.own_path)))
+                yield from self.wait_for_deletion(
+                    f"{self.parent_path(op.key)}/{predecessor}", deadline
+                )
             else:
-                yield Sleep(AGAIN)
-            if self.lost:
+                yield RecipeSleep(RETRY_DELAY)
+            if self.session_lost:
                 return fail(op, ["unavailable", "the session ended while it waited"])
-        return (yield from self.leave(op))
+        return (yield from self.abandon_wait(op))
 
-    def prepare(self, op: Op) -> Running:
+    def prepare(self, op: Op) -> RecipeCoroutine:
         """Create the parent of the queue."""
-        return (yield from create_once(op, self.queue(op.key)))
+        return (yield from create_if_missing(op, self.parent_path(op.key)))
 
-    def enter(self, key: Any, until: int) -> Step:
+    def enqueue(self, key: Any, deadline: int) -> RecipeSubroutine:
         """A new znode at the end of the queue; the queue is made where there is none."""
-        prefix = self.prefix(key)
-        created: Op = yield Do("create", [prefix, None, "es"])
-        while created.type != OK and self.now < until:
+        prefix = self.next_prefix(key)
+        created: Op = yield SubOp("create", [prefix, None, "es"])
+        while created.type != OK and self.now < deadline:
             if created.code == "no-node":
-                yield Do("create", [self.queue(key), None])
+                yield SubOp("create", [self.parent_path(key), None])
             elif created.type == INFO:
-                yield from self.find_again(key, prefix)
+                yield from self.remove_indeterminate_create(key, prefix)
             else:
-                yield Sleep(AGAIN)
-            prefix = self.prefix(key)
-            created = yield Do("create", [prefix, None, "es"])
+                yield RecipeSleep(RETRY_DELAY)
+            prefix = self.next_prefix(key)
+            created = yield SubOp("create", [prefix, None, "es"])
         return created
 
-    def prefix(self, key: Any) -> str:
+    def next_prefix(self, key: Any) -> str:
         """The path of a new znode up to its number, which no other znode has, not even an earlier
         one of this client."""
         self.attempt += 1
-        return f"{self.queue(key)}/{self.me}.{self.attempt}-"
+        return f"{self.parent_path(key)}/{self.client_id}.{self.attempt}-"
 
-    def find_again(self, key: Any, prefix: str) -> Step:
+    def remove_indeterminate_create(self, key: Any, prefix: str) -> RecipeSubroutine:
         """Remove the znode of a create that nobody answered, if it was made: its session is given
         up, so nobody would hold it, and all behind it would wait for that session to run out. The
         server asked now may be behind the one that was asked then, so a sync comes first."""
-        for _ in range(TRIES):
-            answer: Op = yield Do("sync", self.queue(key))
-            if answer.type == OK:
-                answer = yield Do("getChildren", self.queue(key))
-            if answer.type == OK:
+        for _ in range(MAX_STEP_ATTEMPTS):
+            response: Op = yield SubOp("sync", self.parent_path(key))
+            if response.type == OK:
+                response = yield SubOp("getChildren", self.parent_path(key))
+            if response.type == OK:
                 break
-            yield Sleep(AGAIN)
-        if answer.type != OK:
-            return answer
+            yield RecipeSleep(RETRY_DELAY)
+        if response.type != OK:
+            return response
         return (
-            yield from self.remove(
-                key, [n for n in answer.value[0] if n.startswith(name_of(prefix))], answer
+            yield from self.delete_znodes(
+                key, [n for n in response.value[0] if n.startswith(znode_name(prefix))], response
             )
         )
 
-    def orphans(self, names: list[str]) -> list[str]:
+    def find_orphans(self, names: list[str]) -> list[str]:
         """The client's own znodes of earlier tries: a create may be done long after it was sent."""
-        return [name for name in names if self.is_own(name) and name != name_of(self.own_path)]
+        return [
+            name for name in names if self.is_own_znode(name) and name != znode_name(self.own_path)
+        ]
 
-    def is_own(self, name: str) -> bool:
+    def is_own_znode(self, name: str) -> bool:
         """Whether it has made the znode of this name."""
-        return name.startswith(f"{self.me}.")
+        return name.startswith(f"{self.client_id}.")
 
-    def remove(self, key: Any, names: list[str], last: Op) -> Step:
+    def delete_znodes(self, key: Any, names: list[str], last_result: Op) -> RecipeSubroutine:
         """Delete the client's own znodes."""
         for name in names:
-            last = yield Do("delete", [f"{self.queue(key)}/{name}", ANY])
-        return last
+            last_result = yield SubOp("delete", [f"{self.parent_path(key)}/{name}", ANY_VERSION])
+        return last_result
 
-    def before(self, order: list[str], place: int) -> str:
+    def predecessor(self, order: list[str], index: int) -> str:
         """The znode to watch: the one just before."""
-        return order[place - 1]
+        return order[index - 1]
 
-    def leave(self, op: Op) -> Running:
+    def abandon_wait(self, op: Op) -> RecipeCoroutine:
         """Give up waiting: its znode must go, or all behind it would wait for nobody, for as long
         as its session lives. So a delete that was not even sent is asked again."""
-        for _ in range(TRIES):
-            gone: Op = yield Do("delete", [self.own_path, ANY])
-            if gone.type == INFO:
-                return info(op, gone.error)
-            if gone.type == OK or gone.code == "no-node" or self.lost:
+        for _ in range(MAX_STEP_ATTEMPTS):
+            deleted: Op = yield SubOp("delete", [self.own_path, ANY_VERSION])
+            if deleted.type == INFO:
+                return info(op, deleted.error)
+            if deleted.type == OK or deleted.code == "no-node" or self.session_lost:
                 return fail(op, ["busy", "others held the lock all the time"])
-            yield Sleep(AGAIN)
-        return info(op, gone.error)  # a client that ends lets go of its session too
+            yield RecipeSleep(RETRY_DELAY)
+        return info(op, deleted.error)  # a client that ends lets go of its session too
 
-    def release(self, op: Op) -> Running:
+    def release(self, op: Op) -> RecipeCoroutine:
         """Delete the client's own znode. Nobody else has its name, so the delete may be sent
         again."""
-        unsure = False
-        for _ in range(TRIES):
-            gone: Op = yield Do("delete", [self.own_path, ANY])
-            if gone.type == OK or (gone.code == "no-node" and not unsure):
-                return _released(op, gone, self.requests)
-            if gone.code == "no-node":  # by a delete without an answer, or with the old session
-                return done(op, {"requests": self.requests}, Op(-1, -1, -1, OK, "delete"))
-            unsure = unsure or gone.type == INFO
-            yield Sleep(AGAIN)
-        return info(op, gone.error)
+        maybe_deleted = False
+        for _ in range(MAX_STEP_ATTEMPTS):
+            deleted: Op = yield SubOp("delete", [self.own_path, ANY_VERSION])
+            if deleted.type == OK or (deleted.code == "no-node" and not maybe_deleted):
+                return _complete_release(op, deleted, self.request_count)
+            if deleted.code == "no-node":  # by a delete without an answer, or with the old session
+                return complete_ok(
+                    op, {"requests": self.request_count}, Op(-1, -1, -1, OK, "delete")
+                )
+            maybe_deleted = maybe_deleted or deleted.type == INFO
+            yield RecipeSleep(RETRY_DELAY)
+        return info(op, deleted.error)
 
 
-def simple_path(key: Any) -> str:
+def simple_lock_path(key: Any) -> str:
     """The znode of a simple lock."""
     return f"/lock-{key}"
 
 
-def queue_path(key: Any) -> str:
+def lock_queue_path(key: Any) -> str:
     """The parent of a scalable lock's znodes."""
     return f"/locks-{key}"
 
 
-def name_of(path: str) -> str:
+def znode_name(path: str) -> str:
     """The last part of a path."""
     return path.rpartition("/")[2]
 
 
-def _number(name: str) -> str:
+def _sequence_suffix(name: str) -> str:
     """The part of a sequential znode's name that says its place."""
     return name[-10:]
 
 
-def _deletion_of(path: str) -> Callable[[Op], bool]:
+def _match_deletion(path: str) -> Callable[[Op], bool]:
     """The watch event that a znode was deleted; or the end of the session, which ends all
     watches. A client that was away while the znode was deleted and made again is told that it has
     changed: that event uses up its watch, too."""
     events = (["deleted", path], ["changed", path])
-    return lambda line: is_end(line) or (line.f == WATCH and line.value in events)
+    return lambda event: is_session_end(event) or (event.f == WATCH and event.value in events)
 
 
-def _released(op: Op, gone: Op, requests: int) -> Op:
-    if gone.type == OK:
-        return done(op, {"requests": requests}, gone)
-    if gone.type == INFO:
-        return ended(op, gone)
+def _complete_release(op: Op, deleted: Op, requests: int) -> Op:
+    if deleted.type == OK:
+        return complete_ok(op, {"requests": requests}, deleted)
+    if deleted.type == INFO:
+        return propagate_failure(op, deleted)
     return fail(op, ["unavailable", "the lock was gone, with its session"])
 
 
-KINDS: Mapping[str, type[Critical]] = {"simple": SimpleLock, "scalable": ScalableLock}
-NEEDS = frozenset({"create", "delete", "exists", "getData", "getChildren", "setData", "sync"})
-MOST_WOKEN = 1.5  # times, for each acquire of a scalable lock
+LOCK_CLIENTS: Mapping[str, type[LockHolderClient]] = {
+    "simple": SimpleLock,
+    "scalable": ScalableLock,
+}
+REQUIRED_OPERATIONS = frozenset(
+    {"create", "delete", "exists", "getData", "getChildren", "setData", "sync"}
+)
+MAX_WAKEUPS_PER_ACQUIRE = 1.5  # times, for each acquire of a scalable lock
 LockKind = Literal["simple", "scalable"]
 
 
@@ -295,7 +321,7 @@ class LockRecipeOptions(HolderOptions):
     kind: LockKind = "scalable"
     keys: Count = 2
     fencing: bool = True
-    parts: Annotated[int, Meta(ge=1, le=len(NAMES))] = 1
+    parts: Annotated[int, Meta(ge=1, le=len(PART_NAMES))] = 1
     repair: bool = False
     writes: Annotated[int, Meta(ge=1, le=100)] = 2
 
@@ -308,38 +334,41 @@ def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) ->
     """Build a workload of clients that acquire, write and release."""
     kind, keys = options.kind, numbered_keys(options.keys)
     session = serialize_duration(options.session)
-    rules = Rules(guard=options.fencing, parts=options.parts, **mishaps(options))
-    turns = Turns(keys, _critical_section(options), rng)
+    settings = LockHolderSettings(
+        fencing=options.fencing, parts=options.parts, **holder_settings_kwargs(options)
+    )
+    lock_ops = LockOpGenerator(keys, _critical_section_ops(options), rng)
     checkers: dict[str, Any] = {
-        "lock": Lock(guarded=rules.guard),
-        "herd": Herd(MOST_WOKEN if kind == "scalable" else None),
-        "progress": Progress(session=session, orphans=kind == "simple"),
+        "lock": LockRecipeChecker(fenced=settings.fencing),
+        "herd": HerdEffectChecker(MAX_WAKEUPS_PER_ACQUIRE if kind == "scalable" else None),
+        "progress": LockProgressChecker(session_timeout=session, allow_orphans=kind == "simple"),
     }
-    if rules.parts > 1:
-        checkers["atomicity"] = Atomicity()
+    if settings.parts > 1:
+        checkers["atomicity"] = LockAtomicityChecker()
     return Workload(
         name="lock",
-        needs=NEEDS,
-        generator=Listening(turns, gen.lift(turns)),
-        final=final(turns, keys),
+        required_operations=REQUIRED_OPERATIONS,
+        generator=FeedbackGenerator(lock_ops, gen.to_generator(lock_ops)),
+        final_generator=final_lock_generator(lock_ops, keys),
         checkers=checkers,
         system_options=options.system_options(),
-        wrap=Clients(KINDS[kind], rules),
-        asks=frozenset({"acquire", "write", "release"}),
+        wrap_client=RecipeClientWrapper(LOCK_CLIENTS[kind], settings),
+        workload_operations=frozenset({"acquire", "write", "release"}),
     )
 
 
-def _critical_section(options: LockRecipeOptions) -> list[str]:
+def _critical_section_ops(options: LockRecipeOptions) -> list[str]:
     writes = ["write"] * options.writes
     if options.parts == 1:
         return writes
     return [*(["repair"] if options.repair else []), "read", *writes, "read"]
 
 
-KEY = 1
-TURNS = 100  # that an acquire waits for, unless the plan says how long
-MARGIN = 60 * SECOND
-MIN_HOLD = 50 * MS  # that a holder works: with less some do not wait, and the count is not exact
+HERD_KEY = 1
+HERD_TIMEOUT_HOLDS = 100  # that an acquire waits for, unless the plan says how long
+HERD_TIMEOUT_MARGIN = 60 * SECOND
+# that a holder works: with less some do not wait, and the count is not exact
+MIN_HOLD_TIME = 50 * MS
 
 
 class HerdOptions(RecipeOptions):
@@ -359,24 +388,33 @@ class HerdOptions(RecipeOptions):
     retry_timeout: Duration | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
-        if self.hold_time < MIN_HOLD:
-            message = f"expected at least {serialize_duration(MIN_HOLD)}, or the count is not exact"
+        if self.hold_time < MIN_HOLD_TIME:
+            message = (
+                f"expected at least {serialize_duration(MIN_HOLD_TIME)}, or the count is not exact"
+            )
             yield OptionError(("hold_time",), message, OptionCode.OUT_OF_RANGE)
 
 
 def herd(options: HerdOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
     """Build a workload in which every client acquires the lock once."""
-    kind, hold = options.kind, options.hold_time
-    timeout = MARGIN + TURNS * hold if options.retry_timeout is UNSET else options.retry_timeout
-    limit = timeout + hold + MARGIN
-    turn = [invoke(f, key=KEY) for f in ("acquire", "work", "release")]
+    kind, hold_time = options.kind, options.hold_time
+    timeout = (
+        HERD_TIMEOUT_MARGIN + HERD_TIMEOUT_HOLDS * hold_time
+        if options.retry_timeout is UNSET
+        else options.retry_timeout
+    )
+    op_timeout = timeout + hold_time + HERD_TIMEOUT_MARGIN
+    ops = [invoke(f, key=HERD_KEY) for f in ("acquire", "work", "release")]
     return Workload(
         name="herd",
-        needs=NEEDS,
-        generator=gen.then(invoke("prepare", key=KEY), gen.each_thread(turn)),
-        final=None,
-        checkers={"messages": Messages(kind)},
+        required_operations=REQUIRED_OPERATIONS,
+        generator=gen.then(invoke("prepare", key=HERD_KEY), gen.each_thread(ops)),
+        final_generator=None,
+        checkers={"messages": LockMessageCountChecker(kind)},
         system_options=options.system_options(),
-        wrap=Clients(KINDS[kind], Rules(patience=timeout, limit=limit, hold=hold)),
-        asks=frozenset({"acquire", "release"}),
+        wrap_client=RecipeClientWrapper(
+            LOCK_CLIENTS[kind],
+            LockHolderSettings(retry_timeout=timeout, op_timeout=op_timeout, hold_time=hold_time),
+        ),
+        workload_operations=frozenset({"acquire", "release"}),
     )

@@ -21,183 +21,203 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from bench.performance.checking.row import ETCD, Row
-from tests.support.generators.etcd_reports import large
-from tests.support.generators.registers import STALE, Shape, generate
+from bench.performance.checking.cases import ETCD_MODEL, CheckerBenchmarkCase
+from tests.support.generators.etcd_reports import write_large_report
+from tests.support.generators.registers import STALE_READ, Shape, generate_register_history
 from weaklink import MODELS, check
 from weaklink.checker.base import jit
-from weaklink.harness.contracts.checker import Result, Verdict
+from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.history_loader import load
 
-LIMIT_S = 60  # of a check; its process may take four times that
+CHECK_TIMEOUT_S = 60  # of a check; its process may take four times that
 MEMORY_LIMIT = 1 << 30
-ENOUGH_MS = 1000.0  # of runs, after which no other is made
-FEW_RUNS = 9  # which are enough, but where they are so short that Python and processor still adapt:
-WARM_MS, MOST_RUNS = 50.0, 200  # then there are others, until they have taken so long
+RUN_BUDGET_MS = 1000.0  # of runs, after which no other is made
+# which are enough, but where they are so short that Python and processor still adapt:
+TARGET_RUNS = 9
+MIN_TOTAL_MS, MAX_RUNS = 50.0, 200  # then there are others, until they have taken so long
 
 T = TypeVar("T")
 
 
-class Measured(Struct, frozen=True):
-    """What a row took: `ms` the check from the parsed history to the verdict and `read_ms` reading
-    the file (medians of `runs`), `mb` the most memory until the verdict; then the seconds of
+class CheckerMeasurement(Struct, frozen=True):
+    """What a row took: `check_ms` the check from the parsed history to the verdict and `read_ms` reading
+    the file (medians of `runs`), `peak_mb` the most memory until the verdict; then the seconds of
     explaining it after the verdict and of drawing that, the most memory, and the core's
     operations."""
 
     verdict: str
-    cause: str | None = None
+    message: str | None = None
     algorithm: str = ""
-    ms: float = 0.0
+    check_ms: float = 0.0
     read_ms: float = 0.0
     runs: int = 0
-    mb: int = 0
+    peak_mb: int = 0
     explain_s: float | None = None
-    draw_s: float | None = None
+    plot_s: float | None = None
     explain_mb: int = 0
-    core: int = 0
+    counterexample_ops: int = 0
 
 
 @cache
 def load_kernels() -> None:
     """Have the kernels of registers loaded, or compiled where they never were. That is no part of
     any row, and the processes of the rows have them from here. They use machine code throughout."""
-    jit.MODE = "always"
-    for shape in NEEDS:
-        check(generate(shape).history(), MODELS["cas-register"]())
+    jit.COMPILE_MODE = "always"
+    for shape in WARMUP_SHAPES:
+        check(generate_register_history(shape).to_history(), MODELS["cas-register"]())
 
 
-def measure(row: Row, explain: bool = True) -> Measured:
+def measure_case(case: CheckerBenchmarkCase, explain: bool = True) -> CheckerMeasurement:
     """Make the history where it must be made, and measure the row."""
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        if row.model == ETCD:
-            _in_child(lambda: large(folder, 1_000_000), 10 * LIMIT_S)
-            return _alone(folder, row.model)
+    with tempfile.TemporaryDirectory() as tmp:
+        directory = Path(tmp)
+        if case.model == ETCD_MODEL:
+            _run_in_fork(lambda: write_large_report(directory, 1_000_000), 10 * CHECK_TIMEOUT_S)
+            return _measure_in_new_process(directory, case.model)
         load_kernels()
-        path = Path(row.paths[0]) if row.paths else _generated(row, folder)
-        if row.is_alone:
-            return _alone(path, row.model)
-        out = folder / "measured"
-        spent = _in_child(lambda: _measure(path, row.model, out, explain), 4 * LIMIT_S)
-        if not out.is_file():
-            return Measured("none", f"its process was ended after {spent:.0f} s")
-        return msgspec.json.decode(out.read_bytes().splitlines()[-1], type=Measured)
+        path = Path(case.paths[0]) if case.paths else _generate_history_file(case, directory)
+        if case.in_new_process:
+            return _measure_in_new_process(path, case.model)
+        output_path = directory / "measured"
+        elapsed_s = _run_in_fork(
+            lambda: _measure_in_child(path, case.model, output_path, explain), 4 * CHECK_TIMEOUT_S
+        )
+        if not output_path.is_file():
+            return CheckerMeasurement("none", f"its process was ended after {elapsed_s:.0f} s")
+        return msgspec.json.decode(
+            output_path.read_bytes().splitlines()[-1], type=CheckerMeasurement
+        )
 
 
-def _generated(row: Row, folder: Path) -> Path:
+def _generate_history_file(case: CheckerBenchmarkCase, directory: Path) -> Path:
     """The generated history as a file."""
-    shape = row.shape
+    shape = case.shape
     assert shape is not None
-    path = folder / "history.jsonl"
-    write = partial(_write, row.form) if row.form else dump_jsonl
-    _in_child(lambda: write(generate(shape).ops(), path), 10 * LIMIT_S)
+    path = directory / "history.jsonl"
+    write = partial(_write_foreign_jsonl, case.json_style) if case.json_style else dump_jsonl
+    _run_in_fork(
+        lambda: write(generate_register_history(shape).to_ops(), path), 10 * CHECK_TIMEOUT_S
+    )
     return path
 
 
-def _write(form: str, ops: Iterable[Op], path: Path) -> None:
+def _write_foreign_jsonl(json_style: str, ops: Iterable[Op], path: Path) -> None:
     """The file as Python's own json writes it, with spaces."""
     with path.open("w") as file:
         for op in ops:
-            line = msgspec.to_builtins(op)
-            if form == "more keys":
-                line |= {"host": f"n{op.process}", "seconds": op.time / 1e9}
-            if form == "no times":
-                del line["index"], line["time"]
-            file.write(json.dumps(line, sort_keys=form == "sorted keys") + "\n")
+            record = msgspec.to_builtins(op)
+            if json_style == "more keys":
+                record |= {"host": f"n{op.process}", "seconds": op.time / 1e9}
+            if json_style == "no times":
+                del record["index"], record["time"]
+            file.write(json.dumps(record, sort_keys=json_style == "sorted keys") + "\n")
 
 
-def _in_child(work: Callable[[], object], limit: float) -> float:
+def _run_in_fork(fn: Callable[[], object], timeout_s: float) -> float:
     """Do it in a fork of this process, so that its memory is its own; how many seconds it took."""
-    begun = time.monotonic()
+    start = time.monotonic()
     pid = os.fork()
     if pid == 0:
         try:
-            work()
+            fn()
         finally:
             sys.stderr.flush()
             os._exit(0)
-    while time.monotonic() - begun < limit:
+    while time.monotonic() - start < timeout_s:
         if os.waitpid(pid, os.WNOHANG)[0]:
-            return time.monotonic() - begun
+            return time.monotonic() - start
         time.sleep(0.002)
     os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)
-    return time.monotonic() - begun
+    return time.monotonic() - start
 
 
-def _measure(path: Path, model: str, out: Path, explain: bool) -> None:
+def _measure_in_child(path: Path, model: str, output_path: Path, explain: bool) -> None:
     """In the child: write a line of what the verdict took, and then one with its explanation."""
-    checks: list[float] = []
-    reads: list[float] = []
-    result = Result(Verdict.VALID)
-    while _goes_on(checks):
-        history, read = _timed(lambda: load(path))
-        result, took = _timed(lambda h=history: _check(h, model, explain=False))  # type: ignore[misc]
-        checks.append(took)
-        reads.append(read)
-    if len(checks) > 1:  # the first run loads what the others find in place
-        del checks[0], reads[0]
-    measured = Measured(
+    check_times: list[float] = []
+    read_times: list[float] = []
+    result = CheckResult(Verdict.VALID)
+    while _needs_more_runs(check_times):
+        history, read_ms = _call_timed(lambda: load(path))
+        result, check_ms = _call_timed(lambda h=history: _check(h, model, explain=False))  # type: ignore[misc]
+        check_times.append(check_ms)
+        read_times.append(read_ms)
+    if len(check_times) > 1:  # the first run loads what the others find in place
+        del check_times[0], read_times[0]
+    measurement = CheckerMeasurement(
         result.verdict,
         result.cause,
         ", ".join(result.data.get("algorithms", ())),
-        median(checks),
-        median(reads),
-        len(checks),
+        median(check_times),
+        median(read_times),
+        len(check_times),
         _peak_mb(),
     )
-    out.write_bytes(msgspec.json.encode(measured) + b"\n")
+    output_path.write_bytes(msgspec.json.encode(measurement) + b"\n")
     if explain and result.verdict == Verdict.INVALID:
-        line = msgspec.json.encode(_explained(measured, load(path), model, out.parent))
-        out.write_bytes(out.read_bytes() + line + b"\n")
+        line = msgspec.json.encode(
+            _measure_explanation(measurement, load(path), model, output_path.parent)
+        )
+        output_path.write_bytes(output_path.read_bytes() + line + b"\n")
 
 
-def _goes_on(checks: list[float]) -> bool:
+def _needs_more_runs(check_times: list[float]) -> bool:
     """At least two runs where the first is not long, more where they are short."""
-    if len(checks) < 2:
-        return not checks or checks[0] < 10_000
-    spent = sum(checks[1:])
-    most, enough = (FEW_RUNS, ENOUGH_MS) if len(checks) < FEW_RUNS else (MOST_RUNS, WARM_MS)
-    return len(checks) < most and spent < enough
+    if len(check_times) < 2:
+        return not check_times or check_times[0] < 10_000
+    total_ms = sum(check_times[1:])
+    max_runs, budget_ms = (
+        (TARGET_RUNS, RUN_BUDGET_MS) if len(check_times) < TARGET_RUNS else (MAX_RUNS, MIN_TOTAL_MS)
+    )
+    return len(check_times) < max_runs and total_ms < budget_ms
 
 
-def _timed(work: Callable[[], T]) -> tuple[T, float]:
+def _call_timed(fn: Callable[[], T]) -> tuple[T, float]:
     """What it returns, and how many ms of processor time it takes: what others do on the machine
     does not count."""
-    begun = time.process_time()
-    done = work()
-    return done, (time.process_time() - begun) * 1000
+    start = time.process_time()
+    result = fn()
+    return result, (time.process_time() - start) * 1000
 
 
-def _check(history: History, model: str, *, explain: bool) -> Result:
+def _check(history: History, model: str, *, explain: bool) -> CheckResult:
     return check(
         history,
         MODELS[model](),
-        time_limit=LIMIT_S,
+        time_limit=CHECK_TIMEOUT_S,
         memory_limit=MEMORY_LIMIT,
         explain=explain,
     )
 
 
-def _explained(measured: Measured, history: History, model: str, folder: Path) -> Measured:
+def _measure_explanation(
+    measurement: CheckerMeasurement, history: History, model: str, directory: Path
+) -> CheckerMeasurement:
     """Add what explaining takes: a check with explanation, less one without."""
-    from weaklink.harness.analysis.fault_intervals import intervals
-    from weaklink.harness.report.plots.anomaly import draw
+    from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+    from weaklink.harness.report.plots.anomaly import plot_anomaly
 
-    result, took = _timed(lambda: _check(history, model, explain=True))
+    result, total_ms = _call_timed(lambda: _check(history, model, explain=True))
     anomaly = result.anomalies[0]
     calls = {call.invoke.index: call for call in history.calls}
-    _, drawn = _timed(
-        lambda: draw(folder / "x.svg", anomaly, calls, intervals(history), title="bench", png=False)
+    _, plot_ms = _call_timed(
+        lambda: plot_anomaly(
+            directory / "x.svg",
+            anomaly,
+            calls,
+            find_fault_intervals(history),
+            title="bench",
+            png=False,
+        )
     )
     return replace(
-        measured,
-        explain_s=max(0.0, took - measured.ms) / 1000,
-        draw_s=drawn / 1000,
+        measurement,
+        explain_s=max(0.0, total_ms - measurement.check_ms) / 1000,
+        plot_s=plot_ms / 1000,
         explain_mb=_peak_mb(),
-        core=len(anomaly.core),
+        counterexample_ops=len(anomaly.counterexample),
     )
 
 
@@ -205,7 +225,7 @@ def _peak_mb() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
 
 
-ALONE = """
+CHECK_FILE_SCRIPT = """
 import json, resource, sys, time
 begun = time.process_time()
 from weaklink import MODELS, check
@@ -218,11 +238,11 @@ print(json.dumps([
 ]))
 """
 
-REPORT = """
+CHECK_ETCD_REPORT_SCRIPT = """
 import json, pathlib, resource, sys, time
-from weaklink.checker.etcd.replay import judge
+from weaklink.checker.etcd.checker import judge
 from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.history.formats.etcd import opened
+from weaklink.harness.history.formats.etcd_report import opened
 with opened(pathlib.Path(sys.argv[1])) as report:
     result = judge(report, Unlimited())
 print(json.dumps([
@@ -232,30 +252,36 @@ print(json.dumps([
 """
 
 
-def _alone(path: Path, model: str) -> Measured:
+def _measure_in_new_process(path: Path, model: str) -> CheckerMeasurement:
     """From the file to the verdict, in a new Python; `read_ms` is all of it."""
-    words = [sys.executable, "-c", REPORT if model == ETCD else ALONE, str(path), model]
-    done = subprocess.run(words, capture_output=True, text=True, check=False)
-    if done.returncode:
-        return Measured("none", done.stderr[-300:])
-    verdict, cause, algorithms, ms, mb = json.loads(done.stdout)
-    return Measured(verdict, cause, ", ".join(algorithms), 0.0, ms, 1, mb)
+    argv = [
+        sys.executable,
+        "-c",
+        CHECK_ETCD_REPORT_SCRIPT if model == ETCD_MODEL else CHECK_FILE_SCRIPT,
+        str(path),
+        model,
+    ]
+    process = subprocess.run(argv, capture_output=True, text=True, check=False)
+    if process.returncode:
+        return CheckerMeasurement("none", process.stderr[-300:])
+    verdict, message, algorithms, ms, mb = json.loads(process.stdout)
+    return CheckerMeasurement(verdict, message, ", ".join(algorithms), 0.0, ms, 1, mb)
 
 
 # What it takes to start, in seconds: importing the checker, and the first checks of a process.
 # These compile only what pays; to compile all kernels of registers is their worst case.
 
-RUNS = 5
+IMPORT_RUNS = 5
 
-NEEDS = (  # histories that between them need every kernel of a register
+WARMUP_SHAPES = (  # histories that between them need every kernel of a register
     Shape(10_000, 20),
     Shape(10_000, 20, cas=True),
     Shape(10_000, 50, values=5),
-    Shape(10_000, 20, cas=True, values=5, bad=STALE),
+    Shape(10_000, 20, cas=True, values=5, bad=STALE_READ),
     Shape(2_000, 10, cas=True, values=5, unknown=0.005),
 )
 
-USE = """
+FIRST_CHECKS_SCRIPT = """
 import sys, time
 from weaklink import check
 begun = time.perf_counter()
@@ -265,50 +291,64 @@ print(time.perf_counter() - begun)
 """
 
 
-class Start(Struct, frozen=True):
+class StartupTime(Struct, frozen=True):
     """A figure, and what it may be."""
 
     name: str
     seconds: float
-    most: float
+    target_s: float
 
 
-def starts() -> Iterator[Start]:
+def measure_startup() -> Iterator[StartupTime]:
     """The figures: medians, but of first uses."""
-    yield Start("import weaklink", _import(), 0.3)
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
+    yield StartupTime("import weaklink", _time_import(), 0.3)
+    with tempfile.TemporaryDirectory() as tmp:
+        directory = Path(tmp)
         paths = []
-        for i, shape in enumerate(NEEDS):
-            paths.append(str(folder / f"{i}.jsonl"))
-            dump_jsonl(generate(shape).ops(), Path(paths[-1]))
-        cache = folder / "cache"
-        yield Start("first use: nothing is compiled yet", _use(paths, cache), 10.0)
-        yield Start("all kernels of registers compiled", _use(paths, cache, "always"), 10.0)
-        later = median(_use(paths, cache) for _ in range(3))
-        yield Start("later use: kernels loaded", later, 1.0)
+        for i, shape in enumerate(WARMUP_SHAPES):
+            paths.append(str(directory / f"{i}.jsonl"))
+            dump_jsonl(generate_register_history(shape).to_ops(), Path(paths[-1]))
+        cache_dir = directory / "cache"
+        yield StartupTime(
+            "first use: nothing is compiled yet", _time_first_checks(paths, cache_dir), 10.0
+        )
+        yield StartupTime(
+            "all kernels of registers compiled",
+            _time_first_checks(paths, cache_dir, "always"),
+            10.0,
+        )
+        warm_s = median(_time_first_checks(paths, cache_dir) for _ in range(3))
+        yield StartupTime("later use: kernels loaded", warm_s, 1.0)
 
 
-def _import() -> float:
+def _time_import() -> float:
     """Seconds of `import weaklink` and of what a user imports from it."""
     code = (
         "import time; begun = time.perf_counter(); "
         "from weaklink import CasRegister, Model, check; print(time.perf_counter() - begun)"
     )
-    return median(float(_python("-c", code)) for _ in range(RUNS))
+    return median(float(_run_python("-c", code)) for _ in range(IMPORT_RUNS))
 
 
-def _use(paths: list[str], cache: Path, mode: str = "") -> float:
+def _time_first_checks(paths: list[str], cache_dir: Path, compile_mode: str = "") -> float:
     """Seconds that the first checks of a process take."""
-    return float(_python("-c", USE, *paths, NUMBA_CACHE_DIR=str(cache), WEAKLINK_COMPILE=mode))
+    return float(
+        _run_python(
+            "-c",
+            FIRST_CHECKS_SCRIPT,
+            *paths,
+            NUMBA_CACHE_DIR=str(cache_dir),
+            WEAKLINK_COMPILE=compile_mode,
+        )
+    )
 
 
-def _python(*words: str, **settings: str) -> str:
+def _run_python(*args: str, **extra_env: str) -> str:
     """What a Python prints, which keeps the bytecode of modules as it does where nobody forbids
     it (else it would make that of NumPy and Numba once more, which takes a second)."""
-    environment = {**os.environ, **settings}
+    environment = {**os.environ, **extra_env}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    done = subprocess.run(
-        [sys.executable, *words], capture_output=True, text=True, check=True, env=environment
+    process = subprocess.run(
+        [sys.executable, *args], capture_output=True, text=True, check=True, env=environment
     )
-    return done.stdout
+    return process.stdout

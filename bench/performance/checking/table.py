@@ -9,177 +9,205 @@ from operator import itemgetter
 
 from msgspec import Struct
 
-from bench.performance.checking.measure import Measured, Start
-from bench.performance.checking.row import MINUTE, Figure, Row
+from bench.performance.checking.cases import DEFAULT_LIMIT_MS, CheckerBenchmarkCase, PorcupineTiming
+from bench.performance.checking.measure import CheckerMeasurement, StartupTime
 
-EXPLAINED_S = 5.0  # that a core and a picture may take after the verdict
-HEAD = (
+MAX_EXPLAIN_S = 5.0  # that a core and a picture may take after the verdict
+COLUMNS = (
     "history", "verdict", "check", "file", "memory", "algorithm",
     "Porcupine", "times faster", "core + picture", "asked", "",
 )  # fmt: skip
-GENERATED = "Generated histories"
-KINDS = {"ok": "Valid histories", "stale busy": "Histories with one stale read"}
-CLIENTS = ("5", "10", "20", "50", "200")
+GENERATED_SECTION = "Generated histories"
+GRID_TITLES = {"ok": "Valid histories", "stale busy": "Histories with one stale read"}
+CLIENT_COUNTS = ("5", "10", "20", "50", "200")
 
 
-class Line(Struct, frozen=True):
+class BenchmarkTableLine(Struct, frozen=True):
     """A row of the table as words, and what it missed."""
 
     cells: tuple[str, ...]
-    missed: tuple[str, ...]
+    missed_targets: tuple[str, ...]
 
 
-def line_of(row: Row, measured: Measured) -> Line:
+def make_line(case: CheckerBenchmarkCase, measurement: CheckerMeasurement) -> BenchmarkTableLine:
     """A measured row in words."""
-    missed = tuple(_missed(row, measured))
-    verdict = measured.verdict
-    if verdict != row.verdict:
-        verdict += f": {measured.cause}"
-    explained = "-"
-    if measured.explain_s is not None and measured.draw_s is not None:
-        explained = f"{measured.core} ops, {measured.explain_s:.2f} + {measured.draw_s:.2f} s"
-    asked = ", ".join(
-        [_ms(row.most)] * (row.most is not None and row.most < MINUTE)
-        + [f"{_ms(row.most_read)} with file" for _ in range(row.most_read is not None)]
+    missed = tuple(_find_missed_targets(case, measurement))
+    verdict = measurement.verdict
+    if verdict != case.verdict:
+        verdict += f": {measurement.message}"
+    explanation = "-"
+    if measurement.explain_s is not None and measurement.plot_s is not None:
+        explanation = f"{measurement.counterexample_ops} ops, {measurement.explain_s:.2f} + {measurement.plot_s:.2f} s"
+    limits = ", ".join(
+        [_format_ms(case.max_check_ms)]
+        * (case.max_check_ms is not None and case.max_check_ms < DEFAULT_LIMIT_MS)
+        + [
+            f"{_format_ms(case.max_total_ms)} with file"
+            for _ in range(case.max_total_ms is not None)
+        ]
     )
     cells = (
-        row.name,
+        case.name,
         verdict,
-        "-" if row.is_alone else _ms(measured.ms),
-        _ms(measured.read_ms),
-        f"{measured.mb} MB",
-        measured.algorithm,
-        row.porcupine.text if row.porcupine else "-",
-        times_faster(row.porcupine, measured.ms),
-        explained,
-        asked,
+        "-" if case.in_new_process else _format_ms(measurement.check_ms),
+        _format_ms(measurement.read_ms),
+        f"{measurement.peak_mb} MB",
+        measurement.algorithm,
+        case.porcupine.text if case.porcupine else "-",
+        format_speedup(case.porcupine, measurement.check_ms),
+        explanation,
+        limits,
         "missed: " + ", ".join(missed) if missed else "",
     )
-    return Line(cells, missed)
+    return BenchmarkTableLine(cells, missed)
 
 
-def _missed(row: Row, measured: Measured) -> Iterator[str]:
+def _find_missed_targets(
+    case: CheckerBenchmarkCase, measurement: CheckerMeasurement
+) -> Iterator[str]:
     """What is asked of a row and was not reached."""
-    if measured.verdict != row.verdict:
-        if measured.verdict in ("valid", "invalid"):
-            yield f"WRONG, it is {row.verdict}"
-        elif row.most is not None or row.most_read is not None:
+    if measurement.verdict != case.verdict:
+        if measurement.verdict in ("valid", "invalid"):
+            yield f"WRONG, it is {case.verdict}"
+        elif case.max_check_ms is not None or case.max_total_ms is not None:
             yield "verdict"
         return
-    if row.most is not None and measured.ms > row.most:
-        yield _ms(row.most)
-    if row.most_read is not None and measured.read_ms + measured.ms > row.most_read:
-        yield f"{_ms(row.most_read)} with file"
-    if row.most_mb is not None and measured.mb > row.most_mb:
-        yield f"{row.most_mb} MB"
-    if measured.explain_s is not None and measured.explain_s + (measured.draw_s or 0) > EXPLAINED_S:
-        yield f"explained in {EXPLAINED_S:.0f} s"
-    if measured.explain_mb > 1024 >= measured.mb:
+    if case.max_check_ms is not None and measurement.check_ms > case.max_check_ms:
+        yield _format_ms(case.max_check_ms)
+    if (
+        case.max_total_ms is not None
+        and measurement.read_ms + measurement.check_ms > case.max_total_ms
+    ):
+        yield f"{_format_ms(case.max_total_ms)} with file"
+    if case.max_mb is not None and measurement.peak_mb > case.max_mb:
+        yield f"{case.max_mb} MB"
+    if (
+        measurement.explain_s is not None
+        and measurement.explain_s + (measurement.plot_s or 0) > MAX_EXPLAIN_S
+    ):
+        yield f"explained in {MAX_EXPLAIN_S:.0f} s"
+    if measurement.explain_mb > 1024 >= measurement.peak_mb:
         yield "explained in 1024 MB"
 
 
-def times_faster(beside: Figure | None, ms: float) -> str:
+def format_speedup(porcupine: PorcupineTiming | None, ms: float) -> str:
     """How many times faster than the least that Porcupine took."""
-    if beside is None or beside.ms is None or ms <= 0:
+    if porcupine is None or porcupine.ms is None or ms <= 0:
         return "-"
-    ratio = beside.ms / ms
+    ratio = porcupine.ms / ms
     return (
-        f"{'> ' if beside.is_beyond else ''}{ratio:.1f}"
+        f"{'> ' if porcupine.is_lower_bound else ''}{ratio:.1f}"
         if ratio < 10
-        else (f"{'> ' if beside.is_beyond else ''}{ratio:,.0f}")
+        else (f"{'> ' if porcupine.is_lower_bound else ''}{ratio:,.0f}")
     )
 
 
-def summed(measurements: Sequence[tuple[Row, Measured]]) -> list[Line]:
+def summarize_etcd_logs(
+    measurements: Sequence[tuple[CheckerBenchmarkCase, CheckerMeasurement]],
+) -> list[BenchmarkTableLine]:
     """The etcd logs as two lines: all of them, and the worst."""
-    logs = [(row, measured) for row, measured in measurements if row.name.startswith("etcd/")]
+    logs = [
+        (case, measurement) for case, measurement in measurements if case.name.startswith("etcd/")
+    ]
     if not logs:
         return []
-    wrong = sum(measured.verdict != row.verdict for row, measured in logs)
-    ms = sum(measured.ms for _, measured in logs)
-    read = sum(measured.read_ms for _, measured in logs)
-    theirs = sum(row.porcupine.ms or 0.0 for row, _ in logs if row.porcupine)
-    worst = max(logs, key=lambda pair: pair[1].ms)
-    total = Row(
+    wrong = sum(measurement.verdict != case.verdict for case, measurement in logs)
+    check_ms = sum(measurement.check_ms for _, measurement in logs)
+    read_ms = sum(measurement.read_ms for _, measurement in logs)
+    porcupine_ms = sum(case.porcupine.ms or 0.0 for case, _ in logs if case.porcupine)
+    worst = max(logs, key=lambda pair: pair[1].check_ms)
+    total = CheckerBenchmarkCase(
         f"{len(logs)} etcd logs in all", "cas-register", "all right",
-        porcupine=Figure(f"{theirs:.0f} ms", theirs), most=15.0, most_read=60.0,
+        porcupine=PorcupineTiming(f"{porcupine_ms:.0f} ms", porcupine_ms), max_check_ms=15.0, max_total_ms=60.0,
     )  # fmt: skip
     verdict = "all right" if not wrong else f"{wrong} WRONG"
-    algorithms = ", ".join(sorted({measured.algorithm for _, measured in logs}))
-    mb = max(measured.mb for _, measured in logs)
-    explained = [measured for _, measured in logs if measured.explain_s is not None]
-    slowest = max(explained, key=lambda measured: measured.explain_s or 0.0, default=None)
-    all_ = Measured(verdict, None, algorithms, ms, read, 1, mb)
+    algorithms = ", ".join(sorted({measurement.algorithm for _, measurement in logs}))
+    mb = max(measurement.peak_mb for _, measurement in logs)
+    explained = [measurement for _, measurement in logs if measurement.explain_s is not None]
+    slowest = max(explained, key=lambda measurement: measurement.explain_s or 0.0, default=None)
+    combined = CheckerMeasurement(verdict, None, algorithms, check_ms, read_ms, 1, mb)
     if slowest is not None:
-        all_ = Measured(
-            verdict, None, algorithms, ms, read, 1, mb, slowest.explain_s, slowest.draw_s,
-            slowest.explain_mb, slowest.core,
+        combined = CheckerMeasurement(
+            verdict, None, algorithms, check_ms, read_ms, 1, mb, slowest.explain_s, slowest.plot_s,
+            slowest.explain_mb, slowest.counterexample_ops,
         )  # fmt: skip
-    return [line_of(total, all_), line_of(worst[0], worst[1])]
+    return [make_line(total, combined), make_line(worst[0], worst[1])]
 
 
-def text_of(line: Line) -> str:
+def format_line(line: BenchmarkTableLine) -> str:
     """A line of the terminal."""
     name, *rest = line.cells
     return f"{name:<52} " + " | ".join(cell for cell in rest if cell)
 
 
-def start_text(start: Start) -> str:
+def format_startup(startup: StartupTime) -> str:
     """A line about starting."""
-    over = "" if start.seconds <= start.most else "   missed"
-    return f"{start.name:<52} {start.seconds:.2f} s (asked: {start.most:g} s){over}"
+    suffix = "" if startup.seconds <= startup.target_s else "   missed"
+    return f"{startup.name:<52} {startup.seconds:.2f} s (asked: {startup.target_s:g} s){suffix}"
 
 
-def markdown(
-    sections: Sequence[tuple[str, Sequence[Line]]], starts: Sequence[Start], heading: str
+def format_markdown(
+    sections: Sequence[tuple[str, Sequence[BenchmarkTableLine]]],
+    startup_times: Sequence[StartupTime],
+    heading: str,
 ) -> str:
     """The whole table as a page."""
-    lines = [line for _, part in sections for line in part]
-    missed = [line for line in lines if line.missed]
-    parts = [heading, "", f"{len(lines)} rows, {len(missed)} of which missed something:", ""]
-    parts += [
-        f"- {line.cells[0]}: {', '.join(line.missed)} ({line.cells[2]})" for line in missed
+    lines = [line for _, section in sections for line in section]
+    missed = [line for line in lines if line.missed_targets]
+    output = [heading, "", f"{len(lines)} rows, {len(missed)} of which missed something:", ""]
+    output += [
+        f"- {line.cells[0]}: {', '.join(line.missed_targets)} ({line.cells[2]})" for line in missed
     ] or ["- none"]
-    if starts:
-        parts += ["", "| starting | took | asked |", "|---|---|---|"]
-        parts += [f"| {s.name} | {s.seconds:.2f} s | {s.most:g} s |" for s in starts]
-    for title, part in sections:
-        parts += ["", f"## {title}"]
-        if title == GENERATED:
-            parts += _grids(part)
+    if startup_times:
+        output += ["", "| starting | took | asked |", "|---|---|---|"]
+        output += [f"| {s.name} | {s.seconds:.2f} s | {s.target_s:g} s |" for s in startup_times]
+    for title, section in sections:
+        output += ["", f"## {title}"]
+        if title == GENERATED_SECTION:
+            output += _format_grids(section)
         else:
-            parts += ["", _row(HEAD[:-1]), _row(["---"] * (len(HEAD) - 1))]
-            parts += [_row(line.cells[:-1]) for line in part]
-    return "\n".join(parts) + "\n"
+            output += [
+                "",
+                _format_markdown_row(COLUMNS[:-1]),
+                _format_markdown_row(["---"] * (len(COLUMNS) - 1)),
+            ]
+            output += [_format_markdown_row(line.cells[:-1]) for line in section]
+    return "\n".join(output) + "\n"
 
 
-def _grids(lines: Sequence[Line]) -> Iterator[str]:
+def _format_grids(lines: Sequence[BenchmarkTableLine]) -> Iterator[str]:
     """How long checks took, by mix, number of operations and of clients: a table for each kind."""
-    for kind, head in KINDS.items():
-        took: dict[str, dict[str, str]] = {}  # by "mix, size" and clients
-        theirs: dict[str, dict[str, str]] = {}
+    for kind, title in GRID_TITLES.items():
+        check_times: dict[str, dict[str, str]] = {}  # by "mix, size" and clients
+        porcupine_times: dict[str, dict[str, str]] = {}
         for line in lines:
-            name = re.fullmatch(rf"(.+), (\d+) clients, (\w+) {kind}", line.cells[0])
-            if name:
-                mix, clients, size = name.groups()
-                took.setdefault(f"{mix}, {size}", {})[clients] = line.cells[2]
+            match = re.fullmatch(rf"(.+), (\d+) clients, (\w+) {kind}", line.cells[0])
+            if match:
+                mix, clients, size = match.groups()
+                check_times.setdefault(f"{mix}, {size}", {})[clients] = line.cells[2]
                 if line.cells[6] != "-":
-                    theirs.setdefault(f"Porcupine, {size}", {})[clients] = line.cells[6]
-        yield from ("", _row((head, *(f"{n} clients" for n in CLIENTS))), _row(["---"] * 6))
-        for name_, cells in (*took.items(), *theirs.items()):
-            yield _row((name_, *(cells.get(n, "") for n in CLIENTS)))
+                    porcupine_times.setdefault(f"Porcupine, {size}", {})[clients] = line.cells[6]
+        yield from (
+            "",
+            _format_markdown_row((title, *(f"{n} clients" for n in CLIENT_COUNTS))),
+            _format_markdown_row(["---"] * 6),
+        )
+        for label, cells in (*check_times.items(), *porcupine_times.items()):
+            yield _format_markdown_row((label, *(cells.get(n, "") for n in CLIENT_COUNTS)))
 
 
-def by_title(lines: Sequence[tuple[str, Line]]) -> list[tuple[str, list[Line]]]:
+def group_by_title(
+    lines: Sequence[tuple[str, BenchmarkTableLine]],
+) -> list[tuple[str, list[BenchmarkTableLine]]]:
     """Lines under their titles, in order."""
     return [(title, [line for _, line in group]) for title, group in groupby(lines, itemgetter(0))]
 
 
-def _row(cells: Sequence[str]) -> str:
+def _format_markdown_row(cells: Sequence[str]) -> str:
     return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
 
 
-def _ms(ms: float | None) -> str:
+def _format_ms(ms: float | None) -> str:
     if ms is None:
         return "-"
     if ms >= 1000:

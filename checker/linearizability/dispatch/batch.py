@@ -9,77 +9,93 @@ from typing import Any
 
 import numpy as np
 
-from weaklink.checker.base.jit import machine_code, pays
-from weaklink.checker.linearizability.dispatch.portfolio import COMPILED, KeyVerdict
-from weaklink.checker.linearizability.encode.op_classes import WIDTH
-from weaklink.checker.linearizability.encode.operations import Tasks
-from weaklink.checker.linearizability.encode.partition import Keys
+from weaklink.checker.base.jit import compile_kernel, should_compile
+from weaklink.checker.linearizability.dispatch.portfolio import JIT_ALGORITHM, KeyVerdict
+from weaklink.checker.linearizability.encode.op_classes import CLASS_ROW_WIDTH
+from weaklink.checker.linearizability.encode.operations import OperationTable
+from weaklink.checker.linearizability.encode.partition import OperationsByKey
 from weaklink.checker.linearizability.search.native.depth_first import (
-    BITS,
-    DEAD,
+    CHOICES_PER_SLICE,
     DONE,
-    FAR,
-    PATIENCE,
-    SLICE,
-    beginning,
-    dive,
+    FURTHEST,
+    MAX_OPEN_OPS,
+    MAX_STALLED_CHOICES,
+    REFUTED,
+    depth_first_kernel,
+    make_workspace,
 )
 from weaklink.checker.linearizability.search.native.string_states import (
-    NAMES,
-    bounds_of,
-    text_states,
+    OP_NAMES,
+    string_offsets,
+    string_table_kernel,
 )
-from weaklink.checker.linearizability.search.native.tables import lay_out
-from weaklink.checker.linearizability.search.state_table import MOST_ENTRIES
+from weaklink.checker.linearizability.search.native.tables import layout_kernel
+from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIES
 from weaklink.checker.models.base import Model
-from weaklink.checker.models.kv import KvAppend
-from weaklink.harness.contracts.checker import Budget
+from weaklink.checker.models.kv import KvAppendModel
+from weaklink.harness.contracts.checker import CheckBudget
 
-A_KEY = 100  # microseconds that it takes to decide a short key by itself
-TASKS = 20_000  # of the keys that are decided between two looks at the budget
+KEY_COST_US = 100  # microseconds that it takes to decide a short key by itself
+OPS_PER_BATCH = 20_000  # of the keys that are decided between two looks at the budget
 UNDECIDED, VALID = -2, -1
-_VALID = KeyVerdict(True, COMPILED)
+_VALID_VERDICT = KeyVerdict(True, JIT_ALGORITHM)
 
 
-def decide_together(
-    model: Model, keys: Sequence[Tasks], report: Callable[[int, KeyVerdict], None], budget: Budget
+def decide_keys_in_batches(
+    model: Model,
+    keys: Sequence[OperationTable],
+    on_verdict: Callable[[int, KeyVerdict], None],
+    budget: CheckBudget,
 ) -> None:
     """Decide the keys that a short dive decides, and report them by their places."""
-    if type(model) is not KvAppend or not isinstance(keys, Keys):
+    if type(model) is not KvAppendModel or not isinstance(keys, OperationsByKey):
         return
-    if not pays(_dive_keys, A_KEY * len(keys)) or (chars := keys.classes.objects.texts) is None:
+    if (
+        not should_compile(_search_keys, KEY_COST_US * len(keys))
+        or (chars := keys.classes.objects.packed_strings) is None
+    ):
         return
-    columns, texts = keys.arrays(), (keys.classes.places(*NAMES), chars, bounds_of(chars))
+    columns, string_tables = (
+        keys.as_arrays(),
+        (keys.classes.name_ids(*OP_NAMES), chars, string_offsets(chars)),
+    )
     start = 0
-    while start < len(keys) and not budget.expired():
-        end = min(len(keys), bisect_left(keys.starts, keys.starts[start] + TASKS))
-        found = machine_code(_dive_keys)(columns, start, end, *texts)
-        for place, (rank, at) in enumerate(found.tolist(), start):
+    while start < len(keys) and not budget.exceeded_limit():
+        end = min(len(keys), bisect_left(keys.op_starts, keys.op_starts[start] + OPS_PER_BATCH))
+        outcomes = compile_kernel(_search_keys)(columns, start, end, *string_tables)
+        for key_index, (rank, op_id) in enumerate(outcomes.tolist(), start):
             if rank != UNDECIDED:
-                report(place, _VALID if rank == VALID else KeyVerdict(False, COMPILED, rank, at))
+                on_verdict(
+                    key_index,
+                    _VALID_VERDICT
+                    if rank == VALID
+                    else KeyVerdict(False, JIT_ALGORITHM, rank, op_id),
+                )
         start = end
 
 
-def _dive_keys(tasks: Any, start: int, end: int, names: Any, chars: Any, bounds: Any) -> Any:
+def _search_keys(columns: Any, start: int, end: int, names: Any, chars: Any, bounds: Any) -> Any:
     """Dive for a slice over each key from `start` to `end` of a Sorted. Returns a row for each:
     VALID or UNDECIDED first, or the `end` and `at` of a KeyVerdict."""
-    found = np.zeros((end - start, 2), np.int64)
-    rows = tasks.rows.reshape((-1, WIDTH))
+    outcomes = np.zeros((end - start, 2), np.int64)
+    rows = columns.rows.reshape((-1, CLASS_ROW_WIDTH))
     for k in range(start, end):
-        found[k - start, 0] = UNDECIDED
-        classes = rows[tasks.firsts[k] : tasks.firsts[k + 1]].T
-        states = text_states(classes, names, chars, bounds, MOST_ENTRIES)
+        outcomes[k - start, 0] = UNDECIDED
+        classes = rows[columns.class_starts[k] : columns.class_starts[k + 1]].T
+        states = string_table_kernel(classes, names, chars, bounds, MAX_TABLE_ENTRIES)
         if len(states.next) == 0:
             continue
-        a, b, events = tasks.starts[k], tasks.starts[k + 1], tasks.events[k]
-        key, kept = lay_out(tasks.call[a:b], tasks.ret[a:b], tasks.class_of[a:b], events, states)
-        if key.bits > BITS:
+        lo, hi, events = columns.op_starts[k], columns.op_starts[k + 1], columns.event_counts[k]
+        tables, kept = layout_kernel(
+            columns.call[lo:hi], columns.ret[lo:hi], columns.class_ids[lo:hi], events, states
+        )
+        if tables.bits > MAX_OPEN_OPS:
             continue
-        now = beginning(key)
-        how = dive(SLICE, PATIENCE, key, now)
-        if how == DONE:
-            found[k - start, 0] = VALID
-        elif how == DEAD:
-            task = a + kept[key.returns[now.at[FAR]]]
-            found[k - start, 0], found[k - start, 1] = tasks.ret[task], tasks.at[task]
-    return found
+        search_state = make_workspace(tables)
+        status = depth_first_kernel(CHOICES_PER_SLICE, MAX_STALLED_CHOICES, tables, search_state)
+        if status == DONE:
+            outcomes[k - start, 0] = VALID
+        elif status == REFUTED:
+            i = lo + kept[tables.returns[search_state.regs[FURTHEST]]]
+            outcomes[k - start, 0], outcomes[k - start, 1] = columns.ret[i], columns.op_ids[i]
+    return outcomes

@@ -12,155 +12,192 @@ from contextlib import closing
 
 from msgspec import Struct
 
-from weaklink.checker.base.jit import may_pay, pays
-from weaklink.checker.linearizability.encode.operations import Task, Tasks, columns
+from weaklink.checker.base.jit import may_compile, should_compile
+from weaklink.checker.linearizability.encode.operations import (
+    Operation,
+    OperationTable,
+    as_op_table,
+)
 from weaklink.checker.linearizability.monitors import registry
 from weaklink.checker.linearizability.monitors.bad_prefix import UNDECIDED
-from weaklink.checker.linearizability.search.common import Meter, Progress, Scan, Search
-from weaklink.checker.linearizability.search.depth_first import depth_first
-from weaklink.checker.linearizability.search.frontier import frontier
-from weaklink.checker.linearizability.search.lazy_insert import PUTS, Answers, by_answers
-from weaklink.checker.linearizability.search.stack_dag import all_stacks
-from weaklink.checker.linearizability.search.state_table import MOST_ENTRIES
+from weaklink.checker.linearizability.search.common import (
+    EventScan,
+    MemoryMeter,
+    ResumableSearch,
+    SearchProgress,
+)
+from weaklink.checker.linearizability.search.depth_first import depth_first_search
+from weaklink.checker.linearizability.search.frontier import frontier_search
+from weaklink.checker.linearizability.search.lazy_insert import (
+    PUT_OPERATIONS,
+    LazyInsertScan,
+    lazy_insert_search,
+)
+from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
+from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIES
 from weaklink.checker.models.base import Model, as_model
-from weaklink.checker.models.collections import Stack
+from weaklink.checker.models.collections import StackModel
 
-COMPILED = "frontier kernel"  # what results call the compiled search
+JIT_ALGORITHM = "frontier kernel"  # what results call the compiled search
 
 # Microseconds that Python takes: to search a task of an easy key, for a turn of both searches, and
 # to ask a model for an entry of its table.
-A_TASK, A_TURN, AN_ENTRY = 24, 10_000, 3
+OP_COST_US, TURN_COST_US, TABLE_ENTRY_COST_US = 24, 10_000, 3
 
 
 class KeyVerdict(Struct, frozen=True):
-    """A key's verdict, by which algorithm. Where it is invalid, `end` is the rank of the return
-    that ends a violating prefix, and `at` the place in the history of the task that returns."""
+    """A key's verdict, by which algorithm. Where it is invalid, `end_rank` is the rank of the return
+    that ends a violating prefix, and `op_id` the place in the history of the task that returns."""
 
     valid: bool
     algorithm: str
-    end: int = -1
-    at: int = -1
+    end_rank: int = -1
+    op_id: int = -1
 
 
-Deciding = Generator[None, None, KeyVerdict]  # yields now and then, returns what it found
+KeyDecision = Generator[None, None, KeyVerdict]  # yields now and then, returns what it found
 
 
-def decide(
-    model: Model, tasks: Sequence[Task], meter: Meter, progress: Progress | None = None
-) -> Deciding:
+def decide_key(
+    model: Model,
+    ops: Sequence[Operation],
+    meter: MemoryMeter,
+    progress: SearchProgress | None = None,
+) -> KeyDecision:
     """Decide one key; `progress` is told how far it has come. Stop it at any yield by closing
     it."""
-    progress = progress or Progress()
-    tasks = columns(tasks)
-    if model.defines(Model.of):
-        model = as_model(model.of(tasks.fs()))
-    if name := registry.find(model, tasks):
-        end = yield from registry.EXACT[name].first_violation(model, tasks)
-        if end != UNDECIDED:
-            return verdict_of(tasks, end, name)
-    search = _of_puts if type(model) in PUTS else _of_states
-    return (yield from search(model, tasks, meter, progress))
+    progress = progress or SearchProgress()
+    ops = as_op_table(ops)
+    if model.overrides(Model.specialize):
+        model = as_model(model.specialize(ops.op_names()))
+    if name := registry.select_monitor(model, ops):
+        end_rank = yield from registry.MONITORS[name].find_first_violation(model, ops)
+        if end_rank != UNDECIDED:
+            return make_key_verdict(ops, end_rank, name)
+    search = _search_collection if type(model) in PUT_OPERATIONS else _search_generic
+    return (yield from search(model, ops, meter, progress))
 
 
-def _of_puts(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
+def _search_collection(
+    model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
+) -> KeyDecision:
     """A queue, a stack or a list, which have too many states for a table. Only a stack can have
     too many places for the search by answers, so another search takes turns with that."""
-    searches = {"by answers": by_answers(Answers(model, tasks), progress)}
-    if type(model) is Stack:
-        searches["all stacks"] = all_stacks(Scan(model, tasks), progress)
-    return _in_turn(searches, tasks, meter)
+    searches = {"by answers": lazy_insert_search(LazyInsertScan(model, ops), progress)}
+    if type(model) is StackModel:
+        searches["all stacks"] = stack_dag_search(EventScan(model, ops), progress)
+    return _interleave_searches(searches, ops, meter)
 
 
-def _of_states(model: Model, tasks: Tasks, meter: Meter, progress: Progress) -> Deciding:
+def _search_generic(
+    model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
+) -> KeyDecision:
     """Any other model. Its table is asked for only when that takes less than the searches in
     Python: at once for a long key whose operations repeat, else after some turns."""
-    spent = A_TASK * len(tasks)
-    most_asked = spent // AN_ENTRY if 2 * len(tasks.classes) <= len(tasks) else 0
-    if _pays(spent) and (search := _compiled(model, tasks, meter, progress, most_asked)):
+    spent_us = OP_COST_US * len(ops)
+    max_entries = spent_us // TABLE_ENTRY_COST_US if 2 * len(ops.classes) <= len(ops) else 0
+    if _should_compile_search(spent_us) and (
+        search := _start_compiled_search(model, ops, meter, progress, max_entries)
+    ):
         return (yield from search)
-    scan = Scan(model, tasks)
-    searches = {"frontier": frontier(scan, progress), "depth-first": depth_first(scan, progress)}
-    with closing(_in_turn(searches, tasks, meter)) as turns:
-        stuck = 0  # turns without progress: a search that is stuck tends to stay so as long again
-        while not _pays(A_TURN * stuck) or spent < AN_ENTRY * MOST_ENTRIES:
-            proved = progress.proved
-            if verdict := _slice(turns):
+    scan = EventScan(model, ops)
+    searches = {
+        "frontier": frontier_search(scan, progress),
+        "depth-first": depth_first_search(scan, progress),
+    }
+    with closing(_interleave_searches(searches, ops, meter)) as turns:
+        # turns without progress: a search that is stuck tends to stay so as long again
+        stalled_turns = 0
+        while (
+            not _should_compile_search(TURN_COST_US * stalled_turns)
+            or spent_us < TABLE_ENTRY_COST_US * MAX_TABLE_ENTRIES
+        ):
+            proved = progress.proved_rank
+            if verdict := _run_slice(turns):
                 return verdict
-            stuck = 1 if progress.proved > proved else stuck + 1
-            spent += A_TURN
+            stalled_turns = 1 if progress.proved_rank > proved else stalled_turns + 1
+            spent_us += TURN_COST_US
             yield
-        if not (search := _compiled(model, tasks, meter, progress, MOST_ENTRIES)):
+        if not (search := _start_compiled_search(model, ops, meter, progress, MAX_TABLE_ENTRIES)):
             return (yield from turns)
     return (yield from search)
 
 
-def _pays(work: int) -> bool:
+def _should_compile_search(work_us: int) -> bool:
     """Whether the compiled search pays; it always begins with `lay_out`."""
-    if not may_pay(work):
+    if not may_compile(work_us):
         return False
-    from weaklink.checker.linearizability.search.native.tables import lay_out
+    from weaklink.checker.linearizability.search.native.tables import layout_kernel
 
-    return pays(lay_out, work)
+    return should_compile(layout_kernel, work_us)
 
 
-def _compiled(
-    model: Model, tasks: Tasks, meter: Meter, progress: Progress, most_asked: int
-) -> Deciding | None:
+def _start_compiled_search(
+    model: Model,
+    ops: OperationTable,
+    meter: MemoryMeter,
+    progress: SearchProgress,
+    max_entries: int,
+) -> KeyDecision | None:
     """The compiled search; None if the key has too many states for it."""
-    from weaklink.checker.linearizability.search.native.beam import climb
-    from weaklink.checker.linearizability.search.native.tables import laid_out
+    from weaklink.checker.linearizability.search.native.beam import beam_search
+    from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 
-    if (steps := laid_out(model, tasks, most_asked)) is None:
+    if (tables := tabulate_steps(model, ops, max_entries)) is None:
         return None
-    return _in_turn({COMPILED: climb(model, steps, meter, progress)}, tasks, meter)
+    return _interleave_searches(
+        {JIT_ALGORITHM: beam_search(model, tables, meter, progress)}, ops, meter
+    )
 
 
-def _in_turn(searches: dict[str, Search], tasks: Tasks, meter: Meter) -> Deciding:
+def _interleave_searches(
+    searches: dict[str, ResumableSearch], ops: OperationTable, meter: MemoryMeter
+) -> KeyDecision:
     """Searches by their names, in turn, a slice each. The meter counts what they hold. When memory
     is short the first goes on alone."""
-    held = dict.fromkeys(searches, 0)
+    usage = dict.fromkeys(searches, 0)
     try:
         while True:
             for name, search in searches.items():
                 try:
                     count = next(search)
                 except StopIteration as stop:
-                    return verdict_of(tasks, stop.value, name)
-                meter.held, held[name] = meter.held + count - held[name], count
-            if meter.full and len(searches) > 1:
-                meter.held -= held.popitem()[1]
+                    return make_key_verdict(ops, stop.value, name)
+                meter.used, usage[name] = meter.used + count - usage[name], count
+            if meter.is_full and len(searches) > 1:
+                meter.used -= usage.popitem()[1]
                 searches.popitem()[1].close()
             yield
     finally:
-        meter.held -= sum(held.values())
+        meter.used -= sum(usage.values())
         for search in searches.values():
             search.close()
 
 
-def verdict_of(tasks: Tasks, end: int | None, algorithm: str) -> KeyVerdict:
+def make_key_verdict(ops: OperationTable, end_rank: int | None, algorithm: str) -> KeyVerdict:
     """The verdict of an algorithm that found the rank which ends a violating prefix, or None."""
-    if end is None:
+    if end_rank is None:
         return KeyVerdict(True, algorithm)
-    return KeyVerdict(False, algorithm, end, tasks.ending(end).at)
+    return KeyVerdict(False, algorithm, end_rank, ops.op_returning_at(end_rank).op_id)
 
 
-def _slice(work: Deciding) -> KeyVerdict | None:
+def _run_slice(decision: KeyDecision) -> KeyVerdict | None:
     """Do a slice of the work; its verdict, if it has come to one."""
     try:
-        next(work)
+        next(decision)
     except StopIteration as stop:
         verdict: KeyVerdict = stop.value
         return verdict
     return None
 
 
-def now(
-    model: Model, tasks: Sequence[Task], slices: int, memory: int = 1 << 40
+def decide_bounded(
+    model: Model, ops: Sequence[Operation], max_slices: int, memory_limit: int = 1 << 40
 ) -> tuple[KeyVerdict | None, int]:
-    """Decide within so many slices of work, or None; and how many it took. `memory` is in bytes,
+    """Decide within so many slices of work, or None; and how many it took. `memory_limit` is in bytes,
     counted by what the searches remember."""
-    with closing(decide(model, tasks, Meter(memory))) as work:
-        for spent in range(slices):
-            if verdict := _slice(work):
-                return verdict, spent
-    return None, slices
+    with closing(decide_key(model, ops, MemoryMeter(memory_limit))) as decision:
+        for slices_used in range(max_slices):
+            if verdict := _run_slice(decision):
+                return verdict, slices_used
+    return None, max_slices

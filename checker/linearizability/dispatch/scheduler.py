@@ -10,87 +10,96 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 
 from weaklink.checker.base.budget import memory_limit_reached
-from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, decide
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.linearizability.search.common import Meter, Progress
+from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, decide_key
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.search.common import MemoryMeter, SearchProgress
 from weaklink.checker.models.base import Model
-from weaklink.harness.contracts.checker import Budget
+from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.contracts.findings import Finding
 
-FIRST_ROUND = 8  # slices of work for a key
-GROWTH = 4  # of a round over the one before
+FIRST_ROUND_SLICES = 8  # slices of work for a key
+ROUND_GROWTH_FACTOR = 4  # of a round over the one before
 
 T = TypeVar("T")
-Work = Callable[[Meter, Progress], Generator[None, None, T]]  # decides one key
+KeyJob = Callable[[MemoryMeter, SearchProgress], Generator[None, None, T]]  # decides one key
 
 
-class Reached(Struct, frozen=True):
+class KeyProgress(Struct, frozen=True):
     """How far a key came that is not decided: the rank of the last event up to which it is proved
     linearizable (-1: of none), and the places of the operations that made it hard."""
 
-    proved: int
-    hard: tuple[int, ...]
+    proved_rank: int
+    hard_op_ids: tuple[int, ...]
 
 
-class Rounds(Generic[T]):
+class KeyScheduler(Generic[T]):
     """Decides keys, within a budget.
 
-    `report(place, result)` is called for every key that is decided; `reached` says how far the
-    others came, and `stopped` why there are others. `memory_limit` is in bytes, counted by what the
+    `report(place, result)` is called for every key that is decided; `undecided` says how far the
+    others came, and `stop_reason` why there are others. `memory_limit` is in bytes, counted by what the
     searches remember.
     """
 
     def __init__(
-        self, works: Mapping[int, Work[T]], memory_limit: int, report: Callable[[int, T], None]
+        self, jobs: Mapping[int, KeyJob[T]], memory_limit: int, on_result: Callable[[int, T], None]
     ) -> None:
-        self._memory, self._meter, self._report = memory_limit, Meter(memory_limit), report
-        self._progress = {place: Progress() for place in works}  # of those that are not decided
-        self._works = {p: work(self._meter, self._progress[p]) for p, work in works.items()}
-        self.stopped: Finding | None = None
+        self._memory_limit, self._meter, self._on_result = (
+            memory_limit,
+            MemoryMeter(memory_limit),
+            on_result,
+        )
+        # of those that are not decided
+        self._progress = {key_index: SearchProgress() for key_index in jobs}
+        self._jobs = {i: job(self._meter, self._progress[i]) for i, job in jobs.items()}
+        self.stop_reason: Finding | None = None
 
     @property
-    def reached(self) -> dict[int, Reached]:
+    def undecided(self) -> dict[int, KeyProgress]:
         """How far the keys came that are not decided."""
-        return {place: Reached(it.proved, tuple(it.hard)) for place, it in self._progress.items()}
+        return {
+            i: KeyProgress(p.proved_rank, tuple(p.hotspot_ops)) for i, p in self._progress.items()
+        }
 
-    def run(self, budget: Budget, patience: Budget | None = None) -> None:
+    def run(self, budget: CheckBudget, soft_budget: CheckBudget | None = None) -> None:
         """Decide keys until the budget is spent, or the patience: then the rest may be decided
         elsewhere, or here by another call."""
-        for place in self._turns():
-            if patience and patience.expired():
+        for key_index in self._schedule_slices():
+            if soft_budget and soft_budget.exceeded_limit():
                 return
-            if why := budget.expired():
-                self.stopped = why
+            if reason := budget.exceeded_limit():
+                self.stop_reason = reason
                 break
-            self._advance(place)
+            self._advance(key_index)
         self.close()
 
     def close(self) -> None:
         """Give up what is not decided."""
-        while self._works:
-            self._works.popitem()[1].close()
+        while self._jobs:
+            self._jobs.popitem()[1].close()
 
-    def _turns(self) -> Iterator[int]:
+    def _schedule_slices(self) -> Iterator[int]:
         """The key that gets each slice of work."""
-        slices = FIRST_ROUND
-        while self._works:
-            for place in list(self._works):
-                yield from takewhile(self._works.__contains__, repeat(place, slices))
-            slices *= GROWTH
+        slices = FIRST_ROUND_SLICES
+        while self._jobs:
+            for key_index in list(self._jobs):
+                yield from takewhile(self._jobs.__contains__, repeat(key_index, slices))
+            slices *= ROUND_GROWTH_FACTOR
 
-    def _advance(self, place: int) -> None:
+    def _advance(self, key_index: int) -> None:
         """Do a slice of a key's work. That is over once it is decided, or needs too much memory."""
         try:
-            next(self._works[place])
+            next(self._jobs[key_index])
         except StopIteration as stop:
-            del self._works[place], self._progress[place]
-            self._report(place, stop.value)
+            del self._jobs[key_index], self._progress[key_index]
+            self._on_result(key_index, stop.value)
             return
-        if self._meter.full:
-            self._works.pop(place).close()
-            self.stopped = memory_limit_reached(self._memory)
+        if self._meter.is_full:
+            self._jobs.pop(key_index).close()
+            self.stop_reason = memory_limit_reached(self._memory_limit)
 
 
-def deciding(model: Model, keys: Mapping[int, Sequence[Task]]) -> dict[int, Work[KeyVerdict]]:
+def make_key_jobs(
+    model: Model, ops_by_key: Mapping[int, Sequence[Operation]]
+) -> dict[int, KeyJob[KeyVerdict]]:
     """The work of deciding each key by its place among the history's keys."""
-    return {place: partial(decide, model, tasks) for place, tasks in keys.items()}
+    return {i: partial(decide_key, model, ops) for i, ops in ops_by_key.items()}

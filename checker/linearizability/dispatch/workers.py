@@ -23,159 +23,190 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.budget import (
     TimeBudget,
-    budget_after,
-    bytes_words,
-    compiling,
+    exclude_compile_time,
+    format_size,
     memory_limit_reached,
-    tell_compiling,
+    resume_budget,
+    set_compile_listener,
 )
-from weaklink.checker.base.subprocesses import working
+from weaklink.checker.base.subprocesses import running_worker
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
-from weaklink.checker.linearizability.dispatch.scheduler import Reached, Rounds, deciding
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.dispatch.scheduler import (
+    KeyProgress,
+    KeyScheduler,
+    make_key_jobs,
+)
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.contracts.checker import Budget
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.contracts.findings import Finding, FindingCode
 
-GRACE = 5.0  # seconds a worker has beyond the time limit to say how far it came
-LOOK_EVERY = 0.1  # seconds between two looks at the budget
-NEVER = 1 << 62
-PATIENCE = SECOND // 2  # how long it is worth waiting for one process alone
+GRACE_PERIOD_S = 5.0  # seconds a worker has beyond the time limit to say how far it came
+POLL_INTERVAL_S = 0.1  # seconds between two looks at the budget
+NO_LIMIT_NS = 1 << 62
+SINGLE_PROCESS_TIME_LIMIT = SECOND // 2  # how long it is worth waiting for one process alone
 
 
-class Job(Struct, frozen=True):
+class CheckWorkerJob(Struct, frozen=True):
     """What a worker is to do: the tasks of each key by its place, and the model that judges them;
-    of `limit` ns of processor time for each worker, `spent` are gone; `end` is when the wall-clock
-    limit is reached; `memory` is in bytes."""
+    of `limit` ns of processor time for each worker, `spent` are gone; `wall_deadline` is when the wall-clock
+    limit is reached; `memory_limit` is in bytes."""
 
     model: Model
-    keys: dict[int, Sequence[Task]]
+    ops_by_key: dict[int, Sequence[Operation]]
     spent: Nanos
-    end: Nanos
+    wall_deadline: Nanos
     limit: Nanos
-    memory: int
+    memory_limit: int
 
 
-class Message(Struct, frozen=True):
+class CheckWorkerMessage(Struct, frozen=True):
     """What a worker found: keys that were decided; in the last message how far the others came, and
-    why they are not decided. `failed` says why nothing could be done at all, `compiling` that a
+    why they are not decided. `error` says why nothing could be done at all, `is_compiling` that a
     kernel is compiled until the next message."""
 
     verdicts: dict[int, KeyVerdict]
     is_last: bool = False
-    reached: dict[int, Reached] = {}
-    stopped: Finding | None = None
-    failed: str | None = None
-    compiling: bool = False
+    undecided: dict[int, KeyProgress] = {}
+    stop_reason: Finding | None = None
+    error: str | None = None
+    is_compiling: bool = False
 
 
-class Workers:
-    """Decides keys in `jobs` processes; `report`, `reached` and `stopped` as those of Rounds;
-    `reached` begins with how far the keys came before.
+class CheckWorkerPool:
+    """Decides keys in `jobs` processes; `report`, `undecided` and `stop_reason` as those of Rounds;
+    `undecided` begins with how far the keys came before.
 
-    `failed` says why it could not be done: what is not decided is then to be decided here.
+    `error` says why it could not be done: what is not decided is then to be decided here.
     """
 
     def __init__(
-        self, jobs: int, report: Callable[[int, KeyVerdict], None], reached: Mapping[int, Reached]
+        self,
+        worker_count: int,
+        on_verdict: Callable[[int, KeyVerdict], None],
+        undecided: Mapping[int, KeyProgress],
     ) -> None:
-        self._jobs = jobs
-        self._report = report
-        self.reached = dict(reached)
-        self.stopped: Finding | None = None
-        self.failed: str | None = None
+        self._worker_count = worker_count
+        self._on_verdict = on_verdict
+        self.undecided = dict(undecided)
+        self.stop_reason: Finding | None = None
+        self.error: str | None = None
 
     def run(
-        self, model: Model, keys: Mapping[int, Sequence[Task]], memory_limit: int, budget: Budget
+        self,
+        model: Model,
+        ops_by_key: Mapping[int, Sequence[Operation]],
+        memory_limit: int,
+        budget: CheckBudget,
     ) -> None:
         """Decide the keys within the budget. The processes share the memory, and none is left."""
-        spent, end, limit = 0, NEVER, NEVER
+        spent, wall_deadline, limit = 0, NO_LIMIT_NS, NO_LIMIT_NS
         if isinstance(budget, TimeBudget):
-            spent, end, limit = budget.spent, budget.end, budget.limit
-        shares = share(keys, self._jobs)
-        memory = memory_limit // len(shares)
-        jobs = [Job(model, part, spent, end, limit, memory) for part in shares]
+            spent, wall_deadline, limit = budget.spent, budget.wall_deadline, budget.limit
+        shards = distribute_keys(ops_by_key, self._worker_count)
+        worker_memory = memory_limit // len(shards)
+        jobs = [
+            CheckWorkerJob(model, shard, spent, wall_deadline, limit, worker_memory)
+            for shard in shards
+        ]
         try:
-            orders = [pickle.dumps(job) for job in jobs]
+            payloads = [pickle.dumps(job) for job in jobs]
         except Exception as error:  # pickle raises whatever a model's own code does
-            self.failed = f"{type(error).__name__}: {error}"
+            self.error = f"{type(error).__name__}: {error}"
             return
         with ExitStack() as stack:
             module = "weaklink.checker.linearizability.dispatch.workers"
-            self._listen([stack.enter_context(working(it, module)) for it in orders], budget)
-        if memory < memory_limit and self.stopped == memory_limit_reached(memory):
-            each = f"{bytes_words(memory)} for each of {len(shares)} processes"
+            self._collect_results(
+                [stack.enter_context(running_worker(payload, module)) for payload in payloads],
+                budget,
+            )
+        if worker_memory < memory_limit and self.stop_reason == memory_limit_reached(worker_memory):
+            detail = f"{format_size(worker_memory)} for each of {len(shards)} processes"
             total = memory_limit_reached(memory_limit)
-            self.stopped = replace(total, message=f"{total} ({each})")
+            self.stop_reason = replace(total, message=f"{total} ({detail})")
 
-    def _listen(self, workers: Sequence[subprocess.Popen[bytes]], budget: Budget) -> None:
+    def _collect_results(
+        self, workers: Sequence[subprocess.Popen[bytes]], budget: CheckBudget
+    ) -> None:
         """Hear all workers out; those that say nothing long after the budget is spent are left."""
-        pipes: dict[Any, Any] = {_pipe(worker.stdout): worker for worker in workers}
-        compiled = {pipe: ExitStack() for pipe in pipes}  # which this process tells the user
-        waited = 0.0
-        while pipes and waited < GRACE:
-            ready: list[Any] = wait(pipes, LOOK_EVERY)
+        pipes: dict[Any, Any] = {_open_connection(worker.stdout): worker for worker in workers}
+        compile_scopes = {pipe: ExitStack() for pipe in pipes}  # which this process tells the user
+        waited_s = 0.0
+        while pipes and waited_s < GRACE_PERIOD_S:
+            ready: list[Any] = wait(pipes, POLL_INTERVAL_S)
             for pipe in ready:
                 try:
                     message = pipe.recv()
                 except (EOFError, OSError):
                     status = pipes[pipe].wait()
                     text = f"a worker process exited unexpectedly ({status})"
-                    why = Code.WORKER_CRASHED.finding(text, exit_status=status)
-                    message = Message({}, True, stopped=why)
-                compiled[pipe].close()
-                if message.compiling:
-                    compiled[pipe].enter_context(compiling())
-                self._take(message)
+                    reason = FindingCode.WORKER_CRASHED.finding(text, exit_status=status)
+                    message = CheckWorkerMessage({}, True, stop_reason=reason)
+                compile_scopes[pipe].close()
+                if message.is_compiling:
+                    compile_scopes[pipe].enter_context(exclude_compile_time())
+                self._handle_message(message)
                 if message.is_last:
                     del pipes[pipe]
-            if spent := budget.expired():
-                waited += 0 if ready else LOOK_EVERY
-                self.stopped = self.stopped or spent
+            if limit_reached := budget.exceeded_limit():
+                waited_s += 0 if ready else POLL_INTERVAL_S
+                self.stop_reason = self.stop_reason or limit_reached
 
-    def _take(self, message: Message) -> None:
-        for place, verdict in message.verdicts.items():
-            del self.reached[place]
-            self._report(place, verdict)
-        for place, reached in message.reached.items():
-            self.reached[place] = max(self.reached[place], reached, key=lambda r: r.proved)
-        self.failed = self.failed or message.failed
-        self.stopped = self.stopped or message.stopped
+    def _handle_message(self, message: CheckWorkerMessage) -> None:
+        for i, verdict in message.verdicts.items():
+            del self.undecided[i]
+            self._on_verdict(i, verdict)
+        for i, progress in message.undecided.items():
+            self.undecided[i] = max(self.undecided[i], progress, key=lambda p: p.proved_rank)
+        self.error = self.error or message.error
+        self.stop_reason = self.stop_reason or message.stop_reason
 
 
-def share(keys: Mapping[int, Sequence[Task]], jobs: int) -> list[dict[int, Sequence[Task]]]:
+def distribute_keys(
+    ops_by_key: Mapping[int, Sequence[Operation]], worker_count: int
+) -> list[dict[int, Sequence[Operation]]]:
     """The keys in as many parts of about the same number of operations; no part is empty."""
-    parts: list[dict[int, Sequence[Task]]] = [{} for _ in range(min(jobs, len(keys)))]
-    sizes = [0] * len(parts)
-    for place in sorted(keys, key=lambda place: (-len(keys[place]), place)):
+    shards: list[dict[int, Sequence[Operation]]] = [
+        {} for _ in range(min(worker_count, len(ops_by_key)))
+    ]
+    sizes = [0] * len(shards)
+    for i in sorted(ops_by_key, key=lambda i: (-len(ops_by_key[i]), i)):
         smallest = sizes.index(min(sizes))
-        parts[smallest][place] = keys[place]
-        sizes[smallest] += len(keys[place])
-    return parts
+        shards[smallest][i] = ops_by_key[i]
+        sizes[smallest] += len(ops_by_key[i])
+    return shards
 
 
-def _pipe(file: Any) -> Connection:
+def _open_connection(file: Any) -> Connection:
     """A pipe that carries whole messages."""
     return Connection(os.dup(file.fileno()))
 
 
 def main() -> None:
     """Do the job that the standard input holds, and tell of the keys one by one."""
-    send = _pipe(sys.stdout).send
+    send = _open_connection(sys.stdout).send
     sys.stdout = sys.stderr  # a model of the user's that prints is not to break the messages
-    tell_compiling(lambda is_on: send(Message({}, compiling=is_on)))
+    set_compile_listener(
+        lambda is_compiling: send(CheckWorkerMessage({}, is_compiling=is_compiling))
+    )
     try:
         job = pickle.load(sys.stdin.buffer)
-        works = deciding(job.model, job.keys)
-        rounds = Rounds(works, job.memory, lambda place, verdict: send(Message({place: verdict})))
-        rounds.run(budget_after(job.spent, job.end, job.limit, job.memory))
-        send(Message({}, True, rounds.reached, rounds.stopped))
+        key_jobs = make_key_jobs(job.model, job.ops_by_key)
+        scheduler = KeyScheduler(
+            key_jobs, job.memory_limit, lambda i, verdict: send(CheckWorkerMessage({i: verdict}))
+        )
+        scheduler.run(resume_budget(job.spent, job.wall_deadline, job.limit, job.memory_limit))
+        send(CheckWorkerMessage({}, True, scheduler.undecided, scheduler.stop_reason))
     except BrokenPipeError:
         return  # nobody waits for it any more
     except MemoryError:
         send(
-            Message({}, True, stopped=Code.OUT_OF_MEMORY.finding("the machine has no more memory"))
+            CheckWorkerMessage(
+                {},
+                True,
+                stop_reason=FindingCode.OUT_OF_MEMORY.finding("the machine has no more memory"),
+            )
         )
     except Exception as error:  # such as a model that only the other process has
-        send(Message({}, True, failed=f"{type(error).__name__}: {error}"))
+        send(CheckWorkerMessage({}, True, error=f"{type(error).__name__}: {error}"))

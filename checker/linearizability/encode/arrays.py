@@ -9,52 +9,55 @@ from __future__ import annotations
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from weaklink.checker.base.jit import Kernel, machine_code, pays
+from weaklink.checker.base.jit import Kernel, compile_kernel, should_compile
 
-Ints = Any  # whole numbers: a list, or a flat array
-ODD = 0x2545F4914F6CDD1D  # mixes a hash, so that no small number in a row cancels another
+IntColumn = Any  # whole numbers: a list, or a flat array
+# mixes a hash, so that no small number in a row cancels another
+HASH_MULTIPLIER = 0x2545F4914F6CDD1D
 
 
-class Speed:
+class KernelBackend:
     """Plain Python or machine code, for a kernel and those that share its arrays. `work` is as in
     checker/base/jit.py."""
 
-    def __init__(self, kernel: Kernel, work: int) -> None:
-        self.is_compiled = pays(kernel, work)
+    def __init__(self, kernel: Kernel, work_us: int) -> None:
+        self.is_compiled = should_compile(kernel, work_us)
         self._np: Any = import_module("numpy") if self.is_compiled else None
 
-    def run(self, kernel: Kernel, *arguments: Any) -> Any:
+    def run(self, kernel: Kernel, *args: Any) -> Any:
         """Call a kernel."""
-        return (machine_code(kernel) if self.is_compiled else kernel)(*arguments)
+        return (compile_kernel(kernel) if self.is_compiled else kernel)(*args)
 
-    def empty(self, size: int, dtype: str = "int64") -> Ints:
+    def empty(self, size: int, dtype: str = "int64") -> IntColumn:
         """Room for so many numbers, which a kernel must write before it reads them."""
         return self._np.empty(size, dtype) if self.is_compiled else [0] * size
 
-    def of(self, numbers: Ints, dtype: str = "int64") -> Ints:
+    def convert(self, numbers: IntColumn, dtype: str = "int64") -> IntColumn:
         """Numbers in the form that kernels take at this speed."""
         return self._np.asarray(numbers, dtype) if self.is_compiled else as_list(numbers)
 
-    def table(self, most: int, width: int) -> Table:
-        """Room for at most so many rows. A kernel must `clear` its spots first."""
+    def new_row_table(self, max_rows: int, width: int) -> RowTable:
+        """Room for at most so many rows. A kernel must `clear_slots` its spots first."""
         if not self.is_compiled:
-            return Table({}, [], [])
-        return Table(None, self.empty(most * width), self.empty(2 << most.bit_length(), "int32"))
+            return RowTable({}, [], [])
+        return RowTable(
+            None, self.empty(max_rows * width), self.empty(2 << max_rows.bit_length(), "int32")
+        )
 
 
-def as_list(numbers: Ints) -> list[int]:
+def as_list(numbers: IntColumn) -> list[int]:
     """Numbers as a list. A list is not copied."""
     return numbers if isinstance(numbers, list) else numbers.tolist()
 
 
-def as_array(numbers: Ints, dtype: str = "int64") -> Any:
+def as_array(numbers: IntColumn, dtype: str = "int64") -> Any:
     """Numbers as a NumPy array. An array of the right type is not copied."""
     import numpy as np
 
     return np.asarray(numbers, dtype)
 
 
-def beyond(column: Ints, low: int, high: int, limit: int) -> int:
+def upper_bound(column: IntColumn, low: int, high: int, limit: int) -> int:
     """The first place from `low` to `high` at which a sorted column is above the limit."""
     while low < high:
         middle = (low + high) // 2
@@ -65,42 +68,44 @@ def beyond(column: Ints, low: int, high: int, limit: int) -> int:
     return low
 
 
-class Table(NamedTuple):
+class RowTable(NamedTuple):
     """Distinct rows of numbers, all of one width, numbered as they come. `rows` has them one after
-    the other. Python finds their numbers in the dictionary `known`. Machine code has None there,
-    and finds them in the hash table `spots`, whose length is a power of two."""
+    the other. Python finds their numbers in the dictionary `id_by_row`. Machine code has None there,
+    and finds them in the hash table `slots`, whose length is a power of two."""
 
-    known: Any
-    rows: Ints
-    spots: Ints
+    id_by_row: Any
+    rows: IntColumn
+    slots: IntColumn
 
 
-def clear(spots: Ints) -> None:
+def clear_slots(slots: IntColumn) -> None:
     """Make all spots of a new table free."""
-    for spot in range(len(spots)):
-        spots[spot] = -1
+    for slot in range(len(slots)):
+        slots[slot] = -1
 
 
-def number_of(row: tuple[int, ...], count: int, known: Any, rows: Ints, spots: Ints) -> Any:
+def intern_row(
+    row: tuple[int, ...], count: int, id_by_row: Any, rows: IntColumn, slots: IntColumn
+) -> Any:
     """The number of a row in a table that has `count` rows. It is `count` if the row is new."""
-    if known is not None:
-        number = known.setdefault(row, count)
-        if number == count:
+    if id_by_row is not None:
+        row_id = id_by_row.setdefault(row, count)
+        if row_id == count:
             rows += row
-        return number
-    width, mask, mixed = len(row), len(spots) - 1, 0
+        return row_id
+    width, mask, row_hash = len(row), len(slots) - 1, 0
     for i in range(width):
-        mixed = mixed * ODD ^ row[i]
-    spot, number = (mixed ^ mixed >> 32) * ODD >> 32, -1
-    while number < 0:  # with a `return` in it, Numba would count references in every call
-        spot = (spot + 1) & mask
-        number = spots[spot]
-        if number < 0:
-            number = spots[spot] = count
+        row_hash = row_hash * HASH_MULTIPLIER ^ row[i]
+    slot, row_id = (row_hash ^ row_hash >> 32) * HASH_MULTIPLIER >> 32, -1
+    while row_id < 0:  # with a `return` in it, Numba would count references in every call
+        slot = (slot + 1) & mask
+        row_id = slots[slot]
+        if row_id < 0:
+            row_id = slots[slot] = count
             for i in range(width):
                 rows[count * width + i] = row[i]
         else:
-            at = number * width
+            offset = row_id * width
             for i in range(width):
-                number = number if rows[at + i] == row[i] else -1
-    return number
+                row_id = row_id if rows[offset + i] == row[i] else -1
+    return row_id

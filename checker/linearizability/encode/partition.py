@@ -1,6 +1,6 @@
 """Coded lines sorted into the tasks of each key, by two kernels.
 
-`classify` gives each operation its class and its key. `arrange` gives each event its rank.
+`classify_events` gives each operation its class and its key. `assign_ranks` gives each event its rank.
 """
 
 from __future__ import annotations
@@ -9,242 +9,310 @@ from collections.abc import Sequence
 from typing import NamedTuple, overload
 
 from weaklink.checker.linearizability.encode.arrays import (
-    Ints,
-    Speed,
-    Table,
+    IntColumn,
+    KernelBackend,
+    RowTable,
     as_array,
     as_list,
-    clear,
-    number_of,
+    clear_slots,
+    intern_row,
 )
-from weaklink.checker.linearizability.encode.op_classes import WIDTH, Coded, Objects
-from weaklink.checker.linearizability.encode.operations import FOREVER, Tasks
-from weaklink.harness.history.interning import ABSENT, NULL, TYPECODES, Lines
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, TYPES
+from weaklink.checker.linearizability.encode.op_classes import (
+    CLASS_ROW_WIDTH,
+    InternedObjects,
+    OpClassTable,
+)
+from weaklink.checker.linearizability.encode.operations import FOREVER, OperationTable
+from weaklink.harness.history.integer_encoding import ABSENT, COLUMN_TYPECODES, NULL, EventColumns
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES
 
-WORK = 3  # microseconds that Python takes for a line
-INVOKED, ANSWERED, FAILED, UNSURE = (TYPES.index(it) for it in (INVOKE, OK, FAIL, INFO))
+EVENT_COST_US = 3  # microseconds that Python takes for a line
+TYPE_INVOKE, TYPE_OK, TYPE_FAIL, TYPE_INFO = (OP_TYPES.index(it) for it in (INVOKE, OK, FAIL, INFO))
 
 # How an operation's answer stands to its argument (see `echoes` and `repeats` of a Model).
-IGNORED = 0  # the answer tells nothing
-FREE = 1  # it may be anything
-ECHOED = 2  # it is the argument, or null
-FORETOLD = 3  # the argument is the answer, or null
+RESULT_IGNORED = 0  # the answer tells nothing
+RESULT_ANY = 1  # it may be anything
+RESULT_ECHOES_ARG = 2  # it is the argument, or null
+ARG_PREDICTS_RESULT = 3  # the argument is the answer, or null
 
-NAME, REFUSED, ANSWER, TEXTS = range(4)
+NAME_ID, FAILURE_ID, RESULT_MODE, STRING_COUNT = range(4)
 
 
-class Meaning(NamedTuple):
+class OpSemantics(NamedTuple):
     """What lines mean to a model.
 
-    `fs` has four numbers for each f of the lines. NAME is the place of the model's name for it (-1:
+    `op_info` has four numbers for each f of the lines. NAME is the place of the model's name for it (-1:
     it has none). REFUSED is that of its name if it is refused (-1: that tells nothing). ANSWER is
     one of the four ways above. TEXTS says how many texts it takes (0: anything).
 
-    `tells` has two for each error: whether a refusal with it tells anything if it does not say what
-    it saw, and if it does. `cas` is the place of that name.
+    `error_info` has two for each error: whether a refusal with it tells anything if it does not say what
+    it saw, and if it does. `cas_id` is the place of that name.
     """
 
-    fs: Ints
-    tells: Ints
-    cas: int
-    is_owned: int
+    op_info: IntColumn
+    error_info: IntColumn
+    cas_id: int
+    takes_process: int
     is_split: int
 
 
-class Classified(NamedTuple):
-    """What `classify` finds. Keys and classes are numbered by their first lines.
+class OpClassification(NamedTuple):
+    """What `classify_events` finds. Keys and classes are numbered by their first lines.
 
-    By line, `class_at` is the class of an invocation, or -1 if it certainly did nothing. By class,
-    `key` is its key and `own` its number among that key's classes. By key, `kinds` and `sizes`
+    By line, `class_by_line` is the class of an invocation, or -1 if it certainly did nothing. By class,
+    `key_by_class` is its key and `local_class_ids` its number among that key's classes. By key, `class_counts` and `op_counts`
     count classes and tasks.
     """
 
-    classes: Table
-    keys: Table
-    class_at: Ints
-    key: Ints
-    own: Ints
-    kinds: Ints
-    sizes: Ints
+    classes: RowTable
+    keys: RowTable
+    class_by_line: IntColumn
+    key_by_class: IntColumn
+    local_class_ids: IntColumn
+    class_counts: IntColumn
+    op_counts: IntColumn
 
 
-class Sorted(NamedTuple):
+class PartitionedColumns(NamedTuple):
     """The columns of Tasks for all keys, one key after the other, and the `rows` of their classes.
-    By key, `events` counts its events, and `starts` and `firsts` say where its tasks and its
+    By key, `event_counts` counts its events, and `op_starts` and `class_starts` say where its tasks and its
     classes begin. These two end with where the last key's end."""
 
-    events: Ints
-    starts: Ints
-    firsts: Ints
-    call: Ints
-    ret: Ints
-    class_of: Ints
-    at: Ints
-    rows: Ints
+    event_counts: IntColumn
+    op_starts: IntColumn
+    class_starts: IntColumn
+    call: IntColumn
+    ret: IntColumn
+    class_ids: IntColumn
+    op_ids: IntColumn
+    rows: IntColumn
 
 
-class Keys(Sequence[Tasks]):
+class OperationsByKey(Sequence[OperationTable]):
     """The tasks of each key, made where somebody asks for them. `classes` are those of all keys."""
 
-    def __init__(self, columns: Sorted, names: Sequence[str], objects: Objects) -> None:
-        self.columns, self.classes = columns, Coded(names, columns.rows, objects)
-        self.starts = as_list(columns.starts)
-        self._known: dict[int, Tasks] = {}
+    def __init__(
+        self, columns: PartitionedColumns, names: Sequence[str], objects: InternedObjects
+    ) -> None:
+        self.columns, self.classes = columns, OpClassTable(names, columns.rows, objects)
+        self.op_starts = as_list(columns.op_starts)
+        self._cache: dict[int, OperationTable] = {}
 
-    def arrays(self) -> Sorted:
+    def as_arrays(self) -> PartitionedColumns:
         """The columns as NumPy arrays."""
         if not isinstance(self.columns.call, list):
             return self.columns
-        arrays = Sorted(*[as_array(column, "int64") for column in self.columns])
-        return arrays._replace(class_of=as_array(self.columns.class_of, "int32"))
+        arrays = PartitionedColumns(*[as_array(column, "int64") for column in self.columns])
+        return arrays._replace(class_ids=as_array(self.columns.class_ids, "int32"))
 
     def __len__(self) -> int:
-        return len(self.starts) - 1
+        return len(self.op_starts) - 1
 
     @overload
-    def __getitem__(self, place: int) -> Tasks: ...
+    def __getitem__(self, index: int) -> OperationTable: ...
     @overload
-    def __getitem__(self, place: slice) -> list[Tasks]: ...
-    def __getitem__(self, place: int | slice) -> Tasks | list[Tasks]:
-        if isinstance(place, slice):
-            return [self[key] for key in range(len(self))[place]]
-        key = range(len(self))[place]
-        if key not in self._known:
-            events, _, firsts, call, ret, class_of, at, rows = self.columns
-            own = rows[WIDTH * firsts[key] : WIDTH * firsts[key + 1]]
-            classes = Coded(self.classes.names, own, self.classes.objects)
-            part = slice(self.starts[key], self.starts[key + 1])
-            columns = call[part], ret[part], class_of[part], at[part]
-            self._known[key] = Tasks(*columns, classes, events=int(events[key]))
-        return self._known[key]
+    def __getitem__(self, index: slice) -> list[OperationTable]: ...
+    def __getitem__(self, index: int | slice) -> OperationTable | list[OperationTable]:
+        if isinstance(index, slice):
+            return [self[key] for key in range(len(self))[index]]
+        key = range(len(self))[index]
+        if key not in self._cache:
+            event_counts, _, class_starts, call, ret, class_ids, op_ids, rows = self.columns
+            key_rows = rows[
+                CLASS_ROW_WIDTH * class_starts[key] : CLASS_ROW_WIDTH * class_starts[key + 1]
+            ]
+            class_table = OpClassTable(self.classes.names, key_rows, self.classes.objects)
+            span = slice(self.op_starts[key], self.op_starts[key + 1])
+            columns = call[span], ret[span], class_ids[span], op_ids[span]
+            self._cache[key] = OperationTable(
+                *columns, class_table, event_count=int(event_counts[key])
+            )
+        return self._cache[key]
 
 
-class Found(NamedTuple):
-    """What `sort` returns: the tasks, the code of each key, how many operations there are, how many
+class PartitionResult(NamedTuple):
+    """What `partition_by_key` returns: the tasks, the code of each key, how many operations there are, how many
     were answered ok, and whether any of them may be unfit."""
 
-    columns: Sorted
-    keys: list[int]
-    ops: int
-    oks: int
-    is_doubtful: bool
+    columns: PartitionedColumns
+    key_codes: list[int]
+    op_count: int
+    ok_count: int
+    needs_validation: bool
 
 
-def sort(lines: Lines, meaning: Meaning, order: list[int]) -> Found:
+def partition_by_key(
+    lines: EventColumns, semantics: OpSemantics, order: list[int]
+) -> PartitionResult:
     """Sort lines into tasks. Events happened in the order of the lines, but the lines in `order`
     change places so that they come in that order."""
-    size, most = len(lines.type), bytes(lines.type).count(INVOKED)
-    speed = Speed(classify, WORK * size)
-    lines = Lines(*map(speed.of, lines, TYPECODES))
-    meaning = meaning._replace(fs=speed.of(meaning.fs), tells=speed.of(meaning.tells))
-    tables = speed.table(most, WIDTH), speed.table(most, 1)
-    found = Classified(*tables, *[speed.empty(n, "int32") for n in (size, most, most, most, most)])
-    ops, oks, tasks, classes, keys, is_doubtful = speed.run(classify, lines, meaning, found)
-    events, starts, firsts, call, ret, at = map(
-        speed.empty, (keys, keys + 1, keys + 1, tasks, tasks, tasks)
+    size, max_ops = len(lines.type), bytes(lines.type).count(TYPE_INVOKE)
+    backend = KernelBackend(classify_events, EVENT_COST_US * size)
+    lines = EventColumns(*map(backend.convert, lines, COLUMN_TYPECODES))
+    semantics = semantics._replace(
+        op_info=backend.convert(semantics.op_info), error_info=backend.convert(semantics.error_info)
     )
-    rows = speed.empty(WIDTH * classes) if keys > 1 else found.classes.rows[: WIDTH * classes]
-    columns = Sorted(events, starts, firsts, call, ret, speed.empty(tasks, "int32"), at, rows)
-    moved, task_at = speed.of([*sorted(order), size]), speed.empty(size, "int32")
-    speed.run(arrange, lines, moved, speed.of(order), found, task_at, columns)
-    return Found(columns, as_list(found.keys.rows[:keys]), ops, oks, bool(is_doubtful))
+    tables = backend.new_row_table(max_ops, CLASS_ROW_WIDTH), backend.new_row_table(max_ops, 1)
+    classified = OpClassification(
+        *tables, *[backend.empty(n, "int32") for n in (size, max_ops, max_ops, max_ops, max_ops)]
+    )
+    n_invoked, n_ok, n_ops, n_classes, n_keys, needs_validation = backend.run(
+        classify_events, lines, semantics, classified
+    )
+    event_counts, op_starts, class_starts, call, ret, op_ids = map(
+        backend.empty, (n_keys, n_keys + 1, n_keys + 1, n_ops, n_ops, n_ops)
+    )
+    rows = (
+        backend.empty(CLASS_ROW_WIDTH * n_classes)
+        if n_keys > 1
+        else classified.classes.rows[: CLASS_ROW_WIDTH * n_classes]
+    )
+    columns = PartitionedColumns(
+        event_counts,
+        op_starts,
+        class_starts,
+        call,
+        ret,
+        backend.empty(n_ops, "int32"),
+        op_ids,
+        rows,
+    )
+    moved, op_by_line = backend.convert([*sorted(order), size]), backend.empty(size, "int32")
+    backend.run(assign_ranks, lines, moved, backend.convert(order), classified, op_by_line, columns)
+    return PartitionResult(
+        columns, as_list(classified.keys.rows[:n_keys]), n_invoked, n_ok, bool(needs_validation)
+    )
 
 
-def classify(lines: Lines, meaning: Meaning, found: Classified) -> tuple[int, ...]:
-    """Fill in `found`. Returns how many operations, ok answers, tasks, classes and keys there are,
+def classify_events(
+    lines: EventColumns, semantics: OpSemantics, classified: OpClassification
+) -> tuple[int, ...]:
+    """Fill in `classified`. Returns how many operations, ok answers, tasks, classes and keys there are,
     and whether any operation may be unfit."""
-    types, word_of, error_of, process_of, key_of, a_of, b_of, seen_a, seen_b, partner = lines
-    fs, tells, cas, is_owned, is_split = meaning
-    _, _, class_at, key_number, own, kinds, sizes = found
-    (known, rows, spots), (known_keys, names, key_spots) = found.classes, found.keys
-    clear(spots)
-    clear(key_spots)
-    ops = oks = tasks = classes = keys = k = is_doubtful = 0
+    types, f_of, error_of, process_of, key_of, value0, value1, observed0, observed1, partner = lines
+    op_info, error_info, cas_id, takes_process, is_split = semantics
+    _, _, class_by_line, key_by_class, local_ids, class_counts, op_counts = classified
+    (class_lookup, rows, slots), (key_lookup, key_codes, key_slots) = (
+        classified.classes,
+        classified.keys,
+    )
+    clear_slots(slots)
+    clear_slots(key_slots)
+    n_invoked = n_ok = n_ops = n_classes = n_keys = k = needs_validation = 0
     for i in range(len(types)):
-        if types[i] != INVOKED:
+        if types[i] != TYPE_INVOKE:
             continue
-        ops += 1
-        class_at[i] = -1
-        j, word = partner[i], 4 * word_of[i]
-        end = types[j] if j >= 0 else UNSURE
-        f, a, b, key = fs[word + NAME], a_of[i], b_of[i], key_of[i]
-        c = d = ABSENT
-        if f < 0 or (f == cas and b == ABSENT):
-            is_doubtful = 1
+        n_invoked += 1
+        class_by_line[i] = -1
+        j, info = partner[i], 4 * f_of[i]
+        outcome = types[j] if j >= 0 else TYPE_INFO
+        f, arg0, arg1, key = op_info[info + NAME_ID], value0[i], value1[i], key_of[i]
+        result0 = result1 = ABSENT
+        if f < 0 or (f == cas_id and arg1 == ABSENT):
+            needs_validation = 1
             continue
-        if end == ANSWERED:
-            oks += 1
-            c, d = a_of[j], b_of[j]
-            if fs[word + ANSWER] == IGNORED:
-                c, d = NULL, ABSENT
-        elif end == FAILED:
-            f, c, d = fs[word + REFUSED], seen_a[j], seen_b[j]
-            if f < 0 or not tells[2 * error_of[j] + (c != ABSENT)]:
+        if outcome == TYPE_OK:
+            n_ok += 1
+            result0, result1 = value0[j], value1[j]
+            if op_info[info + RESULT_MODE] == RESULT_IGNORED:
+                result0, result1 = NULL, ABSENT
+        elif outcome == TYPE_FAIL:
+            f, result0, result1 = op_info[info + FAILURE_ID], observed0[j], observed1[j]
+            if f < 0 or not error_info[2 * error_of[j] + (result0 != ABSENT)]:
                 continue
         if j >= 0 and key_of[j] != key and key_of[j] != ABSENT:
-            is_doubtful = 1
-        row = f, a, b, c, d, process_of[i] if is_owned else ABSENT, key
-        x = class_at[i] = number_of(row, classes, known, rows, spots)
-        if x == classes:
-            classes += 1
-            if end != FAILED and _is_odd(fs[word + ANSWER], fs[word + TEXTS], a, b, c, d):
-                is_doubtful = 1
-            if keys == 0 or (is_split and key != names[k]):
-                k = number_of((key if is_split else ABSENT,), keys, known_keys, names, key_spots)
-            if k == keys:
-                keys += 1
-                kinds[k] = sizes[k] = 0
-            key_number[x], own[x] = k, kinds[k]
-            kinds[k] += 1
-        sizes[key_number[x]] += 1
-        tasks += 1
-    return ops, oks, tasks, classes, keys, is_doubtful
+            needs_validation = 1
+        row = f, arg0, arg1, result0, result1, process_of[i] if takes_process else ABSENT, key
+        class_id = class_by_line[i] = intern_row(row, n_classes, class_lookup, rows, slots)
+        if class_id == n_classes:
+            n_classes += 1
+            if outcome != TYPE_FAIL and _looks_malformed(
+                op_info[info + RESULT_MODE],
+                op_info[info + STRING_COUNT],
+                arg0,
+                arg1,
+                result0,
+                result1,
+            ):
+                needs_validation = 1
+            if n_keys == 0 or (is_split and key != key_codes[k]):
+                k = intern_row(
+                    (key if is_split else ABSENT,), n_keys, key_lookup, key_codes, key_slots
+                )
+            if k == n_keys:
+                n_keys += 1
+                class_counts[k] = op_counts[k] = 0
+            key_by_class[class_id], local_ids[class_id] = k, class_counts[k]
+            class_counts[k] += 1
+        op_counts[key_by_class[class_id]] += 1
+        n_ops += 1
+    return n_invoked, n_ok, n_ops, n_classes, n_keys, needs_validation
 
 
-def _is_odd(answer: int, texts: int, a: int, b: int, c: int, d: int) -> bool:
+def _looks_malformed(
+    result_mode: int, string_count: int, arg0: int, arg1: int, result0: int, result1: int
+) -> bool:
     """Whether an argument (a, b) or a result (c, d) seems not to have the shape that it should."""
-    if texts > 0 and (a >= ABSENT or (b >= ABSENT if texts == 2 else b != ABSENT)):
+    if string_count > 0 and (
+        arg0 >= ABSENT or (arg1 >= ABSENT if string_count == 2 else arg1 != ABSENT)
+    ):
         return True
-    if c == ABSENT or answer < ECHOED:
+    if result0 == ABSENT or result_mode < RESULT_ECHOES_ARG:
         return False
-    if answer == FORETOLD and b == NULL:
+    if result_mode == ARG_PREDICTS_RESULT and arg1 == NULL:
         return True  # a read that was called with [key, null]
-    is_null = (a == NULL and b == ABSENT) if answer == FORETOLD else (c == NULL and d == ABSENT)
-    return not is_null and (a != c or b != d)
+    is_null = (
+        (arg0 == NULL and arg1 == ABSENT)
+        if result_mode == ARG_PREDICTS_RESULT
+        else (result0 == NULL and result1 == ABSENT)
+    )
+    return not is_null and (arg0 != result0 or arg1 != result1)
 
 
-def arrange(
-    lines: Lines, moved: Ints, order: Ints, found: Classified, task_at: Ints, out: Sorted
+def assign_ranks(
+    lines: EventColumns,
+    moved: IntColumn,
+    order: IntColumn,
+    classified: OpClassification,
+    op_by_line: IntColumn,
+    out: PartitionedColumns,
 ) -> None:
     """Fill in `out`. Line `order[m]` takes the place of line `moved[m]`; these ascend, and end with
-    one that is no line. `task_at` is room for the task of each invocation, by line."""
-    types, partner, table = lines.type, lines.partner, found.classes.rows
-    _, _, class_at, key, own, kinds, sizes = found
-    events, starts, firsts, call, ret, class_of, at, rows = out
-    starts[0] = firsts[0] = 0
-    for k in range(len(events)):
-        starts[k + 1], firsts[k + 1] = starts[k] + sizes[k], firsts[k] + kinds[k]
-        events[k] = sizes[k] = 0  # both count again, as events come
+    one that is no line. `op_by_line` is room for the task of each invocation, by line."""
+    types, partner, table = lines.type, lines.partner, classified.classes.rows
+    _, _, class_by_line, key_by_class, local_ids, class_counts, op_counts = classified
+    event_counts, op_starts, class_starts, call, ret, class_ids, op_ids, rows = out
+    op_starts[0] = class_starts[0] = 0
+    for k in range(len(event_counts)):
+        op_starts[k + 1], class_starts[k + 1] = (
+            op_starts[k] + op_counts[k],
+            class_starts[k] + class_counts[k],
+        )
+        event_counts[k] = op_counts[k] = 0  # both count again, as events come
     m = 0
     for line in range(len(types)):
         if line == moved[m]:
             line = order[m]
             m += 1
-        i = line if types[line] == INVOKED else partner[line]
-        x = -1 if types[line] == UNSURE else class_at[i]
-        if x < 0:
+        i = line if types[line] == TYPE_INVOKE else partner[line]
+        class_id = -1 if types[line] == TYPE_INFO else class_by_line[i]
+        if class_id < 0:
             continue
-        k = key[x]
+        k = key_by_class[class_id]
         if i == line:
-            t = task_at[i] = starts[k] + sizes[k]
-            sizes[k] += 1
-            call[t], ret[t], class_of[t], at[t] = events[k], FOREVER, own[x], i
+            row = op_by_line[i] = op_starts[k] + op_counts[k]
+            op_counts[k] += 1
+            call[row], ret[row], class_ids[row], op_ids[row] = (
+                event_counts[k],
+                FOREVER,
+                local_ids[class_id],
+                i,
+            )
         else:
-            ret[task_at[i]] = events[k]
-        events[k] += 1
-    if len(events) > 1:  # else `rows` are those of the table
-        for x in range(firsts[len(events)]):
-            to = WIDTH * (firsts[key[x]] + own[x])
-            for member in range(WIDTH):
-                rows[to + member] = table[WIDTH * x + member]
+            ret[op_by_line[i]] = event_counts[k]
+        event_counts[k] += 1
+    if len(event_counts) > 1:  # else `rows` are those of the table
+        for class_id in range(class_starts[len(event_counts)]):
+            offset = CLASS_ROW_WIDTH * (class_starts[key_by_class[class_id]] + local_ids[class_id])
+            for column in range(CLASS_ROW_WIDTH):
+                rows[offset + column] = table[CLASS_ROW_WIDTH * class_id + column]

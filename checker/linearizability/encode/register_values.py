@@ -7,170 +7,213 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from weaklink.checker.linearizability.encode.arrays import Ints, Speed, Table, clear, number_of
-from weaklink.checker.linearizability.encode.op_classes import WIDTH, A, B, C, Coded, D, F, coded_of
+from weaklink.checker.linearizability.encode.arrays import (
+    IntColumn,
+    KernelBackend,
+    RowTable,
+    clear_slots,
+    intern_row,
+)
+from weaklink.checker.linearizability.encode.op_classes import (
+    CLASS_ROW_WIDTH,
+    COL_ARG0,
+    COL_ARG1,
+    COL_F,
+    COL_RESULT0,
+    COL_RESULT1,
+    OpClassTable,
+    build_class_table,
+)
 from weaklink.checker.linearizability.encode.operations import (
     CAS,
-    NEVER,
-    NOTHING,
+    FAILED_CAS,
+    IMPOSSIBLE_FAILURE,
+    NO_OP,
     READ,
-    REFUSED,
     WRITE,
-    Task,
-    Tasks,
-    columns,
+    Operation,
+    OperationTable,
+    as_op_table,
 )
-from weaklink.checker.models.base import Model, tag
+from weaklink.checker.models.base import Model, strict_key
 from weaklink.checker.models.register import is_pair
-from weaklink.harness.history.interning import ABSENT
+from weaklink.harness.history.integer_encoding import ABSENT
 
-INITIAL = 0  # the number of the initial value
-NAMES = ("write", "cas", "refused")
-WORK = 2  # microseconds that Python takes for a class
+INITIAL_VALUE_ID = 0  # the number of the initial value
+REGISTER_OP_NAMES = ("write", "cas", "refused")
+CLASS_COST_US = 2  # microseconds that Python takes for a class
 
 
-class Numbers(Struct, frozen=True):
+class RegisterClassInfo(Struct, frozen=True):
     """By class: its `kind`, the value that it read or compared with (`old`, else -1), and the one
     that it wrote (`new`, else -1). NEVER is a refusal that saw what it compared with, REFUSED one
     that does not say what it saw, and NOTHING tells nothing.
 
-    There are `count` numbers. The first `written` are the initial value and those that are written.
+    There are `value_count` numbers. The first `written_count` are the initial value and those that are written.
     """
 
-    kind: Ints
-    old: Ints
-    new: Ints
-    count: int
-    written: int
+    kind: IntColumn
+    old: IntColumn
+    new: IntColumn
+    value_count: int
+    written_count: int
 
 
-class Columns(NamedTuple):
+class RegisterColumns(NamedTuple):
     """By task: `call` and `ret`, and `kind`, `old` and `new` as in Numbers."""
 
-    call: Ints
-    ret: Ints
-    kind: Ints
-    old: Ints
-    new: Ints
+    call: IntColumn
+    ret: IntColumn
+    kind: IntColumn
+    old: IntColumn
+    new: IntColumn
 
 
-class Values(Struct, frozen=True):
+class UniqueValueRegister(Struct, frozen=True):
     """The tasks of a register in which no value is written twice.
 
     `call`, `ret`, `kind`, `old` and `new` are those of Columns. Their ranks are all different and
-    leave few out: `ranks` has for each the rank that `tasks` have. There are `count` values.
-    `refused` says whether any task is REFUSED.
+    leave few out: `ranks` has for each the rank that `ops` have. There are `value_count` values.
+    `has_failed_cas` says whether any task is REFUSED.
     """
 
     model: Model
-    tasks: Tasks
-    call: Ints
-    ret: Ints
-    kind: Ints
-    old: Ints
-    new: Ints
+    ops: OperationTable
+    call: IntColumn
+    ret: IntColumn
+    kind: IntColumn
+    old: IntColumn
+    new: IntColumn
     ranks: Sequence[int]
-    count: int
-    refused: bool
+    value_count: int
+    has_failed_cas: bool
 
 
-def prepare(model: Model, tasks: Sequence[Task]) -> Values | None:
+def encode_unique_register(model: Model, ops: Sequence[Operation]) -> UniqueValueRegister | None:
     """The tasks of a register, or None if a value is written twice."""
-    tasks = columns(tasks)
-    numbers = numbers_of(model, tasks)
-    speed = Speed(spread, len(tasks.classes))
-    of_class = [speed.of(it) for it in (numbers.kind, numbers.old, numbers.new)]
-    kind, old, new = (speed.empty(len(tasks)) for _ in range(3))
-    class_of, is_written = speed.of(tasks.columns[2], "int32"), speed.empty(numbers.written)
-    refusals = speed.run(spread, class_of, *of_class, kind, old, new, is_written)
-    if refusals < 0:
+    ops = as_op_table(ops)
+    info = get_class_info(model, ops)
+    backend = KernelBackend(expand_classes_to_ops, len(ops.classes))
+    class_columns = [backend.convert(column) for column in (info.kind, info.old, info.new)]
+    kind, old, new = (backend.empty(len(ops)) for _ in range(3))
+    class_ids, is_written = (
+        backend.convert(ops.columns[2], "int32"),
+        backend.empty(info.written_count),
+    )
+    failed_cas_count = backend.run(
+        expand_classes_to_ops, class_ids, *class_columns, kind, old, new, is_written
+    )
+    if failed_cas_count < 0:
         return None
-    call, ret, ranks = tasks.ranked()
-    return Values(model, tasks, call, ret, kind, old, new, ranks, numbers.count, refusals > 0)
+    call, ret, ranks = ops.dense_ranks()
+    return UniqueValueRegister(
+        model, ops, call, ret, kind, old, new, ranks, info.value_count, failed_cas_count > 0
+    )
 
 
-def numbers_of(model: Model, tasks: Tasks) -> Numbers:
+def get_class_info(model: Model, ops: OperationTable) -> RegisterClassInfo:
     """The numbers of a register's classes, which are worked out once."""
-    initial, classes = model.initial()[0], tasks.classes
-    if tasks.numbers is None or tasks.numbers[0] != tag(initial):
-        is_coded = isinstance(classes, Coded) and not is_pair(initial)
-        numbers = _numbers(initial, classes) if is_coded else None  # type: ignore[arg-type]
-        tasks.numbers = tag(initial), numbers or _numbers(initial, coded_of(classes))
-    return tasks.numbers[1]  # type: ignore[no-any-return]
+    initial, classes = model.initial()[0], ops.classes
+    if ops.register_cache is None or ops.register_cache[0] != strict_key(initial):
+        is_coded = isinstance(classes, OpClassTable) and not is_pair(initial)
+        info = _build_class_info(initial, classes) if is_coded else None  # type: ignore[arg-type]
+        ops.register_cache = (
+            strict_key(initial),
+            info or _build_class_info(initial, build_class_table(classes)),
+        )
+    return ops.register_cache[1]  # type: ignore[no-any-return]
 
 
-def _numbers(initial: object, classes: Coded) -> Numbers | None:
+def _build_class_info(initial: object, classes: OpClassTable) -> RegisterClassInfo | None:
     size = len(classes)
-    speed = Speed(number, WORK * size)
-    kind, old, new = (speed.empty(size) for _ in range(3))
-    rows, table = speed.of(classes.rows), speed.table(2 * size + 1, 1)
-    names, first = classes.places(*NAMES), classes.code(initial)
-    count, written = speed.run(number, rows, names, first, table, kind, old, new)
-    return Numbers(kind, old, new, count, written) if written else None
+    backend = KernelBackend(assign_value_ids, CLASS_COST_US * size)
+    kind, old, new = (backend.empty(size) for _ in range(3))
+    rows, table = backend.convert(classes.rows), backend.new_row_table(2 * size + 1, 1)
+    name_ids, initial_code = classes.name_ids(*REGISTER_OP_NAMES), classes.encode_value(initial)
+    count, written_count = backend.run(
+        assign_value_ids, rows, name_ids, initial_code, table, kind, old, new
+    )
+    return RegisterClassInfo(kind, old, new, count, written_count) if written_count else None
 
 
-def number(
-    rows: Ints, names: tuple[int, ...], initial: int, table: Table, kind: Ints, old: Ints, new: Ints
+def assign_value_ids(
+    rows: IntColumn,
+    name_ids: tuple[int, ...],
+    initial_code: int,
+    table: RowTable,
+    kind: IntColumn,
+    old: IntColumn,
+    new: IntColumn,
 ) -> tuple[int, int]:
     """Fill in `kind`, `old` and `new` of Numbers from the rows of Coded, and return `count` and
-    `written`. `names` are the places of NAMES, and `initial` is a code.
+    `written`. `name_ids` are the places of NAMES, and `initial_code` is a code.
 
     Both are 0 if a value that is read or written is a list of two. That has two codes there, but
     one code where a compare-and-set names it.
     """
-    write, cas, refused = names[0], names[1], names[2]
-    known, codes, spots = table
-    clear(spots)
-    count = 1 + number_of((initial,), 0, known, codes, spots)
-    for x in range(len(rows) // WIDTH):
-        at = WIDTH * x
-        f, new[x] = rows[at + F], -1
-        if f == write and rows[at + B] != ABSENT:
+    write_id, cas_id, failed_id = name_ids[0], name_ids[1], name_ids[2]
+    lookup, codes, slots = table
+    clear_slots(slots)
+    count = 1 + intern_row((initial_code,), 0, lookup, codes, slots)
+    for c in range(len(rows) // CLASS_ROW_WIDTH):
+        offset = CLASS_ROW_WIDTH * c
+        f, new[c] = rows[offset + COL_F], -1
+        if f == write_id and rows[offset + COL_ARG1] != ABSENT:
             return 0, 0
-        if f == write or f == cas:
-            new[x] = number_of((rows[at + (A if f == write else B)],), count, known, codes, spots)
-            count += new[x] == count
-    written = count
-    for x in range(len(rows) // WIDTH):
-        at = WIDTH * x
-        f, seen, old[x] = rows[at + F], rows[at + C], -1
-        if f == write:
-            kind[x], seen = WRITE, ABSENT
-        elif f == cas:
-            kind[x], seen = CAS, rows[at + A]
+        if f == write_id or f == cas_id:
+            new[c] = intern_row(
+                (rows[offset + (COL_ARG0 if f == write_id else COL_ARG1)],),
+                count,
+                lookup,
+                codes,
+                slots,
+            )
+            count += new[c] == count
+    written_count = count
+    for c in range(len(rows) // CLASS_ROW_WIDTH):
+        offset = CLASS_ROW_WIDTH * c
+        f, seen, old[c] = rows[offset + COL_F], rows[offset + COL_RESULT0], -1
+        if f == write_id:
+            kind[c], seen = WRITE, ABSENT
+        elif f == cas_id:
+            kind[c], seen = CAS, rows[offset + COL_ARG0]
         elif seen == ABSENT:
-            kind[x], seen = (REFUSED, rows[at + A]) if f == refused else (NOTHING, ABSENT)
-        elif rows[at + D] != ABSENT:
+            kind[c], seen = (
+                (FAILED_CAS, rows[offset + COL_ARG0]) if f == failed_id else (NO_OP, ABSENT)
+            )
+        elif rows[offset + COL_RESULT1] != ABSENT:
             return 0, 0
         else:
-            kind[x] = NEVER if f == refused and seen == rows[at + A] else READ
+            kind[c] = (
+                IMPOSSIBLE_FAILURE if f == failed_id and seen == rows[offset + COL_ARG0] else READ
+            )
         if seen != ABSENT:
-            old[x] = number_of((seen,), count, known, codes, spots)
-            count += old[x] == count
-    return count, written
+            old[c] = intern_row((seen,), count, lookup, codes, slots)
+            count += old[c] == count
+    return count, written_count
 
 
-def spread(
-    class_of: Ints,
-    kinds: Ints,
-    olds: Ints,
-    news: Ints,
-    kind: Ints,
-    old: Ints,
-    new: Ints,
-    seen: Ints,
+def expand_classes_to_ops(
+    class_ids: IntColumn,
+    class_kind: IntColumn,
+    class_old: IntColumn,
+    class_new: IntColumn,
+    kind: IntColumn,
+    old: IntColumn,
+    new: IntColumn,
+    is_written: IntColumn,
 ) -> int:
     """Give each task the numbers of its class. Returns how many are REFUSED, or -1 if a value is
-    written twice. `seen` is room for each value that is written."""
-    for value in range(len(seen)):
-        seen[value] = value == INITIAL
-    refusals = 0
-    for i in range(len(class_of)):
-        c = class_of[i]
-        kind[i], old[i], new[i] = kinds[c], olds[c], news[c]
-        refusals += kinds[c] == REFUSED
-        if news[c] >= 0:
-            if seen[news[c]]:
+    written twice. `is_written` is room for each value that is written."""
+    for value in range(len(is_written)):
+        is_written[value] = value == INITIAL_VALUE_ID
+    failed_cas_count = 0
+    for i in range(len(class_ids)):
+        c = class_ids[i]
+        kind[i], old[i], new[i] = class_kind[c], class_old[c], class_new[c]
+        failed_cas_count += class_kind[c] == FAILED_CAS
+        if class_new[c] >= 0:
+            if is_written[class_new[c]]:
                 return -1
-            seen[news[c]] = True
-    return refusals
+            is_written[class_new[c]] = True
+    return failed_cas_count

@@ -8,11 +8,21 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.violation import location_fields
-from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, now
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task, Tasks, columns, until
+from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict, decide_bounded
+from weaklink.checker.linearizability.encode.operations import (
+    FOREVER,
+    Operation,
+    OperationTable,
+    as_op_table,
+    take_prefix,
+)
 from weaklink.checker.linearizability.explain import verify
-from weaklink.checker.linearizability.explain.counterexample import Core, Explanation, folded
-from weaklink.checker.linearizability.explain.from_search import tell_searched
+from weaklink.checker.linearizability.explain.counterexample import (
+    Counterexample,
+    ViolationExplanation,
+    fold_cas_chains,
+)
+from weaklink.checker.linearizability.explain.from_search import explain_search_violation
 from weaklink.checker.linearizability.explain.messages import (
     counters_and_lists,
     generic,
@@ -22,163 +32,243 @@ from weaklink.checker.linearizability.explain.messages import (
     sets,
     versions,
 )
-from weaklink.checker.linearizability.explain.messages.phrases import Case, call_at
-from weaklink.checker.linearizability.explain.partial_linearizations import how_far
-from weaklink.checker.linearizability.explain.required_responses import (
-    Answers,
-    hidden_answers,
-    naming,
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, get_call
+from weaklink.checker.linearizability.explain.partial_linearizations import (
+    find_partial_linearizations,
 )
-from weaklink.checker.linearizability.explain.start_states import Cuts
+from weaklink.checker.linearizability.explain.required_responses import (
+    ResponseMinimizer,
+    add_required_responses,
+    describe_hidden_results,
+)
+from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.monitors import registry
-from weaklink.checker.linearizability.monitors.register import Conflict, standalone
-from weaklink.checker.models.base import UNKNOWN, Model, as_model, same, unseen
-from weaklink.harness.analysis.fault_intervals import background, fault_words
-from weaklink.harness.contracts.checker import Anomaly, Budget, Edge, Fold
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.checker.linearizability.monitors.register import RegisterConflict, standalone_ops
+from weaklink.checker.models.base import (
+    UNKNOWN,
+    Model,
+    as_model,
+    step_ignoring_result,
+    strict_equal,
+)
+from weaklink.harness.analysis.fault_intervals import (
+    find_fault_and_epoch_intervals,
+    format_fault_context,
+)
+from weaklink.harness.contracts.checker import Anomaly, CheckBudget, DependencyEdge, FoldedChain
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 
-MOST_OPS = 500  # of a window, nearest to the failing operation
-SLICES = 64  # of work to find out whether a violation rests on an answer that was given later
+MAX_WINDOW_OPS = 500  # of a window, nearest to the failing operation
+# of work to find out whether a violation rests on an answer that was given later
+RECHECK_SLICES = 64
 
-TELL: dict[str, Callable[[History, Any, Task], Explanation]] = {  # by exact algorithm
-    "unique values": registers.tell,
-    "growing": counters_and_lists.tell,
-    "queue monitor": queues.tell,
-    "stack monitor": queues.tell,
-    "priority queue monitor": queues.tell,
-    "set monitor": sets.tell,
-    "unique ids": locks_and_ids.tell,
-    "versions": versions.tell,
+MONITOR_EXPLAINERS: dict[
+    str, Callable[[History, Any, Operation], ViolationExplanation]
+] = {  # by exact algorithm
+    "unique values": registers.explain_violation,
+    "growing": counters_and_lists.explain_violation,
+    "queue monitor": queues.explain_violation,
+    "stack monitor": queues.explain_violation,
+    "priority queue monitor": queues.explain_violation,
+    "set monitor": sets.explain_violation,
+    "unique ids": locks_and_ids.explain_violation,
+    "versions": versions.explain_violation,
 }
 
 
-def explain(
+def explain_key(
     history: History,
     model: Model,
     key: Any,
-    tasks: Sequence[Task],
+    ops: Sequence[Operation],
     verdict: KeyVerdict,
-    budget: Budget,
-    earlier: str = "",
+    budget: CheckBudget,
+    stale_suffix: str = "",
 ) -> Anomaly:
-    """The anomaly of an invalid key. Where reads may be behind, `earlier` ends the headline of a
+    """The anomaly of an invalid key. Where reads may be behind, `stale_suffix` ends the headline of a
     stale read: ", more than 5 ms earlier"."""
-    given, model = model, as_model(model.of([task.f for task in tasks]))
-    tasks, end = columns(tasks), verdict.end
-    story, core = _tell_exact(history, model, tasks, end)
-    if story is None:
-        end = _once_told(model, tasks, end, budget)
-    last = tasks.ending(end)
-    answers = Answers(history, given, tasks, last, budget)
-    if story is None:
-        story, core = tell_searched(history, Cuts(model, until(tasks, end)), last, answers, budget)
-    attempts = how_far(history, model, tasks, end, core, budget)
-    story = registers.with_older_read(Case(history, model, tasks, story, last), last)
-    case = Case(history, model, tasks, story, story.blamed or last, earlier)
-    anomaly = _anomaly(case, key, last)
-    told = {task.at for task in story.core} - story.free
-    told |= set() if story.failed is None else {story.failed}
-    anomaly = naming(history, anomaly, story.needed or answers.needed(told), given)
-    notes = (*hidden_answers(history, model, tasks, anomaly), *anomaly.notes)
-    headline = generic.headline(case)
-    finding = finding_at(story.code, headline, call_at(history, case.wrong.at))
-    return replace(anomaly, attempts=attempts, notes=notes, headline=headline, finding=finding)
-
-
-def finding_at(code: Code, message: str, call: Call) -> Finding:
-    """Create the finding for an operation that cannot be linearized."""
-    fields = {"operation": call.invoke.f, "outcome": call.last.type, **location_fields(call)}
-    return code.finding(message, **fields)
-
-
-def _tell_exact(
-    history: History, model: Model, tasks: Tasks, end: int
-) -> tuple[Explanation | None, Core | None]:
-    """The story of the contradiction that an exact algorithm names, if one does; and the core whose
-    orders may be shown. It is verified if its operations alone have the same kind of violation."""
-    name = registry.find(model, tasks)
-    if not (name and (found := registry.EXACT[name].violation(model, tasks, end))):
-        return None, None
-    story, core = TELL[name](history, found, tasks.ending(end)), None
-    own = {task.at: task.value for task in story.core}
-    if isinstance(found, Conflict):
-        alone = standalone(found, end)
-        story = replace(story, verified=False, free=frozenset(t.at for t in alone if not t.must))
-        if all(same(task.value, own.get(task.at)) for task in alone):  # else a chain is cut short
-            core = Core(alone, [model.initial()])
-    else:
-        alone = [task for task in tasks if task.at in own]
-    again = registry.EXACT[name].violation(model, alone, end)
-    is_same = bool(again) and again.kind == story.kind
-    verified = is_same and verify.has_no_order(model, until(alone, end)) is not False
-    return replace(story, verified=verified or story.verified), core
-
-
-def _once_told(model: Model, tasks: Sequence[Task], first_end: int, budget: Budget) -> int:
-    """Where the violation is complete for somebody who knows no answer before it is given. The
-    searches know them all, and so may stop at the first of two transactions that each saw what the
-    other wrote, though only the answer of the second tells that something is wrong."""
-    first = model.initial()
-    later = [
-        task
-        for task in tasks
-        if task.call <= first_end < task.ret < FOREVER
-        and not same(task.result, task.value)  # which tells nothing
-        and unseen(model, first, task.f, task.value) not in (None, first)  # as a read does not
-    ]
-    for end in [first_end, *sorted(task.ret for task in later)]:
-        if not later or budget.expired():
-            return first_end
-        open_ = {task.at for task in later if task.ret > end}
-        known = [
-            Task(t.f, t.value, UNKNOWN, t.call, t.ret, t.at) if t.at in open_ else t
-            for t in until(tasks, end)
-        ]
-        decided, _ = now(model, known, SLICES)
-        if decided is None:
-            return first_end
-        if not decided.valid:
-            return end
-    return first_end
-
-
-def _anomaly(case: Case, key: Any, last: Task) -> Anomaly:
-    """A story as an anomaly, with the window around it and the fault that was in force."""
-    history, tasks, story, wrong = case.history, case.tasks, case.story, case.wrong
-    ops, partner, index = history.ops, history.partner, history.index
-    end = ops[partner[last.at]].time
-    shown = [*(() if story.failed is None else (story.failed,)), *(t.at for t in story.core)]
-    start = min(ops[at].time for at in (*shown, last.at))
-    called = (t for t in tasks if ops[t.at].time <= end)
-    during = [t for t in called if not t.must or ops[partner[t.at]].time >= start]
-    near = sorted(during, key=lambda t: abs(ops[t.at].time - ops[last.at].time))[:MOST_OPS]
-    edges, folds = folded(story.edges, last.at)
-    hidden = {at for fold in folds for at in fold.ops}
-    optional = story.free
-    if not story.starts:  # of an operation without an answer there is nothing to say
-        optional &= {task.at for task in tasks if task.must}
-    asked, answered = ops[wrong.at], ops[partner[wrong.at]]
-    fault = fault_words(background(history), asked.time, answered.time, start, asked.node)
-    return Anomaly(
-        sentence=story.sentence + counters_and_lists.could_be(case) + fault,
-        at=index(wrong.at),
-        core=tuple(dict.fromkeys(index(at) for at in shown if at not in hidden)),
-        ops=tuple(sorted({index(at) for at in (*(t.at for t in near), *shown)})),
-        window=(start, end),
-        edges=indexed(history, edges),
-        key=key,
-        kind=story.kind,
-        verified=story.verified,
-        starts=story.starts,
-        name="saw the older value" if story.newer else "",
-        folded=tuple(Fold(index(f.source), index(f.target), (*map(index, f.ops),)) for f in folds),
-        forgotten=tuple(index(t.at) for t in story.core if t.at in optional),
-        more=story.more,
+    original_model, model = model, as_model(model.specialize([op.f for op in ops]))
+    ops, end_rank = as_op_table(ops), verdict.end_rank
+    explanation, counterexample = _explain_with_monitor(history, model, ops, end_rank)
+    if explanation is None:
+        end_rank = _find_detection_rank(model, ops, end_rank, budget)
+    last_op = ops.op_returning_at(end_rank)
+    responses = ResponseMinimizer(history, original_model, ops, last_op, budget)
+    if explanation is None:
+        explanation, counterexample = explain_search_violation(
+            history, HistoryCuts(model, take_prefix(ops, end_rank)), last_op, responses, budget
+        )
+    linearizations = find_partial_linearizations(
+        history, model, ops, end_rank, counterexample, budget
+    )
+    explanation = registers.blame_older_read(
+        HeadlineContext(history, model, ops, explanation, last_op), last_op
+    )
+    context = HeadlineContext(
+        history, model, ops, explanation, explanation.culprit or last_op, stale_suffix
+    )
+    anomaly = _build_anomaly(context, key, last_op)
+    shown_ids = {op.op_id for op in explanation.ops} - explanation.optional_ids
+    shown_ids |= set() if explanation.failed_op_id is None else {explanation.failed_op_id}
+    anomaly = add_required_responses(
+        history,
+        anomaly,
+        explanation.required_ids or responses.find_required(shown_ids),
+        original_model,
+    )
+    notes = (*describe_hidden_results(history, model, ops, anomaly), *anomaly.notes)
+    headline = generic.format_headline(context)
+    finding = make_op_finding(explanation.code, headline, get_call(history, context.culprit.op_id))
+    return replace(
+        anomaly,
+        partial_linearizations=linearizations,
+        notes=notes,
+        headline=headline,
+        finding=finding,
     )
 
 
-def indexed(history: History, edges: Sequence[Edge]) -> tuple[Edge, ...]:
+def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:
+    """Create the finding for an operation that cannot be linearized."""
+    fields = {"operation": call.invoke.f, "outcome": call.last_op.type, **location_fields(call)}
+    return code.finding(message, **fields)
+
+
+def _explain_with_monitor(
+    history: History, model: Model, ops: OperationTable, end_rank: int
+) -> tuple[ViolationExplanation | None, Counterexample | None]:
+    """The story of the contradiction that an exact algorithm names, if one does; and the core whose
+    orders may be shown. It is verified if its operations alone have the same kind of violation."""
+    monitor = registry.select_monitor(model, ops)
+    if not (
+        monitor
+        and (violation := registry.MONITORS[monitor].explain_violation(model, ops, end_rank))
+    ):
+        return None, None
+    explanation, counterexample = (
+        MONITOR_EXPLAINERS[monitor](history, violation, ops.op_returning_at(end_rank)),
+        None,
+    )
+    value_by_id = {op.op_id: op.value for op in explanation.ops}
+    if isinstance(violation, RegisterConflict):
+        isolated_ops = standalone_ops(violation, end_rank)
+        explanation = replace(
+            explanation,
+            verified=False,
+            optional_ids=frozenset(op.op_id for op in isolated_ops if not op.is_certain),
+        )
+        # else a chain is cut short
+        if all(strict_equal(op.value, value_by_id.get(op.op_id)) for op in isolated_ops):
+            counterexample = Counterexample(isolated_ops, [model.initial()])
+    else:
+        isolated_ops = [op for op in ops if op.op_id in value_by_id]
+    recheck = registry.MONITORS[monitor].explain_violation(model, isolated_ops, end_rank)
+    is_same_kind = bool(recheck) and recheck.kind == explanation.kind
+    verified = (
+        is_same_kind
+        and verify.is_nonlinearizable(model, take_prefix(isolated_ops, end_rank)) is not False
+    )
+    return replace(explanation, verified=verified or explanation.verified), counterexample
+
+
+def _find_detection_rank(
+    model: Model, ops: Sequence[Operation], search_end: int, budget: CheckBudget
+) -> int:
+    """Where the violation is complete for somebody who knows no answer before it is given. The
+    searches know them all, and so may stop at the first of two transactions that each saw what the
+    other wrote, though only the answer of the second tells that something is wrong."""
+    initial = model.initial()
+    pending = [
+        op
+        for op in ops
+        if op.call <= search_end < op.ret < FOREVER
+        and not strict_equal(op.result, op.value)  # which tells nothing
+        and step_ignoring_result(model, initial, op.f, op.value)
+        not in (None, initial)  # as a read does not
+    ]
+    for end_rank in [search_end, *sorted(op.ret for op in pending)]:
+        if not pending or budget.exceeded_limit():
+            return search_end
+        open_ids = {op.op_id for op in pending if op.ret > end_rank}
+        known_ops = [
+            Operation(op.f, op.value, UNKNOWN, op.call, op.ret, op.op_id)
+            if op.op_id in open_ids
+            else op
+            for op in take_prefix(ops, end_rank)
+        ]
+        verdict, _ = decide_bounded(model, known_ops, RECHECK_SLICES)
+        if verdict is None:
+            return search_end
+        if not verdict.valid:
+            return end_rank
+    return search_end
+
+
+def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> Anomaly:
+    """A story as an anomaly, with the window around it and the fault that was in force."""
+    history, ops, explanation, culprit = (
+        context.history,
+        context.ops,
+        context.explanation,
+        context.culprit,
+    )
+    events, partner, index = history.ops, history.partner, history.op_index
+    end_time = events[partner[last_op.op_id]].time
+    shown_ids = [
+        *(() if explanation.failed_op_id is None else (explanation.failed_op_id,)),
+        *(op.op_id for op in explanation.ops),
+    ]
+    start_time = min(events[op_id].time for op_id in (*shown_ids, last_op.op_id))
+    called = (op for op in ops if events[op.op_id].time <= end_time)
+    overlapping = [
+        op for op in called if not op.is_certain or events[partner[op.op_id]].time >= start_time
+    ]
+    nearby = sorted(
+        overlapping, key=lambda op: abs(events[op.op_id].time - events[last_op.op_id].time)
+    )[:MAX_WINDOW_OPS]
+    edges, folds = fold_cas_chains(explanation.edges, last_op.op_id)
+    hidden = {op_id for fold in folds for op_id in fold.ops}
+    optional = explanation.optional_ids
+    if not explanation.start_states:  # of an operation without an answer there is nothing to say
+        optional &= {op.op_id for op in ops if op.is_certain}
+    invocation, completion = events[culprit.op_id], events[partner[culprit.op_id]]
+    fault_suffix = format_fault_context(
+        find_fault_and_epoch_intervals(history),
+        invocation.time,
+        completion.time,
+        start_time,
+        invocation.node,
+    )
+    return Anomaly(
+        description=explanation.sentence
+        + counters_and_lists.counter_bounds_suffix(context)
+        + fault_suffix,
+        violating_op=index(culprit.op_id),
+        counterexample=tuple(
+            dict.fromkeys(index(op_id) for op_id in shown_ids if op_id not in hidden)
+        ),
+        window_ops=tuple(
+            sorted({index(op_id) for op_id in (*(op.op_id for op in nearby), *shown_ids)})
+        ),
+        window=(start_time, end_time),
+        edges=to_history_edges(history, edges),
+        key=key,
+        kind=explanation.kind,
+        verified=explanation.verified,
+        start_states=explanation.start_states,
+        violation_label="saw the older value" if explanation.newer_op else "",
+        folded_chains=tuple(
+            FoldedChain(index(f.source), index(f.target), (*map(index, f.ops),)) for f in folds
+        ),
+        optional_ops=tuple(index(op.op_id) for op in explanation.ops if op.op_id in optional),
+        omitted_op_count=explanation.omitted_count,
+    )
+
+
+def to_history_edges(
+    history: History, edges: Sequence[DependencyEdge]
+) -> tuple[DependencyEdge, ...]:
     """The edges of a story as an anomaly has them."""
-    index = history.index
+    index = history.op_index
     return tuple(replace(e, source=index(e.source), target=index(e.target)) for e in edges)

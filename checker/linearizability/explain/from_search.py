@@ -7,118 +7,178 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task, classes, forget
-from weaklink.checker.linearizability.explain import verify
-from weaklink.checker.linearizability.explain.bounded_check import NOWHERE, Trials, as_history
-from weaklink.checker.linearizability.explain.counterexample import (
-    MOST_NAMED,
-    Core,
-    Explanation,
-    observing,
+from weaklink.checker.linearizability.encode.operations import (
+    Operation,
+    classify_ops,
+    make_optional,
 )
-from weaklink.checker.linearizability.explain.irrelevant_ops import without_idle
+from weaklink.checker.linearizability.explain import verify
+from weaklink.checker.linearizability.explain.bounded_check import (
+    UNCHOSEN_STATE,
+    BoundedChecker,
+    to_checkable_history,
+)
+from weaklink.checker.linearizability.explain.counterexample import (
+    MAX_LISTED_OPS,
+    Counterexample,
+    ViolationExplanation,
+    make_observer_predicate,
+)
+from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
 from weaklink.checker.linearizability.explain.messages import generic
-from weaklink.checker.linearizability.explain.minimize import FEW, shrink
+from weaklink.checker.linearizability.explain.minimize import (
+    SHORT_HISTORY_OPS,
+    minimize_counterexample,
+)
 from weaklink.checker.linearizability.explain.relaxed_search import RelaxedSearch
-from weaklink.checker.linearizability.explain.required_responses import Answers
-from weaklink.checker.linearizability.explain.start_states import Cuts
-from weaklink.checker.linearizability.search.depth_first import states_since
-from weaklink.checker.linearizability.search.state_table import Table
-from weaklink.checker.models.base import OBSERVER, Model, Wrapper, tag
-from weaklink.harness.contracts.checker import Budget
+from weaklink.checker.linearizability.explain.required_responses import ResponseMinimizer
+from weaklink.checker.linearizability.explain.start_states import HistoryCuts
+from weaklink.checker.linearizability.search.depth_first import reachable_states_during
+from weaklink.checker.linearizability.search.state_table import StateTable
+from weaklink.checker.models.base import OBSERVER, Model, ModelWrapper, strict_key
+from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history.history import History
 
-PROBE = "look whether it is this"
-MOST_STATES = 40  # that are looked for; a sentence has room for fewer
-SLICES = 8  # of work to find them
-WORK = 40_000  # to try them all
+PROBE_OP = "look whether it is this"
+MAX_PROBED_STATES = 40  # that are looked for; a sentence has room for fewer
+STATE_SEARCH_SLICES = 8  # of work to find them
+MAX_PROBE_WORK = 40_000  # to try them all
 
 
-def tell_searched(
-    history: History, cuts: Cuts, last: Task, answers: Answers, budget: Budget
-) -> tuple[Explanation, Core | None]:
+def explain_search_violation(
+    history: History,
+    cuts: HistoryCuts,
+    last_op: Operation,
+    responses: ResponseMinimizer,
+    budget: CheckBudget,
+) -> tuple[ViolationExplanation, Counterexample | None]:
     """The story of a violating prefix, and the core whose orders may be shown, if there is one."""
-    model, prefix = cuts.model, cuts.tasks
-    core = shrink(cuts, last, budget)
-    states = possible(model, cuts.at(-1) if len(prefix) <= FEW else cuts.filled(core), last, budget)
-    twin = generic.twin_of(model, prefix, last)
-    other = twin or generic.source_of(model, prefix, core, last)
-    edges = () if twin else generic.source_edges(model, core, other, last)
-    needed = answers.needed({last.at, (other or last).at}, {task.at for task in core.sure})
-    if len(needed) <= MOST_NAMED:
-        core = _core_of(cuts, needed, () if twin else core.tasks)
-    elif other is not None and other.at not in {task.at for task in core.tasks}:
-        core = replace(core, tasks=sorted([*core.tasks, other], key=lambda task: task.at))
-    story = generic.tell(history, model, prefix, core, last, other, states)
-    verified = contradicts(model, core)
-    story = replace(story, edges=story.edges + edges, verified=verified, needed=frozenset(needed))
-    return story, _to_be_ordered(cuts, core)
+    model, prefix = cuts.model, cuts.ops
+    example = minimize_counterexample(cuts, last_op, budget)
+    states = find_possible_states(
+        model,
+        cuts.cut_at(-1) if len(prefix) <= SHORT_HISTORY_OPS else cuts.with_all_updates(example),
+        last_op,
+        budget,
+    )
+    duplicate = generic.find_duplicate_result(model, prefix, last_op)
+    related_op = duplicate or generic.find_source_txn(model, prefix, example, last_op)
+    edges = () if duplicate else generic.source_edges(model, example, related_op, last_op)
+    required_ids = responses.find_required(
+        {last_op.op_id, (related_op or last_op).op_id}, {op.op_id for op in example.required_ops}
+    )
+    if len(required_ids) <= MAX_LISTED_OPS:
+        example = _counterexample_from_ids(cuts, required_ids, () if duplicate else example.ops)
+    elif related_op is not None and related_op.op_id not in {op.op_id for op in example.ops}:
+        example = replace(example, ops=sorted([*example.ops, related_op], key=lambda op: op.op_id))
+    explanation = generic.explain_counterexample(
+        history, model, prefix, example, last_op, related_op, states
+    )
+    verified = verify_counterexample(model, example)
+    explanation = replace(
+        explanation,
+        edges=explanation.edges + edges,
+        verified=verified,
+        required_ids=frozenset(required_ids),
+    )
+    return explanation, _expand_for_linearization(cuts, example)
 
 
-def _core_of(cuts: Cuts, needed: set[int], near: Sequence[Task]) -> Core:
-    """The core of the tasks whose answers are `needed` (by `at`). As far as there is room it also
-    has the updates `near` them, which may have happened or not."""
-    others = [forget(task) for task in near if task.at not in needed and not cuts.observes(task)]
-    tasks = [t for t in cuts.tasks if t.at in needed] + others[::-1][: MOST_NAMED - len(needed)]
-    starts = [cuts.model.initial()]
-    tasks.sort(key=lambda task: task.call)
-    useful = {task.at for task in without_idle(cuts.model, tasks, starts)} | needed
-    return Core([task for task in tasks if task.at in useful], starts)
+def _counterexample_from_ids(
+    cuts: HistoryCuts, required_ids: set[int], nearby_ops: Sequence[Operation]
+) -> Counterexample:
+    """The core of the tasks whose answers are `required_ids` (by `at`). As far as there is room it also
+    has the updates `nearby_ops` them, which may have happened or not."""
+    others = [
+        make_optional(op)
+        for op in nearby_ops
+        if op.op_id not in required_ids and not cuts.is_observer(op)
+    ]
+    ops = [op for op in cuts.ops if op.op_id in required_ids] + others[::-1][
+        : MAX_LISTED_OPS - len(required_ids)
+    ]
+    start_states = [cuts.model.initial()]
+    ops.sort(key=lambda op: op.call)
+    useful_ids = {
+        op.op_id for op in drop_irrelevant_ops(cuts.model, ops, start_states)
+    } | required_ids
+    return Counterexample([op for op in ops if op.op_id in useful_ids], start_states)
 
 
-def _to_be_ordered(cuts: Cuts, core: Core) -> Core | None:
+def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Counterexample | None:
     """A core with the updates that it leaves out, since an order without them could stop for a
     false reason: a lock would still be held for want of its release. A register needs only the
     writes that somebody can see. None if that amounts to the orders of all operations."""
-    filled = cuts.filled(core)
-    own = {task.at for task in core.tasks}
+    expanded = cuts.with_all_updates(example)
+    original_ids = {op.op_id for op in example.ops}
     if cuts.is_register:
-        filled = cuts.without_idle(filled, {task.at for task in filled.tasks} - own)
-    return filled if core.is_cut or all(task.at in own for task in filled.tasks) else None
+        expanded = cuts.drop_irrelevant(expanded, {op.op_id for op in expanded.ops} - original_ids)
+    return (
+        expanded
+        if example.starts_mid_history or all(op.op_id in original_ids for op in expanded.ops)
+        else None
+    )
 
 
-def contradicts(model: Model, core: Core) -> bool | None:
+def verify_counterexample(model: Model, example: Counterexample) -> bool | None:
     """Whether a core has no order, judged alone. If the plainest search takes too long, the relaxed
     one may still say yes. Else None."""
-    verdict = verify.has_no_order(model, core.tasks, core.starts, core.optional)
+    verdict = verify.is_nonlinearizable(
+        model, example.ops, example.start_states, example.optional_ids
+    )
     if verdict is not None:
         return verdict
-    search = RelaxedSearch(model, core, observing(model, core.tasks))
-    return search.has_no_order([t for t in core.tasks if t.at not in core.optional]) or None
+    search = RelaxedSearch(model, example, make_observer_predicate(model, example.ops))
+    return (
+        search.is_nonlinearizable(
+            [op for op in example.ops if op.op_id not in example.optional_ids]
+        )
+        or None
+    )
 
 
-def possible(model: Model, core: Core, last: Task, budget: Budget) -> list[Any]:
-    """The states in which `last` could have found the object: for each, some order of the core's
-    other tasks passes it while `last` is open. Empty if that takes too long to say."""
-    if len(core.tasks) > verify.MOST_TASKS:
+def find_possible_states(
+    model: Model, example: Counterexample, last_op: Operation, budget: CheckBudget
+) -> list[Any]:
+    """The states in which `last_op` could have found the object: for each, some order of the core's
+    other tasks passes it while `last_op` is open. Empty if that takes too long to say."""
+    if len(example.ops) > verify.MAX_OPS:
         return []
-    anywhere, tasks = as_history(model, core)
-    table = Table(anywhere, classes(tasks)[0])
-    is_closed = core.is_cut and table.close(MOST_STATES, WORK)
-    states = table.states if is_closed else states_since(anywhere, tasks, last, SLICES)
-    if states is None or len(states) > MOST_STATES:
+    start_model, ops = to_checkable_history(model, example)
+    table = StateTable(start_model, classify_ops(ops)[0])
+    is_closed = example.starts_mid_history and table.expand_all(MAX_PROBED_STATES, MAX_PROBE_WORK)
+    states = (
+        table.states
+        if is_closed
+        else reachable_states_during(start_model, ops, last_op, STATE_SEARCH_SLICES)
+    )
+    if states is None or len(states) > MAX_PROBED_STATES:
         return []
-    trials, reached = Trials(budget, WORK), []
-    for state in (state for state in states if state is not NOWHERE):
-        probe = Task(PROBE, tag(state), None, last.call, last.ret, last.at)
-        asked = replace(core, tasks=[probe if t.at == last.at else t for t in core.tasks])
-        is_out = trials.has_no_order(Probing(model), asked)
-        if is_out is None or trials.are_over:
+    checker, possible_states = BoundedChecker(budget, MAX_PROBE_WORK), []
+    for state in (state for state in states if state is not UNCHOSEN_STATE):
+        probe = Operation(
+            PROBE_OP, strict_key(state), None, last_op.call, last_op.ret, last_op.op_id
+        )
+        probed = replace(
+            example, ops=[probe if op.op_id == last_op.op_id else op for op in example.ops]
+        )
+        is_impossible = checker.is_nonlinearizable(StateProbeModel(model), probed)
+        if is_impossible is None or checker.is_exhausted:
             return []
-        if not is_out:
-            reached.append(state)
-    return reached
+        if not is_impossible:
+            possible_states.append(state)
+    return possible_states
 
 
-class Probing(Wrapper):
+class StateProbeModel(ModelWrapper):
     """A model with one more operation, PROBE: legal in one state, given by its tag."""
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """Look at the state, or do what the model does."""
-        if f == PROBE:
-            return state if tag(state) == value else None
+        if f == PROBE_OP:
+            return state if strict_key(state) == value else None
         return self.model.step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
         """To look changes nothing."""
-        return OBSERVER if f == PROBE else self.model.kind(f, value, result)
+        return OBSERVER if f == PROBE_OP else self.model.kind(f, value, result)

@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from weaklink.checker.linearizability.encode.operations import Task, classes
-from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, tag
+from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
+from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, strict_key
 
-MOST_DISTINCT = 3_000  # distinct operations; the work grows with the square of their number
+MAX_OP_CLASSES = 3_000  # distinct operations; the work grows with the square of their number
 
 
-def without_idle(
-    model: Model, tasks: Sequence[Task], starts: Sequence[Any], optional: Collection[int] = ()
-) -> list[Task]:
-    """The tasks without those of unknown outcome, or of `optional` (by `at`), that no order from
-    one of `starts` can gain from. All stay if very many are distinct, or if the model does not say
+def drop_irrelevant_ops(
+    model: Model,
+    ops: Sequence[Operation],
+    start_states: Sequence[Any],
+    optional_ids: Collection[int] = (),
+) -> list[Operation]:
+    """The tasks without those of unknown outcome, or of `optional_ids` (by `at`), that no order from
+    one of `start_states` can gain from. All stay if very many are distinct, or if the model does not say
     what kinds its operations are of.
 
     An operation is optional where its outcome is not known, or not looked at. It may be left out of
@@ -38,68 +41,82 @@ def without_idle(
 
     Dropping some may bare others, hence the loop.
     """
-    if not model.defines(Model.kind) or len(classes(tasks)[0]) > MOST_DISTINCT:
-        return list(tasks)
-    out = {task.at for task in tasks if not task.must or task.at in optional}
-    left = [t for t in tasks if t.at not in out or _kind(model, t) != OBSERVER]
+    if not model.overrides(Model.kind) or len(classify_ops(ops)[0]) > MAX_OP_CLASSES:
+        return list(ops)
+    droppable_ids = {op.op_id for op in ops if not op.is_certain or op.op_id in optional_ids}
+    remaining = [
+        op for op in ops if op.op_id not in droppable_ids or _op_kind(model, op) != OBSERVER
+    ]
     while True:
-        useful = _seen(model, _possible(model, left, starts, out), out)
-        if len(useful) == len(left):
-            return left
-        left = useful
+        useful = _drop_unobserved(
+            model, _drop_impossible(model, remaining, start_states, droppable_ids), droppable_ids
+        )
+        if len(useful) == len(remaining):
+            return remaining
+        remaining = useful
 
 
-def _kind(model: Model, task: Task) -> int:
-    return model.kind(task.f, task.value, task.result)
+def _op_kind(model: Model, op: Operation) -> int:
+    return model.kind(op.f, op.value, op.result)
 
 
-def _landing(model: Model, task: Task) -> Any:
+def _resulting_state(model: Model, op: Operation) -> Any:
     """The state that an update leads to, or None where that is not known to be one."""
-    kind = _kind(model, task)
+    kind = _op_kind(model, op)
     if kind == BLIND:
-        return model.step(model.initial(), task.f, task.value, task.result)
-    return model.lands(task.f, task.value, task.result) if kind == UPDATE else None
+        return model.step(model.initial(), op.f, op.value, op.result)
+    return model.resulting_state(op.f, op.value, op.result) if kind == UPDATE else None
 
 
-def _possible(
-    model: Model, tasks: Sequence[Task], starts: Sequence[Any], optional: Collection[int]
-) -> Sequence[Task]:
+def _drop_impossible(
+    model: Model,
+    ops: Sequence[Operation],
+    start_states: Sequence[Any],
+    optional_ids: Collection[int],
+) -> Sequence[Operation]:
     """Leave out the optional tasks that are legal in no state that can be reached."""
-    reached = {tag(state): state for state in starts}
-    waiting = [task for task in tasks if _kind(model, task) != OBSERVER]
-    todo = list(reached.values())
-    while todo:
-        state, others = todo.pop(), []
-        for task in waiting:
-            if not _is_legal_in(model, task, state):
-                others.append(task)
-            elif (after := _landing(model, task)) is None:
-                return tasks  # it may lead anywhere
-            elif tag(after) not in reached:
-                reached[tag(after)] = after
-                todo.append(after)
-        waiting = others
-    never = {task.at for task in waiting if task.at in optional}
-    return [task for task in tasks if task.at not in never]
+    reached = {strict_key(state): state for state in start_states}
+    waiting = [op for op in ops if _op_kind(model, op) != OBSERVER]
+    unvisited = list(reached.values())
+    while unvisited:
+        state, still_waiting = unvisited.pop(), []
+        for op in waiting:
+            if not _is_legal_in(model, op, state):
+                still_waiting.append(op)
+            elif (next_state := _resulting_state(model, op)) is None:
+                return ops  # it may lead anywhere
+            elif strict_key(next_state) not in reached:
+                reached[strict_key(next_state)] = next_state
+                unvisited.append(next_state)
+        waiting = still_waiting
+    impossible_ids = {op.op_id for op in waiting if op.op_id in optional_ids}
+    return [op for op in ops if op.op_id not in impossible_ids]
 
 
-def _is_legal_in(model: Model, task: Task, state: Any) -> bool:
-    return model.step(state, task.f, task.value, task.result) is not None
+def _is_legal_in(model: Model, op: Operation, state: Any) -> bool:
+    return model.step(state, op.f, op.value, op.result) is not None
 
 
-def _seen(model: Model, tasks: Sequence[Task], optional: Collection[int]) -> list[Task]:
+def _drop_unobserved(
+    model: Model, ops: Sequence[Operation], optional_ids: Collection[int]
+) -> list[Operation]:
     """Leave out the optional tasks whose state no task can see: go from the tasks that see back to
     what they can see."""
-    hidden: dict[Any, tuple[Any, list[Task]]] = {}  # a state, and who leads there, the latest first
-    seers = []
-    for task in sorted(tasks, key=lambda task: -task.call):
-        if task.at in optional and (state := _landing(model, task)) is not None:
-            hidden.setdefault(tag(state), (state, []))[1].append(task)
+    # a state, and who leads there, the latest first
+    writers_by_state: dict[Any, tuple[Any, list[Operation]]] = {}
+    visible = []
+    for op in sorted(ops, key=lambda op: -op.call):
+        if op.op_id in optional_ids and (state := _resulting_state(model, op)) is not None:
+            writers_by_state.setdefault(strict_key(state), (state, []))[1].append(op)
         else:
-            seers.append(task)
-    for seer in seers:  # it grows
-        for state, unseen in hidden.values() if _kind(model, seer) != BLIND else ():
-            while unseen and unseen[-1].call < seer.ret and _is_legal_in(model, seer, state):
-                seers.append(unseen.pop())
-    seen = {task.at for task in seers}
-    return [task for task in tasks if task.at in seen]
+            visible.append(op)
+    for observer in visible:  # it grows
+        for state, writers in (
+            writers_by_state.values() if _op_kind(model, observer) != BLIND else ()
+        ):
+            while (
+                writers and writers[-1].call < observer.ret and _is_legal_in(model, observer, state)
+            ):
+                visible.append(writers.pop())
+    visible_ids = {op.op_id for op in visible}
+    return [op for op in ops if op.op_id in visible_ids]

@@ -6,7 +6,7 @@ of the history is an order of every such core, so a core without an order proves
 has none.
 
 Keeping more never makes a contradiction go away. So operations are kept until they contradict one
-another, and then `fewest` leaves out those that are not needed. The relaxed search judges first: it
+another, and then `minimize_subset` leaves out those that are not needed. The relaxed search judges first: it
 is quick however many operations overlap, and its orders show what to keep next. It cannot follow an
 object with many states, such as a queue. Then the algorithms that decide are asked, by trial.
 """
@@ -18,152 +18,193 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.linearizability.explain.bounded_check import Trials
-from weaklink.checker.linearizability.explain.counterexample import MOST_NAMED, Core
-from weaklink.checker.linearizability.explain.relaxed_search import RelaxedSearch, Unsure
-from weaklink.checker.linearizability.explain.start_states import Cuts
-from weaklink.checker.linearizability.explain.string_abstraction import without_dark
-from weaklink.harness.contracts.checker import Budget
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
+from weaklink.checker.linearizability.explain.counterexample import MAX_LISTED_OPS, Counterexample
+from weaklink.checker.linearizability.explain.relaxed_search import (
+    RelaxedSearch,
+    RelaxedSearchLimitError,
+)
+from weaklink.checker.linearizability.explain.start_states import HistoryCuts
+from weaklink.checker.linearizability.explain.string_abstraction import drop_unobservable_ops
+from weaklink.harness.contracts.checker import CheckBudget
 
-FEW = 300  # tasks of a history that is short enough to be told from its beginning
-MOST_NEAR = 3_000  # tasks with an answer after a cut, for the relaxed search
-MOST_KEPT, MOST_ANCHORED = 40, 12  # tasks that are added to a core, and to one with an anchor
-MOST_PAIRS = 150  # of operations before the last one, and again of those that overlap it
-LOOKS = 20_000  # configurations looked at for all pairs, and again for all anchors
-ENOUGH = 5  # cores, of which the smallest is taken
-SMALL = 3  # operations of a core that is small enough
-WORK = 300_000  # for all trials
+SHORT_HISTORY_OPS = 300  # tasks of a history that is short enough to be told from its beginning
+MAX_OPS_AFTER_CUT = 3_000  # tasks with an answer after a cut, for the relaxed search
+# tasks that are added to a core, and to one with an anchor
+MAX_ADDED_OPS, MAX_ADDED_OPS_WITH_ANCHOR = (40, 12)
+MAX_PAIRS = 150  # of operations before the last one, and again of those that overlap it
+MAX_CONFIGURATIONS = 20_000  # configurations looked at for all pairs, and again for all anchors
+MAX_CANDIDATES = 5  # cores, of which the smallest is taken
+SMALL_ENOUGH_OPS = 3  # operations of a core that is small enough
+MAX_RECHECK_WORK = 300_000  # for all trials
 
-Guess = tuple[Core, list[Task]]  # a cut, and the tasks that are kept in any case
-
-
-def shrink(cuts: Cuts, last: Task, budget: Budget) -> Core:
-    """A small core of a violating prefix. `last` returns at its end, and is always kept."""
-    hunt = Hunt(cuts, last, budget)
-    core = hunt.smallest(hunt.anchors(), MOST_ANCHORED)
-    if core is None:
-        early = hunt.going_back(len(cuts.tasks)) if len(cuts.tasks) <= FEW else None
-        core = _smallest([early, hunt.smallest(hunt.pairs(), 0) or hunt.going_back(1)])
-    return core or by_trials(cuts, last, budget)
+# a cut, and the tasks that are kept in any case
+SeedCandidate = tuple[Counterexample, list[Operation]]
 
 
-def _smallest(cores: Iterable[Core | None]) -> Core | None:
-    return min(filter(None, cores), key=lambda core: len(core.tasks), default=None)
+def minimize_counterexample(
+    cuts: HistoryCuts, last_op: Operation, budget: CheckBudget
+) -> Counterexample:
+    """A small core of a violating prefix. `last_op` returns at its end, and is always kept."""
+    finder = CounterexampleFinder(cuts, last_op, budget)
+    example = finder.find_smallest(finder.anchor_seeds(), MAX_ADDED_OPS_WITH_ANCHOR)
+    if example is None:
+        from_start = (
+            finder.search_backwards(len(cuts.ops)) if len(cuts.ops) <= SHORT_HISTORY_OPS else None
+        )
+        example = _smallest(
+            [from_start, finder.find_smallest(finder.pair_seeds(), 0) or finder.search_backwards(1)]
+        )
+    return example or minimize_by_rechecking(cuts, last_op, budget)
 
 
-class Hunt:
+def _smallest(examples: Iterable[Counterexample | None]) -> Counterexample | None:
+    return min(filter(None, examples), key=lambda example: len(example.ops), default=None)
+
+
+class CounterexampleFinder:
     """Looks for cores with the relaxed search."""
 
-    def __init__(self, cuts: Cuts, last: Task, budget: Budget) -> None:
-        self._cuts, self._last, self._budget = cuts, last, budget
+    def __init__(self, cuts: HistoryCuts, last_op: Operation, budget: CheckBudget) -> None:
+        self._cuts, self._last_op, self._budget = cuts, last_op, budget
 
-    def pairs(self) -> Iterator[Guess]:
+    def pair_seeds(self) -> Iterator[SeedCandidate]:
         """The last operation with one other: first those that had returned before it was called,
         then those that overlap it. Of both, the ones that returned last come first."""
-        cuts, last = self._cuts, self._last
-        for first in (cuts.count(last.call), 0):
-            for task in cuts.by_return[first : first + MOST_PAIRS]:
-                if task.must and task.at != last.at:
-                    yield cuts.at(min(task.call, last.call)), [last, task]
+        cuts, last_op = self._cuts, self._last_op
+        for offset in (cuts.count_unreturned(last_op.call), 0):
+            for op in cuts.by_return[offset : offset + MAX_PAIRS]:
+                if op.is_certain and op.op_id != last_op.op_id:
+                    yield cuts.cut_at(min(op.call, last_op.call)), [last_op, op]
 
-    def anchors(self) -> Iterator[Guess]:
+    def anchor_seeds(self) -> Iterator[SeedCandidate]:
         """The last operation with an anchor."""
-        for cut in self._cuts.anchors(self._last):
-            yield cut, [cut.anchor, self._last] if cut.anchor else [self._last]
+        for cut in self._cuts.anchor_cuts(self._last_op):
+            yield cut, [cut.anchor, self._last_op] if cut.anchor else [self._last_op]
 
-    def smallest(self, guesses: Iterable[Guess], most: int) -> Core | None:
-        """The smallest of the first cores that these guesses lead to, with `most` tasks more."""
-        cores: list[Core] = []
-        looks = 0
-        for cut, given in guesses:
-            if not cut.starts or len(cut.sure) > MOST_NEAR or self._budget.expired():
+    def find_smallest(
+        self, seeds: Iterable[SeedCandidate], max_added: int
+    ) -> Counterexample | None:
+        """The smallest of the first cores that these guesses lead to, with `max_added` tasks more."""
+        examples: list[Counterexample] = []
+        visited = 0
+        for cut, seed_ops in seeds:
+            if (
+                not cut.start_states
+                or len(cut.required_ops) > MAX_OPS_AFTER_CUT
+                or self._budget.exceeded_limit()
+            ):
                 break
-            search = self._search(cut)
-            added: list[Task] = []
-            with suppress(Unsure):
-                if self._contradict(search, given, added, most):
-                    cores.append(self._core(search, given, added))
-            looks += search.looks
-            if looks > LOOKS or len(cores) >= ENOUGH or (cores and len(cores[-1].tasks) <= SMALL):
+            search = self._new_search(cut)
+            added: list[Operation] = []
+            with suppress(RelaxedSearchLimitError):
+                if self._refine_until_conflict(search, seed_ops, added, max_added):
+                    examples.append(self._minimize(search, seed_ops, added))
+            visited += search.visited
+            if (
+                visited > MAX_CONFIGURATIONS
+                or len(examples) >= MAX_CANDIDATES
+                or (examples and len(examples[-1].ops) <= SMALL_ENOUGH_OPS)
+            ):
                 break
-        return _smallest(cores)
+        return _smallest(examples)
 
-    def going_back(self, calls: int) -> Core | None:
+    def search_backwards(self, distance: int) -> Counterexample | None:
         """The first core that is found by cutting so many calls before the last operation's, and
         then twice as far back each time."""
-        tasks, given = self._cuts.tasks, [self._last]
-        place = next(i for i, task in enumerate(tasks) if task.at == self._last.at)
-        added: list[Task] = []
-        with suppress(Unsure):
-            while not self._budget.expired():
-                cut = self._cuts.at(tasks[place - calls].call if calls <= place else -1)
-                if len(cut.sure) > MOST_NEAR:
+        ops, seed_ops = self._cuts.ops, [self._last_op]
+        last_index = next(i for i, op in enumerate(ops) if op.op_id == self._last_op.op_id)
+        added: list[Operation] = []
+        with suppress(RelaxedSearchLimitError):
+            while not self._budget.exceeded_limit():
+                cut = self._cuts.cut_at(
+                    ops[last_index - distance].call if distance <= last_index else -1
+                )
+                if len(cut.required_ops) > MAX_OPS_AFTER_CUT:
                     break
-                search = self._search(cut)
-                if cut.starts and self._contradict(search, given, added, MOST_KEPT):
-                    return self._core(search, given, added)
-                if not cut.is_cut:
+                search = self._new_search(cut)
+                if cut.start_states and self._refine_until_conflict(
+                    search, seed_ops, added, MAX_ADDED_OPS
+                ):
+                    return self._minimize(search, seed_ops, added)
+                if not cut.starts_mid_history:
                     break
-                calls *= 2
+                distance *= 2
         return None
 
-    def _search(self, cut: Core) -> RelaxedSearch:
-        return RelaxedSearch(self._cuts.model, cut, self._cuts.observes)
+    def _new_search(self, cut: Counterexample) -> RelaxedSearch:
+        return RelaxedSearch(self._cuts.model, cut, self._cuts.is_observer)
 
-    def _contradict(
-        self, search: RelaxedSearch, given: list[Task], added: list[Task], most: int
+    def _refine_until_conflict(
+        self,
+        search: RelaxedSearch,
+        seed_ops: list[Operation],
+        added: list[Operation],
+        max_added: int,
     ) -> bool:
         """Whether the given and the added tasks come to contradict one another. As long as they
         have an order, a task that refutes it is added."""
-        while (order := search.order(given + added)) is not None:
-            refuting = search.refuting(order, given + added) if len(added) < most else []
-            if not refuting or self._budget.expired():
+        while (order := search.find_order(seed_ops + added)) is not None:
+            refuting = (
+                search.find_refuting_ops(order, seed_ops + added) if len(added) < max_added else []
+            )
+            if not refuting or self._budget.exceeded_limit():
                 return False
-            added.append(max(refuting, key=lambda task: task.ret))
+            added.append(max(refuting, key=lambda op: op.ret))
         return True
 
-    def _core(self, search: RelaxedSearch, given: list[Task], added: list[Task]) -> Core:
+    def _minimize(
+        self, search: RelaxedSearch, seed_ops: list[Operation], added: list[Operation]
+    ) -> Counterexample:
         """The core of tasks that contradict one another: as few as can be, cut as late as can
         be."""
         cuts, cut = self._cuts, search.cut
-        added = fewest(added, lambda some: search.has_no_order(given + some))
-        moment = min(task.call for task in given + added)
-        if cut.is_cut and moment > cut.moment:
-            later = self._search(cuts.at(moment))
-            if later.cut.starts and later.has_no_order(given + added):
-                return self._core(later, given, added)
-        core = cuts.keeping(cut, given + added)
-        return without_dark(cuts.model, cuts.without_idle(core, core.optional))
+        added = minimize_subset(added, lambda subset: search.is_nonlinearizable(seed_ops + subset))
+        start_rank = min(op.call for op in seed_ops + added)
+        if cut.starts_mid_history and start_rank > cut.start_rank:
+            later = self._new_search(cuts.cut_at(start_rank))
+            if later.cut.start_states and later.is_nonlinearizable(seed_ops + added):
+                return self._minimize(later, seed_ops, added)
+        example = cuts.keep_ops(cut, seed_ops + added)
+        return drop_unobservable_ops(
+            cuts.model, cuts.drop_irrelevant(example, example.optional_ids)
+        )
 
 
-def by_trials(cuts: Cuts, last: Task, budget: Budget) -> Core:
+def minimize_by_rechecking(
+    cuts: HistoryCuts, last_op: Operation, budget: CheckBudget
+) -> Counterexample:
     """A core that is found by trial; the whole prefix if none is. The operations that were called
     last are kept, twice as many each time, until they contradict one another."""
-    trials = Trials(budget, WORK)
+    checker = BoundedChecker(budget, MAX_RECHECK_WORK)
 
-    def are_enough(kept: Sequence[Task]) -> bool:
-        if trials.are_over:
+    def is_sufficient(kept: Sequence[Operation]) -> bool:
+        if checker.is_exhausted:
             return False
-        core = core_of(cuts, [*kept, last])
-        trials.work -= len(core.tasks)
-        return bool(trials.has_no_order(cuts.model, core))
+        example = build_counterexample(cuts, [*kept, last_op])
+        checker.remaining_work -= len(example.ops)
+        return bool(checker.is_nonlinearizable(cuts.model, example))
 
-    others = [task for task in cuts.tasks if task.must and task.at != last.at]
-    kept: list[Task] = []
-    while not are_enough(kept):
+    others = [op for op in cuts.ops if op.is_certain and op.op_id != last_op.op_id]
+    kept: list[Operation] = []
+    while not is_sufficient(kept):
         if len(kept) == len(others):
-            return cuts.without_idle(cuts.at(-1), ())
+            return cuts.drop_irrelevant(cuts.cut_at(-1), ())
         kept = others[-2 * len(kept) or -1 :]
-    return core_of(cuts, [*fewest(kept, are_enough, MOST_NAMED), last])
+    return build_counterexample(
+        cuts, [*minimize_subset(kept, is_sufficient, MAX_LISTED_OPS), last_op]
+    )
 
 
-def core_of(cuts: Cuts, kept: Sequence[Task]) -> Core:
+def build_counterexample(cuts: HistoryCuts, kept: Sequence[Operation]) -> Counterexample:
     """The core in which all but the kept tasks are forgotten. It is cut just before the first of
     them, if the states there are known."""
-    cut = cuts.at(min(task.call for task in kept))
-    if not cut.starts or cut.moment == cuts.tasks[0].call:
-        cut = cuts.at(-1)
-    core = cuts.keeping(cut, kept)
-    return cuts.without_idle(replace(core, tasks=core.forgotten, optional=frozenset()), ())
+    cut = cuts.cut_at(min(op.call for op in kept))
+    if not cut.start_states or cut.start_rank == cuts.ops[0].call:
+        cut = cuts.cut_at(-1)
+    example = cuts.keep_ops(cut, kept)
+    return cuts.drop_irrelevant(
+        replace(example, ops=example.relaxed_ops, optional_ids=frozenset()), ()
+    )

@@ -18,209 +18,294 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task, classes, until
-from weaklink.checker.linearizability.explain.counterexample import Core, Way, observing
-from weaklink.checker.linearizability.explain.messages.generic import why_in_vain, why_not
-from weaklink.checker.models.base import Model, tag
-from weaklink.harness.contracts.checker import Attempt, Budget, Refusal, Step
+from weaklink.checker.linearizability.encode.operations import Operation, classify_ops, take_prefix
+from weaklink.checker.linearizability.explain.counterexample import (
+    Counterexample,
+    LinearizationPath,
+    make_observer_predicate,
+)
+from weaklink.checker.linearizability.explain.messages.generic import (
+    describe_dead_end,
+    describe_illegal_op,
+)
+from weaklink.checker.models.base import Model, strict_key
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    IllegalNextOp,
+    LinearizationStep,
+    PartialLinearization,
+)
 from weaklink.harness.history.history import History
 
-MOST = 5  # orders that are told
-MOST_KEPT = 50  # of those that stop before the last ones
-MOST_TASKS = 2_000  # that are looked at
-COMPARED = 64  # configurations compared take as long as one is looked at
-LOOKED = 100  # configurations between two looks at the budget
-MOST_LOOKS = 10_000  # configurations; beyond that nothing is told
-MOST_WHOLE, FEW_LOOKS = 300, 2_000  # tasks and configurations of an order of all beside the core's
-MOST_REFUSALS = 12
-MOST_STEPS = 60  # of an order, the last ones
+MAX_LINEARIZATIONS = 5  # orders that are told
+MAX_EARLIER_DEAD_ENDS = 50  # of those that stop before the last ones
+MAX_OPS = 2_000  # that are looked at
+COMPARISONS_PER_VISIT = 64  # configurations compared take as long as one is looked at
+BUDGET_POLL_INTERVAL = 100  # configurations between two looks at the budget
+MAX_CONFIGURATIONS = 10_000  # configurations; beyond that nothing is told
+# tasks and configurations of an order of all beside the core's
+MAX_FULL_PREFIX_OPS, MAX_FULL_PREFIX_CONFIGURATIONS = (300, 2_000)
+MAX_ILLEGAL_OPS = 12
+MAX_SHOWN_STEPS = 60  # of an order, the last ones
 
 
-Stop = tuple[Task, Way]  # a task that must come next, and an order after which it cannot
+# a task that must come next, and an order after which it cannot
+StuckOrder = tuple[Operation, LinearizationPath]
 
 
-def how_far(
+def find_partial_linearizations(
     history: History,
     model: Model,
-    tasks: Sequence[Task],
-    end: int,
-    core: Core | None,
-    budget: Budget,
-) -> tuple[Attempt, ...]:
-    """How far orders get in the violating prefix that ends at rank `end`; none if that takes too
+    ops: Sequence[Operation],
+    end_rank: int,
+    example: Counterexample | None,
+    budget: CheckBudget,
+) -> tuple[PartialLinearization, ...]:
+    """How far orders get in the violating prefix that ends at rank `end_rank`; none if that takes too
     long to say.
 
-    Orders of a `core` are easier to follow than those of all operations. It must lack no update
+    Orders of a `example` are easier to follow than those of all operations. It must lack no update
     that would change why an order stops, or its reasons would be false. A core with one update says
     too little, since what was there instead is not in it. In a short history the longest order of
     all operations comes last as well, so that each operation has an answer.
     """
-    count = bisect_right(tasks, end, key=lambda task: task.call)
-    attempts: tuple[Attempt, ...] = ()
-    if core is not None and (core.is_cut or _updates(model, core.tasks) > 1):
-        attempts = _Orders(model, core, MOST_LOOKS, budget).attempts(history)
-        if attempts and not len(core.tasks) < count <= MOST_WHOLE:
-            return attempts
-    if count > MOST_TASKS:
-        return attempts
-    whole = Core(list(until(tasks[:count], end)), [model.initial()])
-    more = _Orders(model, whole, FEW_LOOKS if attempts else MOST_LOOKS, budget).attempts(history)
-    told = {attempt.steps for attempt in attempts}
-    more = more[: 1 if attempts else MOST]
-    return (*attempts, *(replace(one, whole=True) for one in more if one.steps not in told))
+    count = bisect_right(ops, end_rank, key=lambda op: op.call)
+    linearizations: tuple[PartialLinearization, ...] = ()
+    if example is not None and (
+        example.starts_mid_history or _count_updates(model, example.ops) > 1
+    ):
+        linearizations = _PartialLinearizationSearch(
+            model, example, MAX_CONFIGURATIONS, budget
+        ).find_longest(history)
+        if linearizations and not len(example.ops) < count <= MAX_FULL_PREFIX_OPS:
+            return linearizations
+    if count > MAX_OPS:
+        return linearizations
+    full_prefix = Counterexample(list(take_prefix(ops[:count], end_rank)), [model.initial()])
+    extra = _PartialLinearizationSearch(
+        model,
+        full_prefix,
+        MAX_FULL_PREFIX_CONFIGURATIONS if linearizations else MAX_CONFIGURATIONS,
+        budget,
+    ).find_longest(history)
+    known_steps = {partial.steps for partial in linearizations}
+    extra = extra[: 1 if linearizations else MAX_LINEARIZATIONS]
+    return (
+        *linearizations,
+        *(
+            replace(candidate, whole=True)
+            for candidate in extra
+            if candidate.steps not in known_steps
+        ),
+    )
 
 
-def _updates(model: Model, tasks: Sequence[Task]) -> int:
-    return len(tasks) - sum(map(observing(model, tasks), tasks))
+def _count_updates(model: Model, ops: Sequence[Operation]) -> int:
+    return len(ops) - sum(map(make_observer_predicate(model, ops), ops))
 
 
-class _Orders:
+class _PartialLinearizationSearch:
     """The orders of a core. From each of its states at `most` so many are looked at."""
 
-    def __init__(self, model: Model, core: Core, most: int, budget: Budget) -> None:
-        self._model, self._core, self._most, self._budget = model, core, most, budget
-        tasks = core.forgotten
-        self._observes = observing(model, tasks)
-        self._class = dict(zip((task.at for task in tasks), classes(tasks)[1], strict=True))
-        self._bit = bit = {task.at: 1 << i for i, task in enumerate(tasks)}
-        self._must = sum(bit[task.at] for task in tasks if task.must)
+    def __init__(
+        self, model: Model, example: Counterexample, max_visits: int, budget: CheckBudget
+    ) -> None:
+        self._model, self._example, self._max_visits, self._budget = (
+            model,
+            example,
+            max_visits,
+            budget,
+        )
+        ops = example.relaxed_ops
+        self._is_observer = make_observer_predicate(model, ops)
+        self._class_by_id = dict(zip((op.op_id for op in ops), classify_ops(ops)[1], strict=True))
+        self._bit_by_id = bit = {op.op_id: 1 << i for i, op in enumerate(ops)}
+        self._required_mask = sum(bit[op.op_id] for op in ops if op.is_certain)
         # It is too late for a task once it is done, or one that was called after it had returned.
-        self._late = bit | {
-            task.at: bit[task.at] + sum(bit[other.at] for other in tasks if other.call > task.ret)
-            for task in core.tasks
-            if task.at in core.optional
+        self._too_late_mask = bit | {
+            op.op_id: bit[op.op_id] + sum(bit[other.op_id] for other in ops if other.call > op.ret)
+            for op in example.ops
+            if op.op_id in example.optional_ids
         }
-        useful = (task for task in tasks if task.must or not self._observes(task))
-        self._tasks = sorted(useful, key=lambda task: (task.ret, task.call))
-        self._looks = 0.0
+        useful = (op for op in ops if op.is_certain or not self._is_observer(op))
+        self._ops = sorted(useful, key=lambda op: (op.ret, op.call))
+        self._visits = 0.0
 
-    def attempts(self, history: History) -> tuple[Attempt, ...]:
+    def find_longest(self, history: History) -> tuple[PartialLinearization, ...]:
         """The longest partial orders, different by where and in which state they stop; none where
         an order is found, or that takes too long."""
-        stops: list[Stop] = []
-        for start in self._core.starts:
-            if not (found := self._stops(start)):
+        dead_ends: list[StuckOrder] = []
+        for start in self._example.start_states:
+            if not (found := self._find_dead_ends(start)):
                 return ()
-            stops += found
-        distinct: dict[Hashable, Stop] = {}
-        for goal, way in sorted(stops, key=lambda stop: (-stop[0].ret, _length(stop[1]))):
-            distinct.setdefault((goal.at, tag(way.state)), (goal, way))
-        return tuple(self._attempt(history, *stop) for stop in [*distinct.values()][:MOST])
+            dead_ends += found
+        distinct: dict[Hashable, StuckOrder] = {}
+        for goal, order in sorted(
+            dead_ends, key=lambda dead_end: (-dead_end[0].ret, _order_length(dead_end[1]))
+        ):
+            distinct.setdefault((goal.op_id, strict_key(order.state)), (goal, order))
+        return tuple(
+            self._describe_dead_end(history, *dead_end)
+            for dead_end in [*distinct.values()][:MAX_LINEARIZATIONS]
+        )
 
     # Finding where they stop
 
-    def _stops(self, start: Any) -> list[Stop]:
+    def _find_dead_ends(self, start: Any) -> list[StuckOrder]:
         """Every state that an order cannot go on from, with a short order to it, the last ones
         first; none where there is an order of all, or too much to look at."""
-        self._looks = 0
-        front = [Way(start)]
-        stops: list[Stop] = []
-        for place, goal in enumerate(task for task in self._tasks if task.must):
-            open_ = [task for task in self._tasks[place:] if task.call < goal.ret]
-            front, stuck = self._towards(goal, front, open_)
-            if self._looks > self._most or self._budget.expired():
+        self._visits = 0
+        frontier = [LinearizationPath(start)]
+        dead_ends: list[StuckOrder] = []
+        for i, goal in enumerate(op for op in self._ops if op.is_certain):
+            open_ops = [op for op in self._ops[i:] if op.call < goal.ret]
+            frontier, stuck = self._advance_frontier(goal, frontier, open_ops)
+            if self._visits > self._max_visits or self._budget.exceeded_limit():
                 return []
-            stops = [*((goal, way) for way in stuck), *stops[:MOST_KEPT]]
-            if not front:
-                return stops
+            dead_ends = [*((goal, order) for order in stuck), *dead_ends[:MAX_EARLIER_DEAD_ENDS]]
+            if not frontier:
+                return dead_ends
         return []
 
-    def _towards(
-        self, goal: Task, front: Sequence[Way], open_: Sequence[Task]
-    ) -> tuple[list[Way], list[Way]]:
+    def _advance_frontier(
+        self, goal: Operation, frontier: Sequence[LinearizationPath], open_ops: Sequence[Operation]
+    ) -> tuple[list[LinearizationPath], list[LinearizationPath]]:
         """The orders that have the goal, and those that cannot come to have it."""
-        queue: list[Way] = []
-        sources: dict[int, list[int]] = {}  # by place in the queue: those that lead to it
+        queue: list[LinearizationPath] = []
+        predecessors: dict[int, list[int]] = {}  # by place in the queue: those that lead to it
         known: dict[Hashable, list[int]] = {}
 
-        def place_of(way: Way) -> int:
+        def enqueue(order: LinearizationPath) -> int:
             """The place of an order that goes at least as far; this one is added if none does."""
-            alike = known.setdefault((way.done & self._must, tag(way.state)), [])
-            self._looks += len(alike) / COMPARED
-            for at in alike:
-                if not queue[at].done & ~way.done:
-                    return at
-            alike.append(len(queue))
-            queue.append(way)
-            return alike[-1]
+            similar = known.setdefault(
+                (order.done_mask & self._required_mask, strict_key(order.state)), []
+            )
+            self._visits += len(similar) / COMPARISONS_PER_VISIT
+            for i in similar:
+                if not queue[i].done_mask & ~order.done_mask:
+                    return i
+            similar.append(len(queue))
+            queue.append(order)
+            return similar[-1]
 
-        for way in sorted((self._observed(way, open_) for way in front), key=_length):
-            place_of(way)
-        there = []
-        for at, way in enumerate(queue):  # it grows
-            self._looks += 1
-            if self._looks > self._most or (at % LOOKED == 0 and self._budget.expired()):
+        for order in sorted(
+            (self._apply_observers(order, open_ops) for order in frontier), key=_order_length
+        ):
+            enqueue(order)
+        at_goal = []
+        for i, order in enumerate(queue):  # it grows
+            self._visits += 1
+            if self._visits > self._max_visits or (
+                i % BUDGET_POLL_INTERVAL == 0 and self._budget.exceeded_limit()
+            ):
                 return [], []
-            if way.done & self._bit[goal.at]:
-                there.append(at)
+            if order.done_mask & self._bit_by_id[goal.op_id]:
+                at_goal.append(i)
             else:
-                for longer in self._next(way, open_):
-                    sources.setdefault(place_of(longer), []).append(at)
-        living, todo = set(there), list(there)
-        for at in todo:  # it grows
-            todo += set(sources.get(at, ())) - living
-            living.update(sources.get(at, ()))
-        return [queue[at] for at in there], [w for at, w in enumerate(queue) if at not in living]
+                for successor in self._successors(order, open_ops):
+                    predecessors.setdefault(enqueue(successor), []).append(i)
+        viable, pending = set(at_goal), list(at_goal)
+        for i in pending:  # it grows
+            pending += set(predecessors.get(i, ())) - viable
+            viable.update(predecessors.get(i, ()))
+        return [queue[i] for i in at_goal], [
+            stuck for i, stuck in enumerate(queue) if i not in viable
+        ]
 
-    def _next(self, way: Way, open_: Sequence[Task]) -> Iterator[Way]:
+    def _successors(
+        self, order: LinearizationPath, open_ops: Sequence[Operation]
+    ) -> Iterator[LinearizationPath]:
         """The orders that are one update longer."""
-        firsts: dict[int, Task] = {}
-        for task in self._left(way, open_):
-            firsts.setdefault(self._class[task.at], task)
-        for task in firsts.values():
-            if (after := self._after(way.state, task)) is not None:
-                yield self._observed(Way(after, way.done | self._bit[task.at], task, way), open_)
+        first_by_class: dict[int, Operation] = {}
+        for op in self._remaining_ops(order, open_ops):
+            first_by_class.setdefault(self._class_by_id[op.op_id], op)
+        for op in first_by_class.values():
+            if (next_state := self._step(order.state, op)) is not None:
+                yield self._apply_observers(
+                    LinearizationPath(
+                        next_state, order.done_mask | self._bit_by_id[op.op_id], op, order
+                    ),
+                    open_ops,
+                )
 
-    def _observed(self, way: Way, open_: Sequence[Task]) -> Way:
+    def _apply_observers(
+        self, order: LinearizationPath, open_ops: Sequence[Operation]
+    ) -> LinearizationPath:
         """The order with every observer that is legal where it has come to."""
-        for task in self._left(way, open_):
-            if self._observes(task) and self._after(way.state, task) is not None:
-                way = Way(way.state, way.done | self._bit[task.at], task, way)
-        return way
+        for op in self._remaining_ops(order, open_ops):
+            if self._is_observer(op) and self._step(order.state, op) is not None:
+                order = LinearizationPath(
+                    order.state, order.done_mask | self._bit_by_id[op.op_id], op, order
+                )
+        return order
 
-    def _left(self, way: Way, tasks: Sequence[Task]) -> list[Task]:
-        return [task for task in tasks if not way.done & self._late[task.at]]
+    def _remaining_ops(self, order: LinearizationPath, ops: Sequence[Operation]) -> list[Operation]:
+        return [op for op in ops if not order.done_mask & self._too_late_mask[op.op_id]]
 
-    def _after(self, state: Any, task: Task) -> Any:
-        return self._model.step(state, task.f, task.value, task.result)
+    def _step(self, state: Any, op: Operation) -> Any:
+        return self._model.step(state, op.f, op.value, op.result)
 
     # Telling why
 
-    def _attempt(self, history: History, goal: Task, way: Way) -> Attempt:
+    def _describe_dead_end(
+        self, history: History, goal: Operation, order: LinearizationPath
+    ) -> PartialLinearization:
         """How far an order came, and why it stops there."""
-        whole = way.steps()
-        ways = whole[-1 - MOST_STEPS :]
-        shown = [self._model.show(way.state) for way in ways]
-        changes = zip(ways[1:], pairwise(shown), strict=True)
-        steps = tuple(Step(history.index(way.task.at), *change) for way, change in changes)
-        at_end = [Refusal(history.index(t.at), why, len(steps)) for t, why in self._why(goal, way)]
-        before = [
-            Refusal(at_end[0].op, why_not(self._model, ways[place].state, goal), place)
-            for place in self._refused_before(goal, ways)
+        all_prefixes = order.prefixes()
+        orders = all_prefixes[-1 - MAX_SHOWN_STEPS :]
+        state_texts = [self._model.format_state(order.state) for order in orders]
+        changes = zip(orders[1:], pairwise(state_texts), strict=True)
+        steps = tuple(
+            LinearizationStep(history.op_index(order.op.op_id), *change)
+            for order, change in changes
+        )
+        at_end = [
+            IllegalNextOp(history.op_index(op.op_id), reason, len(steps))
+            for op, reason in self._explain_next_ops(goal, order)
         ]
-        refusals = (*at_end[:MOST_REFUSALS], *before[:MOST_REFUSALS])
-        earlier = len(whole) - len(ways)
-        return Attempt(shown[0], steps, refusals, earlier, self._core.is_cut and not earlier)
+        before = [
+            IllegalNextOp(at_end[0].op, describe_illegal_op(self._model, orders[i].state, goal), i)
+            for i in self._earlier_illegal_positions(goal, orders)
+        ]
+        refusals = (*at_end[:MAX_ILLEGAL_OPS], *before[:MAX_ILLEGAL_OPS])
+        omitted = len(all_prefixes) - len(orders)
+        return PartialLinearization(
+            state_texts[0],
+            steps,
+            refusals,
+            omitted,
+            self._example.starts_mid_history and not omitted,
+        )
 
-    def _why(self, goal: Task, way: Way) -> Iterator[tuple[Task, str]]:
+    def _explain_next_ops(
+        self, goal: Operation, order: LinearizationPath
+    ) -> Iterator[tuple[Operation, str]]:
         """The tasks that could come next, each with why it cannot; the goal comes first."""
-        model, state = self._model, way.state
-        others = [t for t in self._left(way, self._tasks) if t.call < goal.ret and t is not goal]
-        afters = [(task, self._after(state, task)) for task in others]
-        for task in (goal, *(task for task, after in afters if after is None)):
-            yield task, why_not(model, state, task)
-        for task, after in (pair for pair in afters if pair[1] is not None):
-            yield task, why_in_vain(model, state, after)
+        model, state = self._model, order.state
+        others = [
+            op
+            for op in self._remaining_ops(order, self._ops)
+            if op.call < goal.ret and op is not goal
+        ]
+        outcomes = [(op, self._step(state, op)) for op in others]
+        for op in (goal, *(op for op, next_state in outcomes if next_state is None)):
+            yield op, describe_illegal_op(model, state, op)
+        for op, next_state in (pair for pair in outcomes if pair[1] is not None):
+            yield op, describe_dead_end(model, state, next_state)
 
-    def _refused_before(self, goal: Task, ways: Sequence[Way]) -> Iterator[int]:
+    def _earlier_illegal_positions(
+        self, goal: Operation, orders: Sequence[LinearizationPath]
+    ) -> Iterator[int]:
         """The places of an order where the goal could have come, had the state allowed it: after
         all that had returned before it was called. One place each time that the state changed."""
-        first = max((i for i, way in enumerate(ways) if way.task.ret < goal.call), default=0)
-        for place in range(first, len(ways) - 1):
-            is_new = place == first or tag(ways[place].state) != tag(ways[place - 1].state)
-            if is_new and self._after(ways[place].state, goal) is None:
-                yield place
+        first = max((i for i, order in enumerate(orders) if order.op.ret < goal.call), default=0)
+        for position in range(first, len(orders) - 1):
+            is_new = position == first or strict_key(orders[position].state) != strict_key(
+                orders[position - 1].state
+            )
+            if is_new and self._step(orders[position].state, goal) is None:
+                yield position
 
 
-def _length(way: Way) -> int:
-    return way.done.bit_count()
+def _order_length(order: LinearizationPath) -> int:
+    return order.done_mask.bit_count()

@@ -5,7 +5,7 @@ operation may have happened at any time after its call, with any result, or not 
 are *enough* if the history has no order even without all the others. Then none of the others
 matters: whatever it is, it only rules out more orders.
 
-All answers together are enough. `fewest` leaves them out by trial, as long as the checker still
+All answers together are enough. `minimize_subset` leaves them out by trial, as long as the checker still
 finds no order. So what remains is always enough, however soon the trials end.
 """
 
@@ -18,187 +18,248 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.linearizability.encode.encode import unanswered
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task, known_at
-from weaklink.checker.linearizability.explain.bounded_check import Trials
-from weaklink.checker.linearizability.explain.counterexample import MOST_NAMED, Core
-from weaklink.checker.linearizability.explain.irrelevant_ops import without_idle
-from weaklink.checker.linearizability.explain.messages.phrases import say
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.encode import encode_as_indeterminate
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_of_rank
+from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
+from weaklink.checker.linearizability.explain.counterexample import MAX_LISTED_OPS, Counterexample
+from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
+from weaklink.checker.linearizability.explain.messages.phrases import describe_op
 from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, as_model, is_bundled
-from weaklink.checker.models.lock import FencedLock, LeasedLock
-from weaklink.checker.models.register import VersionedRegister
-from weaklink.harness.contracts.checker import Anomaly, Budget
+from weaklink.checker.models.lock import FencedLockModel, LeasedLockModel
+from weaklink.checker.models.register import VersionedRegisterModel
+from weaklink.harness.contracts.checker import Anomaly, CheckBudget
 from weaklink.harness.history import formatting
-from weaklink.harness.history.formats.assumptions import parts
+from weaklink.harness.history.formats.import_assumptions import iter_single_key_ops
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import FAIL, OK, TYPES
+from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
-MOST_WORK = 40_000  # tasks and configurations that all trials may look at
-FEW_KINDS = 100  # of operations; among more it takes too long to find those that nobody can see
-OTHERS = "this may also rest on the answers to other operations{}, which are not shown"
+MAX_RECHECK_WORK = 40_000  # tasks and configurations that all trials may look at
+# of operations; among more it takes too long to find those that nobody can see
+MAX_PRUNED_CLASSES = 100
+OMITTED_RESPONSES_NOTE = (
+    "this may also rest on the answers to other operations{}, which are not shown"
+)
 
 
-class Answers:
+class ResponseMinimizer:
     """The answers of one key whose violation is complete when `last` returns. Operations are named
     by `at`. `model` is as the user gave it, since failed operations may change which one fits."""
 
     def __init__(
-        self, history: History, model: Model, tasks: Sequence[Task], last: Task, budget: Budget
+        self,
+        history: History,
+        model: Model,
+        ops: Sequence[Operation],
+        last_op: Operation,
+        budget: CheckBudget,
     ) -> None:
-        self._history, self._model, self._last = history, model, last
-        self._tasks = {task.at: task for task in tasks if task.call <= last.ret}
-        self._fs = {task.f for task in tasks}
-        self._trials = Trials(budget, MOST_WORK)
-        self._failed = unanswered(history, model, _failures(history, model, last))
+        self._history, self._model, self._last_op = history, model, last_op
+        self._op_by_id = {op.op_id: op for op in ops if op.call <= last_op.ret}
+        self._op_names = {op.f for op in ops}
+        self._checker = BoundedChecker(budget, MAX_RECHECK_WORK)
+        self._failed_by_id = encode_as_indeterminate(
+            history, model, _find_failed_ops(history, model, last_op)
+        )
 
-    def needed(self, named: Collection[int], likely: Collection[int] = ()) -> set[int]:
-        """The `named` operations, and few others, whose answers together are enough. Answers that
-        are not `likely` are left out first, and of both kinds the early ones. More than MOST_NAMED
+    def find_required(
+        self, shown_ids: Collection[int], likely_ids: Collection[int] = ()
+    ) -> set[int]:
+        """The `shown_ids` operations, and few others, whose answers together are enough. Answers that
+        are not `likely_ids` are left out first, and of both kinds the early ones. More than MOST_NAMED
         are not reduced any further."""
-        answered = {at for at, task in self._tasks.items() if task.must} | self._failed.keys()
-        others = answered.difference(named)
-        if others.intersection(likely) and self._are_enough({*named, *likely}):
-            others.intersection_update(likely)
-        if len(self._tasks) > MOST_WORK:
-            return {*named, *others}
-        in_turn = sorted(others, key=lambda at: (at in likely, at))
-        kept = fewest(in_turn, lambda some: self._are_enough({*named, *some}), MOST_NAMED)
-        return {*named, *kept}
+        completed = {
+            op_id for op_id, op in self._op_by_id.items() if op.is_certain
+        } | self._failed_by_id.keys()
+        others = completed.difference(shown_ids)
+        if others.intersection(likely_ids) and self._is_sufficient({*shown_ids, *likely_ids}):
+            others.intersection_update(likely_ids)
+        if len(self._op_by_id) > MAX_RECHECK_WORK:
+            return {*shown_ids, *others}
+        candidates = sorted(others, key=lambda op_id: (op_id in likely_ids, op_id))
+        kept_ids = minimize_subset(
+            candidates, lambda subset: self._is_sufficient({*shown_ids, *subset}), MAX_LISTED_OPS
+        )
+        return {*shown_ids, *kept_ids}
 
-    def _are_enough(self, kept: set[int]) -> bool:
+    def _is_sufficient(self, kept_ids: set[int]) -> bool:
         """Whether it is known that there is no order with only these answers."""
-        self._trials.work -= len(self._tasks)
-        if self._trials.are_over:
+        self._checker.remaining_work -= len(self._op_by_id)
+        if self._checker.is_exhausted:
             return False
         # Which model fits a key depends on what was done with it, and so on what failed.
-        sure = {self._tasks[at].f for at in kept if at in self._tasks}
-        fs = self._fs | {head[0] for at, head in self._failed.items() if at not in kept}
-        models = (self._model.of(some) for some in (fs, *({*sure, f} for f in sorted(fs))))
+        kept_names = {self._op_by_id[op_id].f for op_id in kept_ids if op_id in self._op_by_id}
+        op_names = self._op_names | {
+            op_class[0] for op_id, op_class in self._failed_by_id.items() if op_id not in kept_ids
+        }
+        models = (
+            self._model.specialize(subset)
+            for subset in (op_names, *({*kept_names, f} for f in sorted(op_names)))
+        )
         distinct = {type(model): model for model in models}.values()
-        return all(self._has_no_order(as_model(model), kept) for model in distinct)
+        return all(self._is_nonlinearizable(as_model(model), kept_ids) for model in distinct)
 
-    def _has_no_order(self, model: Model, kept: set[int]) -> bool:
+    def _is_nonlinearizable(self, model: Model, kept_ids: set[int]) -> bool:
         try:
-            tasks, starts = _ranked(list(self._with_only(model, kept))), [model.initial()]
-            if len({(task.f, task.value) for task in tasks}) <= FEW_KINDS:
-                tasks = without_idle(model, tasks, starts)
-            return bool(self._trials.has_no_order(model, Core(tasks, starts)))
+            ops, start_states = (
+                _rerank(list(self._ops_with_responses(model, kept_ids))),
+                [model.initial()],
+            )
+            if len({(op.f, op.value) for op in ops}) <= MAX_PRUNED_CLASSES:
+                ops = drop_irrelevant_ops(model, ops, start_states)
+            return bool(self._checker.is_nonlinearizable(model, Counterexample(ops, start_states)))
         except Exception:
             if is_bundled(model):
                 raise
             return False  # a user's model need not know UNKNOWN if all operations have answers
 
-    def _with_only(self, model: Model, kept: set[int]) -> Iterator[Task]:
+    def _ops_with_responses(self, model: Model, kept_ids: set[int]) -> Iterator[Operation]:
         """The tasks with only these answers. What only observes is nothing without its answer."""
-        free = [
-            Task(task.f, task.value, UNKNOWN, task.call, FOREVER, at)
-            for at, task in self._tasks.items()
-            if at not in kept and at not in self._failed
+        indeterminate = [
+            Operation(op.f, op.value, UNKNOWN, op.call, FOREVER, op_id)
+            for op_id, op in self._op_by_id.items()
+            if op_id not in kept_ids and op_id not in self._failed_by_id
         ]
-        for at, head in self._failed.items():
-            if at not in kept:
-                free.append(Task(*head, self._call(at), FOREVER, at))
-        if model is not self._model and model.fs is not None:
-            free = [task for task in free if task.f in model.fs]
-        yield from (t for t in free if model.kind(t.f, t.value, UNKNOWN) != OBSERVER)
-        yield from (known_at(self._tasks[at], self._last.ret) for at in kept & self._tasks.keys())
+        for op_id, op_class in self._failed_by_id.items():
+            if op_id not in kept_ids:
+                indeterminate.append(
+                    Operation(*op_class, self._failed_call_rank(op_id), FOREVER, op_id)
+                )
+        if model is not self._model and model.operations is not None:
+            indeterminate = [op for op in indeterminate if op.f in model.operations]
+        yield from (op for op in indeterminate if model.kind(op.f, op.value, UNKNOWN) != OBSERVER)
+        yield from (
+            as_of_rank(self._op_by_id[op_id], self._last_op.ret)
+            for op_id in kept_ids & self._op_by_id.keys()
+        )
 
-    def _call(self, at: int) -> int:
+    def _failed_call_rank(self, op_id: int) -> int:
         """The rank of a failed operation's call: that of the last return before it."""
-        if at in self._tasks:  # a refusal
-            return self._tasks[at].call
-        before = bisect_left(self._returns, (self._history.times[at],))
+        if op_id in self._op_by_id:  # a refusal
+            return self._op_by_id[op_id].call
+        before = bisect_left(self._returns, (self._history.times[op_id],))
         return self._returns[before - 1][1] if before else -1
 
     @cached_property
     def _returns(self) -> list[tuple[int, int]]:
         """The time and the rank of each return, in order."""
         times, partner = self._history.times, self._history.partner
-        return sorted((times[partner[t.at]], t.ret) for t in self._tasks.values() if t.must)
+        return sorted(
+            (times[partner[op.op_id]], op.ret) for op in self._op_by_id.values() if op.is_certain
+        )
 
 
-def _failures(history: History, model: Model, last: Task) -> Iterator[int]:
+def _find_failed_ops(history: History, model: Model, last_op: Operation) -> Iterator[int]:
     """The operations on the same object that failed."""
-    ops, partner, key = history.ops, history.partner, history.ops[last.at].key
+    ops, partner, key = history.ops, history.partner, history.ops[last_op.op_id].key
     if history.columns is None:
         ends = [i for i, op in enumerate(ops) if op.type == FAIL]
     else:
-        ends = (history.type_code == TYPES.index(FAIL)).nonzero()[0].tolist()
-    for at in (partner[end] for end in ends if partner[end] >= 0):
-        op = ops[at]
-        if op.is_client and (op.key == key or model.keyed):
-            yield at
+        ends = (history.type_column == OP_TYPES.index(FAIL)).nonzero()[0].tolist()
+    for op_id in (partner[end] for end in ends if partner[end] >= 0):
+        op = ops[op_id]
+        if op.is_client and (op.key == key or model.multi_key):
+            yield op_id
 
 
-def _ranked(tasks: list[Task]) -> list[Task]:
+def _rerank(ops: list[Operation]) -> list[Operation]:
     """The tasks by call, with a rank of its own for each event. A call that has the rank of a
     return comes after it."""
-    events = [(task.call, 1, task.at) for task in tasks]
-    events += [(task.ret, 0, task.at) for task in tasks if task.must]
-    rank = {event[1:]: place for place, event in enumerate(sorted(events))}
+    events = [(op.call, 1, op.op_id) for op in ops]
+    events += [(op.ret, 0, op.op_id) for op in ops if op.is_certain]
+    rank = {event[1:]: i for i, event in enumerate(sorted(events))}
     ranked = (
-        Task(t.f, t.value, t.result, rank[1, t.at], rank.get((0, t.at), FOREVER), t.at)
-        for t in tasks
+        Operation(
+            op.f, op.value, op.result, rank[1, op.op_id], rank.get((0, op.op_id), FOREVER), op.op_id
+        )
+        for op in ops
     )
-    return sorted(ranked, key=lambda task: task.call)
+    return sorted(ranked, key=lambda op: op.call)
 
 
 # Naming the answers in an anomaly.
 
 
-def naming(history: History, anomaly: Anomaly, needed: Collection[int], model: Model) -> Anomaly:
+def add_required_responses(
+    history: History, anomaly: Anomaly, required_ids: Collection[int], model: Model
+) -> Anomaly:
     """The anomaly with every operation (by `at`) whose answer it rests on. Where they are too many
     to list, a note says of which kinds they are."""
-    if len(needed) > MOST_WORK:  # too many even to look at
-        return replace(anomaly, forgotten=(), notes=(OTHERS.format(""),))
-    ats = sorted({*needed, *_no_echo(history, model, needed)})
-    ops = {history.index(at): history.ops[at] for at in ats}
-    shown = {*anomaly.core, *(index for fold in anomaly.folded for index in fold.ops)}
-    missing = [index for index in ops if index not in shown]
-    anomaly = replace(anomaly, forgotten=tuple(i for i in anomaly.forgotten if i not in ops))
-    if missing and len(anomaly.core) + len(missing) > MOST_NAMED:
-        fs = ", ".join(sorted({ops[index].f for index in missing}))
-        return replace(anomaly, notes=(OTHERS.format(f" ({fs})"),))
-    times = [*anomaly.window, *(ops[index].time for index in missing)]
+    if len(required_ids) > MAX_RECHECK_WORK:  # too many even to look at
+        return replace(anomaly, optional_ops=(), notes=(OMITTED_RESPONSES_NOTE.format(""),))
+    op_ids = sorted({*required_ids, *_find_non_echo_increment(history, model, required_ids)})
+    op_by_index = {history.op_index(op_id): history.ops[op_id] for op_id in op_ids}
+    shown = {
+        *anomaly.counterexample,
+        *(index for fold in anomaly.folded_chains for index in fold.ops),
+    }
+    missing = [index for index in op_by_index if index not in shown]
+    anomaly = replace(
+        anomaly, optional_ops=tuple(i for i in anomaly.optional_ops if i not in op_by_index)
+    )
+    if missing and len(anomaly.counterexample) + len(missing) > MAX_LISTED_OPS:
+        op_names = ", ".join(sorted({op_by_index[index].f for index in missing}))
+        return replace(anomaly, notes=(OMITTED_RESPONSES_NOTE.format(f" ({op_names})"),))
+    times = [*anomaly.window, *(op_by_index[index].time for index in missing)]
     return replace(
         anomaly,
-        core=(*anomaly.core, *missing),
-        ops=tuple(sorted({*anomaly.ops, *missing})),
+        counterexample=(*anomaly.counterexample, *missing),
+        window_ops=tuple(sorted({*anomaly.window_ops, *missing})),
         window=(min(times), max(times)),
         verified=anomaly.verified is not False,
     )
 
 
-def _no_echo(history: History, model: Model, needed: Collection[int]) -> set[int]:
+def _find_non_echo_increment(
+    history: History, model: Model, required_ids: Collection[int]
+) -> set[int]:
     """Where all these increments were answered with their own amounts: one (by `at`) that was not.
     It shows that answers are the new number, and do not just repeat the amount. It may be a part of
     a transaction. None is named where all these are in transactions."""
-    amounts = set(model.amounts).difference(model.repeats)
+    increment_ops = set(model.increment_ops).difference(model.ignored_result_ops)
 
-    def answered(ats: Iterable[int]) -> Iterator[tuple[int, bool]]:
-        for at, outcome, f, amount, answer in parts(history, ats if amounts else ()):
-            if f in amounts and outcome == OK and answer is not None:
-                yield at, answer == amount
+    def increment_echoes(op_ids: Iterable[int]) -> Iterator[tuple[int, bool]]:
+        for op_id, outcome, f, amount, result in iter_single_key_ops(
+            history, op_ids if increment_ops else ()
+        ):
+            if f in increment_ops and outcome == OK and result is not None:
+                yield op_id, result == amount
 
-    named = list(answered(needed))
-    if not all(is_echo for _, is_echo in named) or all(
-        history.ops[at].f == "txn" for at, _ in named
+    required_echoes = list(increment_echoes(required_ids))
+    if not all(is_echo for _, is_echo in required_echoes) or all(
+        history.ops[op_id].f == "txn" for op_id, _ in required_echoes
     ):
         return set()
-    return set(islice((at for at, is_echo in answered(history.invoked) if not is_echo), 1))
+    return set(
+        islice(
+            (
+                op_id
+                for op_id, is_echo in increment_echoes(history.invocation_indices)
+                if not is_echo
+            ),
+            1,
+        )
+    )
 
 
-def hidden_answers(
-    history: History, model: Model, tasks: Sequence[Task], anomaly: Anomaly
+def describe_hidden_results(
+    history: History, model: Model, ops: Sequence[Operation], anomaly: Anomaly
 ) -> Iterator[str]:
     """The numbers, versions and tokens that a row shows as a mere "ok", since they equal the
     argument."""
-    named = set(anomaly.core) - set(anomaly.forgotten)
-    fs = {VersionedRegister: ("write", "cas"), FencedLock: ("acquire",), LeasedLock: ("acquire",)}
-    for task in tasks:
-        if task.f in fs.get(type(model), ("increment",)) and task.must and task.result is not None:
-            asked, done = history.ops[task.at], history.ops[history.partner[task.at]]
-            is_hidden = asked.value == done.value and asked.f != "increment"
-            if history.index(task.at) in named and is_hidden:
-                yield f"{say(history, task)} returned {formatting.value(done.value)}"
+    shown = set(anomaly.counterexample) - set(anomaly.optional_ops)
+    ops_by_model = {
+        VersionedRegisterModel: ("write", "cas"),
+        FencedLockModel: ("acquire",),
+        LeasedLockModel: ("acquire",),
+    }
+    for op in ops:
+        if (
+            op.f in ops_by_model.get(type(model), ("increment",))
+            and op.is_certain
+            and op.result is not None
+        ):
+            invocation, completion = history.ops[op.op_id], history.ops[history.partner[op.op_id]]
+            is_hidden = invocation.value == completion.value and invocation.f != "increment"
+            if history.op_index(op.op_id) in shown and is_hidden:
+                yield f"{describe_op(history, op)} returned {formatting.format_value(completion.value)}"

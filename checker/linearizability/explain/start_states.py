@@ -18,125 +18,152 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task, classes
-from weaklink.checker.linearizability.explain.counterexample import OTHER, Core, observing, sought
-from weaklink.checker.linearizability.explain.irrelevant_ops import without_idle
-from weaklink.checker.linearizability.search.common import Scan
-from weaklink.checker.linearizability.search.depth_first import states_passed
-from weaklink.checker.linearizability.search.state_table import Table
-from weaklink.checker.models.base import BLIND, UNKNOWN, Model, tag
-from weaklink.checker.models.register import CasRegister, Register
+from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
+from weaklink.checker.linearizability.explain.counterexample import (
+    OTHER_STATE,
+    Counterexample,
+    make_observer_predicate,
+    observed_values,
+)
+from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
+from weaklink.checker.linearizability.search.common import EventScan
+from weaklink.checker.linearizability.search.depth_first import reachable_states_by_step
+from weaklink.checker.linearizability.search.state_table import StateTable
+from weaklink.checker.models.base import BLIND, UNKNOWN, Model, strict_key
+from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
-SLICES = 200  # of work to go through a history in every order
-MOST_PASSED = 64  # states that it passes at one moment
-MOST_STATES = 12  # of an object that is said to be in any of its states
-MOST_ANCHORS = 100
+EXHAUSTIVE_SEARCH_SLICES = 200  # of work to go through a history in every order
+MAX_STATES_AT_CUT = 64  # states that it passes at one moment
+MAX_ENUMERATED_STATES = 12  # of an object that is said to be in any of its states
+MAX_ANCHORS = 100
 
 
-class Cuts:
+class HistoryCuts:
     """The places at which the tasks of one key can be cut. A cut is a Core that has all tasks from
     there on."""
 
-    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
-        self.model, self.tasks = model, tasks
-        self.is_register = type(model) in (Register, CasRegister)
-        self.by_return = sorted(tasks, key=_later_first)
+    def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
+        self.model, self.ops = model, ops
+        self.is_register = type(model) in (RegisterModel, CasRegisterModel)
+        self.by_return = sorted(ops, key=_latest_return_first)
 
-    def at(self, moment: int) -> Core:
+    def cut_at(self, rank: int) -> Counterexample:
         """The cut at a rank; -1 is the beginning. It has no `starts` if they are not known.
 
         To a register all values that no task looks for are alike, so one stands for them all. Any
         other object can be in any of its states, if they are few. Else it is in one of those that
         its history, tried in every order, passes at that moment.
         """
-        tasks = self._since(moment)
-        if moment < 0:
-            return Core(tasks, [self.model.initial()])
+        ops = self._ops_since(rank)
+        if rank < 0:
+            return Counterexample(ops, [self.model.initial()])
         if self.is_register:
-            return Core(tasks, _looked_for(tasks), moment)
-        if self._states or self.model.defines(Model.needs):
-            return Core(tasks, self._states, moment)
-        return Core(tasks, self._passed_at(moment), moment)
+            return Counterexample(ops, _distinguishable_states(ops), rank)
+        if self._all_states or self.model.overrides(Model.required_state):
+            return Counterexample(ops, self._all_states, rank)
+        return Counterexample(ops, self._states_at(rank), rank)
 
-    def anchors(self, last: Task) -> Iterator[Core]:
-        """The cuts at anchors before `last`, the latest first, and then the beginning. There are
+    def anchor_cuts(self, last_op: Operation) -> Iterator[Counterexample]:
+        """The cuts at anchors before `last_op`, the latest first, and then the beginning. There are
         none if the model does not say what its operations need."""
         model = self.model
-        if not (model.defines(Model.needs) and model.defines(Model.kind)):
+        if not (model.overrides(Model.required_state) and model.overrides(Model.kind)):
             return
-        for task in self.by_return[self.count(last.call) :][:MOST_ANCHORS]:
-            head = task.f, task.value, task.result
-            start = model.initial() if model.kind(*head) == BLIND else model.needs(*head)
+        for op in self.by_return[self.count_unreturned(last_op.call) :][:MAX_ANCHORS]:
+            op_class = op.f, op.value, op.result
+            start = (
+                model.initial()
+                if model.kind(*op_class) == BLIND
+                else model.required_state(*op_class)
+            )
             if start is not None:
-                yield Core(self._since(task.call), [start], task.call, task)
-        yield self.at(-1)
+                yield Counterexample(self._ops_since(op.call), [start], op.call, op)
+        yield self.cut_at(-1)
 
-    def count(self, moment: int) -> int:
+    def count_unreturned(self, rank: int) -> int:
         """How many tasks had not returned by a moment."""
-        return bisect_right(self.by_return, -moment, key=_later_first)
+        return bisect_right(self.by_return, -rank, key=_latest_return_first)
 
-    def keeping(self, cut: Core, kept: Collection[Task]) -> Core:
+    def keep_ops(self, cut: Counterexample, kept: Collection[Operation]) -> Counterexample:
         """The core of a cut that has the `kept` tasks. All other updates are optional."""
-        ats = {task.at for task in kept}
-        tasks = [task for task in cut.tasks if task.at in ats or not self.observes(task)]
-        return replace(cut, tasks=tasks, optional=frozenset(t.at for t in tasks) - ats)
+        op_ids = {op.op_id for op in kept}
+        ops = [op for op in cut.ops if op.op_id in op_ids or not self.is_observer(op)]
+        return replace(cut, ops=ops, optional_ids=frozenset(op.op_id for op in ops) - op_ids)
 
-    def filled(self, core: Core) -> Core:
+    def with_all_updates(self, example: Counterexample) -> Counterexample:
         """A core with every update since its cut, all as they were answered. Only what may have
         come before the cut is optional."""
-        tasks = self.keeping(replace(core, tasks=self._since(core.moment)), core.tasks).tasks
-        early = frozenset(task.at for task in tasks if not core.precedes(task))
-        return self._with(replace(core, optional=early), tasks)
+        ops = self.keep_ops(
+            replace(example, ops=self._ops_since(example.start_rank)), example.ops
+        ).ops
+        early_ids = frozenset(op.op_id for op in ops if not example.starts_before(op))
+        return self._replace_ops(replace(example, optional_ids=early_ids), ops)
 
-    def without_idle(self, core: Core, optional: Collection[int]) -> Core:
-        """A core without those of the `optional` tasks (by `at`) that make no difference."""
-        return self._with(core, without_idle(self.model, core.tasks, core.starts, optional))
+    def drop_irrelevant(
+        self, example: Counterexample, optional_ids: Collection[int]
+    ) -> Counterexample:
+        """A core without those of the `optional_ids` tasks (by `at`) that make no difference."""
+        return self._replace_ops(
+            example,
+            drop_irrelevant_ops(self.model, example.ops, example.start_states, optional_ids),
+        )
 
-    def _with(self, core: Core, tasks: list[Task]) -> Core:
-        starts = _looked_for(tasks) if self.is_register and core.is_cut else core.starts
-        optional = core.optional & {task.at for task in tasks}
-        return replace(core, tasks=tasks, starts=starts, optional=optional)
+    def _replace_ops(self, example: Counterexample, ops: list[Operation]) -> Counterexample:
+        start_states = (
+            _distinguishable_states(ops)
+            if self.is_register and example.starts_mid_history
+            else example.start_states
+        )
+        optional_ids = example.optional_ids & {op.op_id for op in ops}
+        return replace(example, ops=ops, start_states=start_states, optional_ids=optional_ids)
 
-    def _since(self, moment: int) -> list[Task]:
-        return sorted(self.by_return[: self.count(moment)], key=lambda task: task.call)
+    def _ops_since(self, rank: int) -> list[Operation]:
+        return sorted(self.by_return[: self.count_unreturned(rank)], key=lambda op: op.call)
 
     @cached_property
-    def observes(self) -> Callable[[Task], bool]:
+    def is_observer(self) -> Callable[[Operation], bool]:
         """Tells of each of the tasks whether it never changes the state."""
-        known = observing(self.model, self.tasks)
-        if self.model.defines(Model.kind) or any(map(known, self.tasks)) or not self._passed:
-            return known
-        scan, changing = self._scan, self._scan.table.changing()  # in the states that were passed
-        ats = {t.at for t, c in zip(scan.tasks, scan.class_of, strict=True) if c in changing}
-        return lambda task: task.at not in ats
+        predicate = make_observer_predicate(self.model, self.ops)
+        if (
+            self.model.overrides(Model.kind)
+            or any(map(predicate, self.ops))
+            or not self._states_by_return
+        ):
+            return predicate
+        # in the states that were passed
+        scan, changing = (self._scan, self._scan.table.mutating_classes())
+        update_ids = {
+            op.op_id for op, c in zip(scan.ops, scan.class_of, strict=True) if c in changing
+        }
+        return lambda op: op.op_id not in update_ids
 
     @cached_property
-    def _states(self) -> list[Any]:
-        table = Table(self.model, classes(self.tasks)[0])
-        return table.states if table.close(MOST_STATES, 100_000) else []
+    def _all_states(self) -> list[Any]:
+        table = StateTable(self.model, classify_ops(self.ops)[0])
+        return table.states if table.expand_all(MAX_ENUMERATED_STATES, 100_000) else []
 
     @cached_property
-    def _scan(self) -> Scan:
-        return Scan(self.model, self.tasks, drop=False)
+    def _scan(self) -> EventScan:
+        return EventScan(self.model, self.ops, prune=False)
 
     @cached_property
-    def _passed(self) -> list[set[int]] | None:
+    def _states_by_return(self) -> list[set[int]] | None:
         """Before each return, the states that any order passes; None if that takes too long."""
-        return states_passed(self._scan, SLICES)
+        return reachable_states_by_step(self._scan, EXHAUSTIVE_SEARCH_SLICES)
 
-    def _passed_at(self, moment: int) -> list[Any]:
+    def _states_at(self, rank: int) -> list[Any]:
         """The states at a moment; none where they are too many, or not known."""
         scan = self._scan
-        step = bisect_left(range(len(scan.returns)), moment, key=scan.ends)
-        states = sorted(self._passed[step]) if self._passed else []
-        return [scan.table.states[s] for s in states] if len(states) <= MOST_PASSED else []
+        step = bisect_left(range(len(scan.returns)), rank, key=scan.return_rank)
+        states = sorted(self._states_by_return[step]) if self._states_by_return else []
+        return [scan.table.states[s] for s in states] if len(states) <= MAX_STATES_AT_CUT else []
 
 
-def _later_first(task: Task) -> int:
-    return -task.ret
+def _latest_return_first(op: Operation) -> int:
+    return -op.ret
 
 
-def _looked_for(tasks: Iterable[Task]) -> list[Any]:
+def _distinguishable_states(ops: Iterable[Operation]) -> list[Any]:
     """The states of a register that the tasks can tell apart."""
-    values = (value for task in tasks for value in sought(task) if value is not UNKNOWN)
-    return [*{tag(value): (value,) for value in values}.values(), (OTHER,)]
+    values = (value for op in ops for value in observed_values(op) if value is not UNKNOWN)
+    return [*{strict_key(value): (value,) for value in values}.values(), (OTHER_STATE,)]

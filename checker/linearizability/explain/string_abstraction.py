@@ -18,63 +18,73 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.linearizability.explain.counterexample import OTHER, Core, sought
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.explain.counterexample import (
+    OTHER_STATE,
+    Counterexample,
+    observed_values,
+)
 from weaklink.checker.models.base import BLIND, Model
-from weaklink.checker.models.kv import KvAppend
+from weaklink.checker.models.kv import KvAppendModel
 
 
-class LiveTexts(KvAppend):
+class AbstractStringModel(KvAppendModel):
     """The model of a store of strings, for these tasks only."""
 
-    def __init__(self, tasks: Iterable[Task]) -> None:
-        texts = (text or "" for task in tasks for text in sought(task))  # a get may return None
-        self._sought = sorted({text for text in texts if isinstance(text, str)})
+    def __init__(self, ops: Iterable[Operation]) -> None:
+        texts = (text or "" for op in ops for text in observed_values(op))  # a get may return None
+        self._observed = sorted({text for text in texts if isinstance(text, str)})
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         """The text after an operation."""
-        if f == "append" and state is OTHER:
-            return OTHER
-        return self._seen(super().step(state, f, value, result))
+        if f == "append" and state is OTHER_STATE:
+            return OTHER_STATE
+        return self._abstract(super().step(state, f, value, result))
 
-    def lands(self, f: str, value: Any, result: Any) -> Any:
+    def resulting_state(self, f: str, value: Any, result: Any) -> Any:
         """The text that an operation always leads to."""
-        return self._seen(super().lands(f, value, result))
+        return self._abstract(super().resulting_state(f, value, result))
 
-    def _seen(self, text: Any) -> Any:
+    def _abstract(self, text: Any) -> Any:
         """OTHER in place of a dark text."""
         if not isinstance(text, str):
             return text
-        at = bisect_left(self._sought, text)
-        return text if at < len(self._sought) and self._sought[at].startswith(text) else OTHER
+        i = bisect_left(self._observed, text)
+        return (
+            text if i < len(self._observed) and self._observed[i].startswith(text) else OTHER_STATE
+        )
 
 
-def live(model: Model, tasks: Iterable[Task]) -> Any:
+def abstract_model(model: Model, ops: Iterable[Operation]) -> Any:
     """The model, for these tasks only: of a store of strings one with few states."""
-    return LiveTexts(tasks) if type(model) is KvAppend else model
+    return AbstractStringModel(ops) if type(model) is KvAppendModel else model
 
 
-def without_dark(model: Model, core: Core) -> Core:
+def drop_unobservable_ops(model: Model, example: Counterexample) -> Counterexample:
     """A core of a store of strings without the optional tasks that lead only into the dark. Any
     other core stays as it is."""
-    texts = live(model, core.tasks)
-    if texts is model or any(_sees_dark(texts, task) for task in core.tasks):
-        return core
-    dark, reached, todo = set(core.optional), set(core.starts), list(core.starts)
-    for state in todo:  # it grows
-        for task in core.tasks:
-            after = texts.step(state, task.f, task.value, task.result)
-            if after not in (None, OTHER):
-                dark.discard(task.at)
-                todo += {after} - reached
-                reached.add(after)
-    left = [task for task in core.tasks if task.at not in dark]
-    fewer = replace(core, tasks=left, optional=core.optional - dark)
-    return without_dark(model, fewer) if dark else core
+    abstracted = abstract_model(model, example.ops)
+    if abstracted is model or any(_observes_merged_state(abstracted, op) for op in example.ops):
+        return example
+    unobservable, reached, pending = (
+        set(example.optional_ids),
+        set(example.start_states),
+        list(example.start_states),
+    )
+    for state in pending:  # it grows
+        for op in example.ops:
+            next_state = abstracted.step(state, op.f, op.value, op.result)
+            if next_state not in (None, OTHER_STATE):
+                unobservable.discard(op.op_id)
+                pending += {next_state} - reached
+                reached.add(next_state)
+    remaining = [op for op in example.ops if op.op_id not in unobservable]
+    reduced = replace(example, ops=remaining, optional_ids=example.optional_ids - unobservable)
+    return drop_unobservable_ops(model, reduced) if unobservable else example
 
 
-def _sees_dark(texts: LiveTexts, task: Task) -> bool:
+def _observes_merged_state(model: AbstractStringModel, op: Operation) -> bool:
     """Whether a task is legal in the dark, and might not be elsewhere."""
-    head = task.f, task.value, task.result
-    is_free = task.f == "append" or texts.kind(*head) == BLIND
-    return not is_free and texts.step(OTHER, *head) is not None
+    op_class = op.f, op.value, op.result
+    is_always_legal = op.f == "append" or model.kind(*op_class) == BLIND
+    return not is_always_legal and model.step(OTHER_STATE, *op_class) is not None

@@ -10,47 +10,49 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.models.base import Model, tag
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.models.base import Model, strict_key
 
-MOST_STEPS = 20_000  # configurations in all; a core is small, but a chain may make it long
-MOST_TASKS = 400
+MAX_CONFIGURATIONS = 20_000  # configurations in all; a core is small, but a chain may make it long
+MAX_OPS = 400
 
 
-def has_no_order(
+def is_nonlinearizable(
     model: Model,
-    tasks: Sequence[Task],
-    starts: Sequence[Any] = (),
-    optional: Collection[int] = (),
+    ops: Sequence[Operation],
+    start_states: Sequence[Any] = (),
+    optional_ids: Collection[int] = (),
 ) -> bool | None:
-    """Whether the tasks have no order from any of `starts` (none given: the initial state). Those
-    of `optional` (by `at`) may be left out, though where they are taken it is in their time. None
+    """Whether the tasks have no order from any of `start_states` (none given: the initial state). Those
+    of `optional_ids` (by `at`) may be left out, though where they are taken it is in their time. None
     where that takes too long to say."""
-    if len(tasks) > MOST_TASKS:
+    if len(ops) > MAX_OPS:
         return None
-    tasks = sorted(tasks, key=lambda task: task.call)
+    ops = sorted(ops, key=lambda op: op.call)
 
-    def bits(are_in: Iterable[bool]) -> int:
-        return sum(is_in << i for i, is_in in enumerate(are_in))
+    def to_mask(flags: Iterable[bool]) -> int:
+        return sum(flag << i for i, flag in enumerate(flags))
 
-    must = bits(task.must and task.at not in optional for task in tasks)
-    before = [must & bits(other.ret < task.call for other in tasks) for task in tasks]
-    later = [bits(task.ret < other.call for other in tasks) for task in tasks]
+    required = to_mask(op.is_certain and op.op_id not in optional_ids for op in ops)
+    predecessors = [required & to_mask(other.ret < op.call for other in ops) for op in ops]
+    successors = [to_mask(op.ret < other.call for other in ops) for op in ops]
     seen = set()
-    stack = [(0, start) for start in reversed(starts or [model.initial()])]
+    stack = [(0, start) for start in reversed(start_states or [model.initial()])]
     while stack:
         done, state = stack.pop()
-        if done & must == must:
+        if done & required == required:
             return False
-        if (name := (done, tag(state))) in seen:
+        if (config := (done, strict_key(state))) in seen:
             continue
-        seen.add(name)
-        if len(seen) > MOST_STEPS:
+        seen.add(config)
+        if len(seen) > MAX_CONFIGURATIONS:
             return None
-        left = ~done  # in the order of calls: once one must wait, all later ones must, too
-        while (i := (left & -left).bit_length() - 1) < len(tasks) and not before[i] & ~done:
-            task, left = tasks[i], left & (left - 1)
-            if not later[i] & done:
-                after = model.step(state, task.f, task.value, task.result)
-                stack += [] if after is None else [(done | 1 << i, after)]
+        pending = ~done  # in the order of calls: once one must wait, all later ones must, too
+        while (i := (pending & -pending).bit_length() - 1) < len(ops) and not predecessors[
+            i
+        ] & ~done:
+            op, pending = ops[i], pending & (pending - 1)
+            if not successors[i] & done:
+                next_state = model.step(state, op.f, op.value, op.result)
+                stack += [] if next_state is None else [(done | 1 << i, next_state)]
     return True

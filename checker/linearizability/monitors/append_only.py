@@ -26,163 +26,178 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 from weaklink.checker.linearizability.monitors.bad_prefix import (
-    ALL,
+    WHOLE_HISTORY,
     Contradiction,
-    First,
-    first_wrong,
-    is_unique,
+    PrefixSearch,
+    find_first_bad_return,
+    has_unique_values,
 )
-from weaklink.checker.models.base import UNKNOWN, Model, tag
-from weaklink.checker.models.collections import AppendList
-from weaklink.checker.models.counter import Counter
+from weaklink.checker.models.base import UNKNOWN, Model, strict_key
+from weaklink.checker.models.collections import AppendListModel
+from weaklink.checker.models.counter import CounterModel
 
 PHANTOM = "phantom"  # the task saw a value that nobody can have made
-PARTED = "lists that part"  # two reads
-DOUBLED = "done twice"  # two tasks that made one value, or a read that has it twice and its append
+DIVERGENT_READS = "lists that part"  # two reads
+# two tasks that made one value, or a read that has it twice and its append
+DUPLICATE = "done twice"
 # The first task comes after the second in the chain, but returned before that was called. If both
 # are reads, a third is the change between them.
-LATE = "out of order"
+OUT_OF_ORDER = "out of order"
 
 
-class Chain(Struct):
-    """For each place, the task that led to it and those that saw it. The start is at `first`."""
+class StateChain(Struct):
+    """For each place, the task that led to it and those that saw it. The start is at `start`."""
 
-    writers: dict[int, Task]
-    readers: dict[int, list[Task]]
-    first: int = 0
+    writers: dict[int, Operation]
+    readers: dict[int, list[Operation]]
+    start: int = 0
 
-    def top(self) -> int:
+    def max_position(self) -> int:
         """The highest place."""
-        return max([self.first, *self.writers, *self.readers])
+        return max([self.start, *self.writers, *self.readers])
 
-    def highest(self) -> Task:
+    def highest_op(self) -> Operation:
         """An operation at the highest place."""
-        top = self.top()
-        return self.writers.get(top) or self.readers[top][0]
+        max_position = self.max_position()
+        return self.writers.get(max_position) or self.readers[max_position][0]
 
-    def bounds(self) -> dict[int, int]:
+    def deadlines(self) -> dict[int, int]:
         """For each place above the first, the rank by which it had been reached at the latest."""
-        bounds, bound = {}, FOREVER
-        for place in range(self.top(), self.first, -1):
-            written = self.writers[place].ret if place in self.writers else FOREVER
-            seen = [task.ret for task in self.readers.get(place, ())]
-            bound = bounds[place] = min(bound, written, *seen)
-        return bounds
+        deadlines, deadline = {}, FOREVER
+        for position in range(self.max_position(), self.start, -1):
+            write_ret = self.writers[position].ret if position in self.writers else FOREVER
+            read_rets = [op.ret for op in self.readers.get(position, ())]
+            deadline = deadlines[position] = min(deadline, write_ret, *read_rets)
+        return deadlines
 
 
-def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
+def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
     """Whether these tasks are of a key that only grows, as this file means it."""
-    if type(model) is AppendList:
-        answers = {type(t.result) for t in tasks if t.f == "read" and t.must}
-        are_lists = answers <= {tuple, type(None)}  # (a map is a tuple of another type)
-        return are_lists and is_unique(tasks, "append")
-    if type(model) is not Counter:
+    if type(model) is AppendListModel:
+        result_types = {type(op.result) for op in ops if op.f == "read" and op.is_certain}
+        are_lists = result_types <= {tuple, type(None)}  # (a map is a tuple of another type)
+        return are_lists and has_unique_values(ops, "append")
+    if type(model) is not CounterModel:
         return False
-    one = all(type(t.value) is int and t.value == 1 for t in tasks if t.f == "increment")
-    return one and all(_is_number(t) for t in tasks)
+    all_by_one = all(type(op.value) is int and op.value == 1 for op in ops if op.f == "increment")
+    return all_by_one and all(_has_numeric_result(op) for op in ops)
 
 
-def _is_number(task: Task) -> bool:
-    if task.result is UNKNOWN:
+def _has_numeric_result(op: Operation) -> bool:
+    if op.result is UNKNOWN:
         return True
-    return type(task.result) is int or (task.f == "read" and task.result is None)
+    return type(op.result) is int or (op.f == "read" and op.result is None)
 
 
-def first_violation(model: Model, tasks: Sequence[Task], slack: int = 0) -> First:
+def find_first_violation(model: Model, ops: Sequence[Operation], slack: int = 0) -> PrefixSearch:
     """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
     every look at a prefix. With `slack` a read may be so many changes behind."""
-    return first_wrong(lambda end: violation(model, tasks, end, slack), tasks)
+    return find_first_bad_return(lambda end: explain_violation(model, ops, end, slack), ops)
 
 
-def violation(
-    model: Model, tasks: Sequence[Task], end: int, slack: int = 0
+def explain_violation(
+    model: Model, ops: Sequence[Operation], end: int, slack: int = 0
 ) -> Contradiction | None:
     """Why the prefix up to rank `end` has no order, or None. What returned later may not have
     happened, and if it did, then with the same answer."""
-    laid = chain(model, tasks, end)
-    return ordered(laid, slack) if isinstance(laid, Chain) else laid
+    chain = build_chain(model, ops, end)
+    return check_real_time_order(chain, slack) if isinstance(chain, StateChain) else chain
 
 
-def chain(model: Model, tasks: Sequence[Task], end: int = ALL) -> Chain | Contradiction:
+def build_chain(
+    model: Model, ops: Sequence[Operation], end: int = WHOLE_HISTORY
+) -> StateChain | Contradiction:
     """The places of a key that only grows, or why there are none."""
-    known = [task for task in tasks if task.call <= end]
-    return _list(known, end) if type(model) is AppendList else _number(known, end)
+    invoked = [op for op in ops if op.call <= end]
+    return (
+        _build_list_chain(invoked, end)
+        if type(model) is AppendListModel
+        else _build_counter_chain(invoked, end)
+    )
 
 
-def _list(known: Sequence[Task], end: int) -> Chain | Contradiction:
-    unseen = {tag(t.value): t for t in known if t.f == "append"}
-    reads = [t for t in known if t.f == "read" and t.ret <= end]
+def _build_list_chain(invoked: Sequence[Operation], end: int) -> StateChain | Contradiction:
+    unread_appends = {strict_key(op.value): op for op in invoked if op.f == "append"}
+    reads = [op for op in invoked if op.f == "read" and op.ret <= end]
     reads.sort(key=lambda read: -len(read.result or ()))
-    longest = tuple(map(tag, reads[0].result or ())) if reads else ()
-    readers: dict[int, list[Task]] = {}
+    longest = tuple(map(strict_key, reads[0].result or ())) if reads else ()
+    readers: dict[int, list[Operation]] = {}
     for read in reads:
-        seen = tuple(map(tag, read.result or ()))
-        if longest[: len(seen)] != seen:
-            return Contradiction(PARTED, (reads[0], read))
-        readers.setdefault(len(seen), []).append(read)
-    appends: list[Task] = []
+        elements = tuple(map(strict_key, read.result or ()))
+        if longest[: len(elements)] != elements:
+            return Contradiction(DIVERGENT_READS, (reads[0], read))
+        readers.setdefault(len(elements), []).append(read)
+    appends: list[Operation] = []
     for i, element in enumerate(longest):
-        if element in unseen:
-            appends.append(unseen.pop(element))
+        if element in unread_appends:
+            appends.append(unread_appends.pop(element))
         elif (earlier := longest.index(element)) < i:
-            return Contradiction(DOUBLED, (reads[0], appends[earlier]), appends[earlier].value)
+            return Contradiction(DUPLICATE, (reads[0], appends[earlier]), appends[earlier].value)
         else:
             return Contradiction(PHANTOM, (reads[0],), reads[0].result[i])
-    appends += sorted((t for t in unseen.values() if t.ret <= end), key=lambda t: t.ret)
-    return Chain(dict(enumerate(appends, 1)), readers)
+    appends += sorted(
+        (op for op in unread_appends.values() if op.ret <= end), key=lambda op: op.ret
+    )
+    return StateChain(dict(enumerate(appends, 1)), readers)
 
 
-def _number(known: Sequence[Task], end: int) -> Chain | Contradiction:
-    laid = Chain({}, {})
-    for task in known:
-        if task.ret > end or task.result is UNKNOWN:
+def _build_counter_chain(invoked: Sequence[Operation], end: int) -> StateChain | Contradiction:
+    chain = StateChain({}, {})
+    for op in invoked:
+        if op.ret > end or op.result is UNKNOWN:
             continue
-        place = task.result or 0
-        if place < (task.f == "increment"):
-            return Contradiction(PHANTOM, (task,), place)
-        if task.f == "read":
-            laid.readers.setdefault(place, []).append(task)
-        elif (first := laid.writers.setdefault(place, task)) is not task:
-            return Contradiction(DOUBLED, (first, task), place)
-    unsure = [task for task in known if task.f == "increment" and task.ret > end]
-    return laid if _fill(laid, unsure) else Contradiction(PHANTOM, (laid.highest(),), laid.top())
+        position = op.result or 0
+        if position < (op.f == "increment"):
+            return Contradiction(PHANTOM, (op,), position)
+        if op.f == "read":
+            chain.readers.setdefault(position, []).append(op)
+        elif (first := chain.writers.setdefault(position, op)) is not op:
+            return Contradiction(DUPLICATE, (first, op), position)
+    pending = [op for op in invoked if op.f == "increment" and op.ret > end]
+    return (
+        chain
+        if _fill_gaps(chain, pending)
+        else Contradiction(PHANTOM, (chain.highest_op(),), chain.max_position())
+    )
 
 
-def _fill(chain: Chain, unsure: Sequence[Task]) -> bool:
+def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
     """Give each free place one of the increments that had not returned; false if they are too few.
     One that will be answered later can have no other place than that answer."""
-    if chain.top() > len(chain.writers) + len(unsure):
+    if chain.max_position() > len(chain.writers) + len(pending):
         return False
-    answered = {task.result: task for task in reversed(unsure)}
-    spare = (task for task in unsure if task.result is UNKNOWN)
-    for place, bound in reversed(chain.bounds().items()):
-        if place not in chain.writers:
-            task = answered.get(place)
-            task = task if task and task.call <= bound else next(spare, None)
-            if task is None:
+    by_result = {op.result: op for op in reversed(pending)}
+    indeterminate = (op for op in pending if op.result is UNKNOWN)
+    for position, deadline in reversed(chain.deadlines().items()):
+        if position not in chain.writers:
+            op = by_result.get(position)
+            op = op if op and op.call <= deadline else next(indeterminate, None)
+            if op is None:
                 return False
-            chain.writers[place] = task
+            chain.writers[position] = op
     return True
 
 
-def ordered(chain: Chain, slack: int = 0) -> Contradiction | None:
+def check_real_time_order(chain: StateChain, slack: int = 0) -> Contradiction | None:
     """Part 4: go up, with the latest call so far. With `slack` a read's call bounds only what comes
     so many places later, since it may have seen less than there was."""
-    low: Task | None = None  # of all that lies below, the one that was called last
-    change: Task | None = None  # the one that came after it, if it is a read
-    for place in range(chain.first, chain.top() + 1):
-        writer = [chain.writers[place]] if place in chain.writers else []
-        readers = chain.readers.get(place, [])
-        passed = [task for task in readers if task.f != "read"]
-        passed += [task for task in chain.readers.get(place - slack, ()) if task.f == "read"]
-        for above, below in ((writer, writer), (readers, passed)):
-            for task in above:
-                if low and task.ret < low.call:
-                    between = (change,) if change and task.f == low.f == "read" else ()
-                    return Contradiction(LATE, (task, low, *between))
-            for task in below:
-                if low is None or task.call > low.call:
-                    low, change = task, chain.writers.get(place - slack + 1)
+    last_called: Operation | None = None  # of all that lies below, the one that was called last
+    next_write: Operation | None = None  # the one that came after it, if it is a read
+    for position in range(chain.start, chain.max_position() + 1):
+        writer = [chain.writers[position]] if position in chain.writers else []
+        readers = chain.readers.get(position, [])
+        bounding_readers = [op for op in readers if op.f != "read"]
+        bounding_readers += [op for op in chain.readers.get(position - slack, ()) if op.f == "read"]
+        for to_check, to_record in ((writer, writer), (readers, bounding_readers)):
+            for op in to_check:
+                if last_called and op.ret < last_called.call:
+                    between = (
+                        (next_write,) if next_write and op.f == last_called.f == "read" else ()
+                    )
+                    return Contradiction(OUT_OF_ORDER, (op, last_called, *between))
+            for op in to_record:
+                if last_called is None or op.call > last_called.call:
+                    last_called, next_write = op, chain.writers.get(position - slack + 1)
     return None

@@ -8,111 +8,125 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task, known_at
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_of_rank
 from weaklink.checker.linearizability.monitors import element_intervals
 from weaklink.checker.linearizability.monitors.bad_prefix import (
-    ALL,
     UNDECIDED,
+    WHOLE_HISTORY,
     Contradiction,
-    First,
-    first_of,
-    is_unique,
-    returns,
+    PrefixSearch,
+    find_shortest_bad_prefix,
+    has_unique_values,
+    return_ranks,
 )
 from weaklink.checker.linearizability.monitors.element_intervals import (
-    END,
-    NOBODY,
-    Clash,
-    Item,
-    Life,
-    Sorted,
+    DRAIN_RANK,
+    NO_OP,
+    CollectionOps,
+    ElementOps,
+    IntervalConflict,
+    PresenceInterval,
 )
-from weaklink.checker.linearizability.search.common import finished
+from weaklink.checker.linearizability.search.common import run_to_completion
 from weaklink.checker.models.base import Model
-from weaklink.checker.models.collections import Box
+from weaklink.checker.models.collections import CollectionModel
 
 PHANTOM = "never put in"  # the take, and the put if that was called too late
-TWICE = "taken twice"  # the take that returned second, the first one, and the put
+TAKEN_TWICE = "taken twice"  # the take that returned second, the first one, and the put
 
-MOST_LOOKS = 2_000  # at ways to give wild takes, for one prefix
-SMALL = 60  # lives of a clash, of which it is worth trying to do without some
+MAX_ASSIGNMENTS = 2_000  # at ways to give wild takes, for one prefix
+MAX_INTERVALS_TO_MINIMIZE = 60  # lives of a clash, of which it is worth trying to do without some
 
-UNSURE = Clash("unsure", [])
+INCONCLUSIVE = IntervalConflict("unsure", [])
 
-Rules = Callable[[Sequence[Life], Sequence[Task]], Clash | None]  # of lives and empty answers
-Due = dict[Item, int]  # by value, the rank before which its wild take must be called
+# of lives and empty answers
+ConflictFinder = Callable[
+    [Sequence[PresenceInterval], Sequence[Operation]], IntervalConflict | None
+]
+# by value, the rank before which its wild take must be called
+TakeDeadlines = dict[ElementOps, int]
 
 
-class Pair(NamedTuple):
+class PutTakePair(NamedTuple):
     """The operations of one value: its put, and its take, None where there was none."""
 
-    put: Task
-    take: Task | None
+    put: Operation
+    take: Operation | None
 
 
-class Disorder(Contradiction, frozen=True, kw_only=True):
-    """A clash of `lives`, as a contradiction of tasks, which are by call.
+class CollectionViolation(Contradiction, frozen=True, kw_only=True):
+    """A clash of `pairs`, as a contradiction of tasks, which are by call.
 
-    Of EMPTY, `first` found nothing, though at each moment one of the values was inside. Of ORDER,
-    `first` is the take of the first value, which came out of its turn. `wild` takes may have taken
+    Of EMPTY, `offending_op` found nothing, though at each moment one of the values was inside. Of ORDER,
+    `offending_op` is the take of the first value, which came out of its turn. `indeterminate_takes` takes may have taken
     some of the values. If there are any, the remaining tasks show why that does not help.
     """
 
-    first: Task | None
-    lives: tuple[Pair, ...]
-    wild: tuple[Task, ...]
+    offending_op: Operation | None
+    pairs: tuple[PutTakePair, ...]
+    indeterminate_takes: tuple[Operation, ...]
 
 
-class Monitor:
+class CollectionMonitor:
     """An exact algorithm (see checker/linearizability/monitors/registry.py) for one model, given
     its rules."""
 
-    def __init__(self, model: type[Box], rules: Rules) -> None:
+    def __init__(self, model: type[CollectionModel], find_conflict: ConflictFinder) -> None:
         self._model = model
-        self._rules = rules
+        self._find_conflict = find_conflict
 
-    def is_fit(self, model: Model, tasks: Sequence[Task]) -> bool:
+    def is_applicable(self, model: Model, ops: Sequence[Operation]) -> bool:
         """Whether no value is put in twice."""
-        return type(model) is self._model and is_unique(tasks, self._model.put)
+        return type(model) is self._model and has_unique_values(ops, self._model.put_op)
 
-    def first_violation(self, model: Model, tasks: Sequence[Task]) -> First:
+    def find_first_violation(self, model: Model, ops: Sequence[Operation]) -> PrefixSearch:
         """The rank of the return that ends the shortest prefix with a violation, or None, or
         UNDECIDED where there were too many ways in which takes without an answer may have taken
         something. Yields after every look at a prefix."""
-        ops = element_intervals.read(model, tasks)
-        first = min(map(_miscounted, ops.items), default=FOREVER)
-        ends = [rank for rank in returns(tasks) if rank < first]
+        grouped = element_intervals.group_by_element(model, ops)
+        excess_rank = min(map(_excess_take_rank, grouped.elements), default=FOREVER)
+        ends = [rank for rank in return_ranks(ops) if rank < excess_rank]
 
-        def violated(end: int) -> First:
-            prefix = _Prefix(self._rules, ops, min(end, ends[-1]))
-            clash = yield from prefix.judge()
-            if clash is None or clash is UNSURE:
-                return UNDECIDED if clash is UNSURE and end == ALL else None
-            return end if prefix.wild else prefix.last_return(clash)
+        def check_prefix(end: int) -> PrefixSearch:
+            prefix = _CollectionPrefix(self._find_conflict, grouped, min(end, ends[-1]))
+            conflict = yield from prefix.check()
+            if conflict is None or conflict is INCONCLUSIVE:
+                return UNDECIDED if conflict is INCONCLUSIVE and end == WHOLE_HISTORY else None
+            return end if prefix.indeterminate_takes else prefix.last_return(conflict)
 
-        end = (yield from first_of(violated, ends)) if ends else None
-        return first if end in (None, UNDECIDED) and first != FOREVER else end
+        end = (yield from find_shortest_bad_prefix(check_prefix, ends)) if ends else None
+        return excess_rank if end in (None, UNDECIDED) and excess_rank != FOREVER else end
 
-    def violation(self, model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
+    def explain_violation(
+        self, model: Model, ops: Sequence[Operation], end: int
+    ) -> Contradiction | None:
         """Why the prefix up to rank `end` has no order, or None."""
-        ops = element_intervals.read(model, tasks)
-        item = min(ops.items, key=_miscounted, default=None)
-        if item is None or _miscounted(item) > end:
-            prefix = _Prefix(self._rules, ops, end)
-            clash = finished(prefix.judge())
-            return None if clash is None or clash is UNSURE else prefix.disorder(clash)
-        if item.put.call < item.take.ret:
-            return Contradiction(TWICE, (item.again, item.take, known_at(item.put, end)))
-        return Contradiction(PHANTOM, (item.take,) if item.put is NOBODY else (item.take, item.put))
+        grouped = element_intervals.group_by_element(model, ops)
+        element = min(grouped.elements, key=_excess_take_rank, default=None)
+        if element is None or _excess_take_rank(element) > end:
+            prefix = _CollectionPrefix(self._find_conflict, grouped, end)
+            conflict = run_to_completion(prefix.check())
+            return (
+                None
+                if conflict is None or conflict is INCONCLUSIVE
+                else prefix.to_violation(conflict)
+            )
+        if element.put.call < element.take.ret:
+            return Contradiction(
+                TAKEN_TWICE, (element.second_take, element.take, as_of_rank(element.put, end))
+            )
+        return Contradiction(
+            PHANTOM, (element.take,) if element.put is NO_OP else (element.take, element.put)
+        )
 
 
-def _miscounted(item: Item) -> int:
+def _excess_take_rank(element: ElementOps) -> int:
     """The rank by which a value has been taken more often than it was put in, or FOREVER."""
-    return item.take.ret if item.take.ret < item.put.call else item.again.ret
+    return element.take.ret if element.take.ret < element.put.call else element.second_take.ret
 
 
-class _Prefix:
+class _CollectionPrefix:
     """The tasks up to rank `end`, where no value is miscounted, and what their wild takes did.
 
     A *wild* take has no answer, so it may have taken any one value that nobody is known to have
@@ -130,97 +144,155 @@ class _Prefix:
     late as can be. If only one can gain, it has to end the clash. If none can, there is no order.
     """
 
-    def __init__(self, rules: Rules, ops: Sorted, end: int) -> None:
-        self._rules, self._items, self._end = rules, ops.items, end
-        self._empties = [task for task in ops.empties if task.ret <= end]
-        self.wild = [known_at(task, end) for task in ops.wild if task.call <= end]
-        self._tried: list[Clash] = []  # what was wrong with each way to give the wild takes
+    def __init__(self, find_conflict: ConflictFinder, grouped: CollectionOps, end: int) -> None:
+        self._find_conflict, self._elements, self._end = find_conflict, grouped.elements, end
+        self._empty_takes = [op for op in grouped.empty_takes if op.ret <= end]
+        self.indeterminate_takes = [
+            as_of_rank(op, end) for op in grouped.indeterminate_takes if op.call <= end
+        ]
+        # what was wrong with each way to give the wild takes
+        self._conflicts: list[IntervalConflict] = []
 
-    def judge(self) -> Generator[None, None, Clash | None]:
+    def check(self) -> Generator[None, None, IntervalConflict | None]:
         """A clash, if there is one however wild takes are given; UNSURE where there were too many
         ways to try. Yields after every look."""
-        if not self.wild:
-            return self._look({})
-        if clash := self._look(None):
-            return clash
+        if not self.indeterminate_takes:
+            return self._check_assignment({})
+        if conflict := self._check_assignment(None):
+            return conflict
         yield
-        ways: list[Iterator[Due]] = [iter([{}])]
-        while ways:
-            if (due := next(ways[-1], None)) is None:
-                ways.pop()
-            elif len(self._tried) >= MOST_LOOKS:
-                return UNSURE
-            elif (given := self._give(due)) is not None:
-                if (clash := self._look(given)) is None:
+        stack: list[Iterator[TakeDeadlines]] = [iter([{}])]
+        while stack:
+            if (deadlines := next(stack[-1], None)) is None:
+                stack.pop()
+            elif len(self._conflicts) >= MAX_ASSIGNMENTS:
+                return INCONCLUSIVE
+            elif (assignment := self._assign_takes(deadlines)) is not None:
+                if (conflict := self._check_assignment(assignment)) is None:
                     return None
-                self._tried.append(clash := self._smallest(clash))
-                ways.append(self._ways(clash, due))
+                self._conflicts.append(conflict := self._minimize(conflict))
+                stack.append(self._candidate_deadlines(conflict, deadlines))
                 yield
-        return self._tried[0]
+        return self._conflicts[0]
 
-    def _look(self, given: dict[Item, int] | None) -> Clash | None:
-        return self._rules(element_intervals.lives(self._items, self._end, given), self._empties)
+    def _check_assignment(
+        self, assignment: dict[ElementOps, int] | None
+    ) -> IntervalConflict | None:
+        return self._find_conflict(
+            element_intervals.presence_intervals(self._elements, self._end, assignment),
+            self._empty_takes,
+        )
 
-    def _smallest(self, clash: Clash) -> Clash:
+    def _minimize(self, conflict: IntervalConflict) -> IntervalConflict:
         """Drop the lives that a clash does not need. (All operations of one value may be dropped:
         what has no order without them has none with them.)"""
-        if len(clash.lives) > SMALL:
-            return clash
-        lives = fewest(clash.lives, lambda some: self._rules(some, clash.empties) is not None)
-        return (lives != clash.lives and self._rules(lives, clash.empties)) or clash
+        if len(conflict.intervals) > MAX_INTERVALS_TO_MINIMIZE:
+            return conflict
+        intervals = minimize_subset(
+            conflict.intervals,
+            lambda subset: self._find_conflict(subset, conflict.empty_takes) is not None,
+        )
+        return (
+            intervals != conflict.intervals and self._find_conflict(intervals, conflict.empty_takes)
+        ) or conflict
 
-    def _give(self, due: Due) -> dict[Item, int] | None:
+    def _assign_takes(self, deadlines: TakeDeadlines) -> dict[ElementOps, int] | None:
         """The call of a wild take for each value that is due, None where there are too few."""
-        order = sorted(due, key=due.__getitem__)
-        given = {item: take.call for item, take in zip(order, self.wild, strict=False)}
-        return given if all(given.get(item, FOREVER) < due[item] for item in due) else None
+        order = sorted(deadlines, key=deadlines.__getitem__)
+        assignment = {
+            element: take.call
+            for element, take in zip(order, self.indeterminate_takes, strict=False)
+        }
+        return (
+            assignment
+            if all(assignment.get(element, FOREVER) < deadlines[element] for element in deadlines)
+            else None
+        )
 
-    def _untaken(self, clash: Clash) -> list[Life]:
+    def _untaken_intervals(self, conflict: IntervalConflict) -> list[PresenceInterval]:
         """The lives that may be given a wild take."""
-        return [life for life in clash.lives if life.item.take.ret > self._end]
+        return [
+            interval for interval in conflict.intervals if interval.element.take.ret > self._end
+        ]
 
-    def _ways(self, clash: Clash, due: Due) -> Iterator[Due]:
+    def _candidate_deadlines(
+        self, conflict: IntervalConflict, deadlines: TakeDeadlines
+    ) -> Iterator[TakeDeadlines]:
         """Who of a clash may be due by when, the likeliest first."""
-        lives = self._untaken(clash)
-        ends = [(life.item, rank) for life in lives if (rank := self._ending(clash, life)) >= 0]
-        gains = [(life.item, life.leaving) for life in lives if life.leaving > life.put]
-        for ways in (ends, gains):
-            ways.sort(key=lambda way: (-way[1], way[0].number))
-        for item, before in dict.fromkeys(ends + gains if len(gains) > 1 else ends):
-            yield {**due, item: before}
+        intervals = self._untaken_intervals(conflict)
+        resolving = [
+            (interval.element, rank)
+            for interval in intervals
+            if (rank := self._resolving_deadline(conflict, interval)) >= 0
+        ]
+        relaxing = [
+            (interval.element, interval.take_call)
+            for interval in intervals
+            if interval.take_call > interval.put_call
+        ]
+        for candidates in (resolving, relaxing):
+            candidates.sort(key=lambda candidate: (-candidate[1], candidate[0].index))
+        for element, deadline in dict.fromkeys(
+            resolving + relaxing if len(relaxing) > 1 else resolving
+        ):
+            yield {**deadlines, element: deadline}
 
-    def _ending(self, clash: Clash, life: Life) -> int:
+    def _resolving_deadline(self, conflict: IntervalConflict, interval: PresenceInterval) -> int:
         """The last rank before which this life must be leaving so that the clash ends; -1 where no
         wild take is called early enough."""
 
-        def is_late(take: Task) -> bool:
-            gained = replace(life, leaving=max(take.call, life.put))
-            lives = [gained if other is life else other for other in clash.lives]
-            return self._rules(lives, clash.empties) is not None
+        def is_too_late(take: Operation) -> bool:
+            relaxed = replace(interval, take_call=max(take.call, interval.put_call))
+            intervals = [relaxed if other is interval else other for other in conflict.intervals]
+            return self._find_conflict(intervals, conflict.empty_takes) is not None
 
-        gaining = bisect_left(self.wild, life.leaving, key=lambda take: take.call)
-        early = bisect_left(self.wild, True, hi=gaining, key=is_late)
-        return self.wild[early - 1].call + 1 if early else -1
+        relaxing_count = bisect_left(
+            self.indeterminate_takes, interval.take_call, key=lambda take: take.call
+        )
+        resolving_count = bisect_left(
+            self.indeterminate_takes, True, hi=relaxing_count, key=is_too_late
+        )
+        return self.indeterminate_takes[resolving_count - 1].call + 1 if resolving_count else -1
 
-    def last_return(self, clash: Clash) -> int:
+    def last_return(self, conflict: IntervalConflict) -> int:
         """The last return of a clash's operations. Its lives gain nothing in the prefix that ends
         there, so that has no order either, unless there are wild takes."""
-        ranks = [rank for life in clash.lives for rank in (life.inside, life.out) if rank < END]
-        return max(ranks + [empty.ret for empty in clash.empties])
+        ranks = [
+            rank
+            for interval in conflict.intervals
+            for rank in (interval.put_ret, interval.take_ret)
+            if rank < DRAIN_RANK
+        ]
+        return max(ranks + [empty.ret for empty in conflict.empty_takes])
 
-    def disorder(self, clash: Clash) -> Disorder:
+    def to_violation(self, conflict: IntervalConflict) -> CollectionViolation:
         """The clash that `judge` found, with all that it takes to see it."""
-        clash = clash if self._tried else self._smallest(clash)
-        wild = self.wild if self._tried and self._untaken(clash) else []
-        tasks = [*wild]
-        for one in self._tried if wild else [clash]:
-            tasks += [*one.empties, *(t for life in one.lives for t in self._pair(life) if t)]
-        by_call = sorted({task.at: task for task in tasks}.values(), key=lambda task: task.call)
-        lives = tuple(map(self._pair, clash.lives))
-        first = clash.empties[0] if clash.empties else lives[0].take
-        return Disorder(clash.kind, tuple(by_call), first=first, lives=lives, wild=tuple(wild))
+        conflict = conflict if self._conflicts else self._minimize(conflict)
+        indeterminate = (
+            self.indeterminate_takes
+            if self._conflicts and self._untaken_intervals(conflict)
+            else []
+        )
+        ops = [*indeterminate]
+        for tried in self._conflicts if indeterminate else [conflict]:
+            ops += [
+                *tried.empty_takes,
+                *(op for interval in tried.intervals for op in self._put_and_take(interval) if op),
+            ]
+        by_call = sorted({op.op_id: op for op in ops}.values(), key=lambda op: op.call)
+        pairs = tuple(map(self._put_and_take, conflict.intervals))
+        offending_op = conflict.empty_takes[0] if conflict.empty_takes else pairs[0].take
+        return CollectionViolation(
+            conflict.kind,
+            tuple(by_call),
+            offending_op=offending_op,
+            pairs=pairs,
+            indeterminate_takes=tuple(indeterminate),
+        )
 
-    def _pair(self, life: Life) -> Pair:
+    def _put_and_take(self, interval: PresenceInterval) -> PutTakePair:
         """The put and the take of a value, as they were known at the end."""
-        put, take, end = life.item.put, life.item.take, self._end
-        return Pair(known_at(put, end), known_at(take, end) if take.call <= end else None)
+        put, take, end = interval.element.put, interval.element.take, self._end
+        return PutTakePair(
+            as_of_rank(put, end), as_of_rank(take, end) if take.call <= end else None
+        )

@@ -26,95 +26,106 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task
-from weaklink.checker.models.base import UNKNOWN, tag
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
+from weaklink.checker.models.base import UNKNOWN, strict_key
 
-END = FOREVER - 2  # after all events
-NOBODY = Task("", None, None, FOREVER, FOREVER, -1)  # stands for an operation that there is not
+DRAIN_RANK = FOREVER - 2  # after all events
+NO_OP = Operation("", None, None, FOREVER, FOREVER, -1)  # stands for an operation that there is not
 
-ORDER = "out of order"
-EMPTY = "not empty"
+OUT_OF_ORDER = "out of order"
+NOT_EMPTY = "not empty"
 
 
-class Item(Struct, eq=False, gc=False):
-    """The operations of one value, which is the `number`-th to appear: its `put`, the `take` of it
-    that returned first, and the one that returned second (`again`). `soonest` is the first call of
+class ElementOps(Struct, eq=False, gc=False):
+    """The operations of one value, which is the `index`-th to appear: its `put`, the `take` of it
+    that returned first, and the one that returned second (`second_take`). `first_take_call` is the first call of
     all its takes."""
 
-    number: int
-    put: Task = NOBODY
-    take: Task = NOBODY
-    again: Task = NOBODY
-    soonest: int = FOREVER
+    index: int
+    put: Operation = NO_OP
+    take: Operation = NO_OP
+    second_take: Operation = NO_OP
+    first_take_call: int = FOREVER
 
 
-class Life(Struct, frozen=True, gc=False):
+class PresenceInterval(Struct, frozen=True, gc=False):
     """One value's life in ranks, as above."""
 
-    item: Item
-    put: int
-    inside: int
-    leaving: int
-    out: int
+    element: ElementOps
+    put_call: int
+    put_ret: int
+    take_call: int
+    take_ret: int
 
 
-class Clash(NamedTuple):
+class IntervalConflict(NamedTuple):
     """Lives that have no order: by themselves (ORDER), or beside the take that found nothing which
-    is in `empties` (EMPTY)."""
+    is in `empty_takes` (EMPTY)."""
 
     kind: str
-    lives: list[Life]
-    empties: tuple[Task, ...] = ()
+    intervals: list[PresenceInterval]
+    empty_takes: tuple[Operation, ...] = ()
 
 
-class Sorted(NamedTuple):
+class CollectionOps(NamedTuple):
     """The tasks of one object, by call: those of each value, the takes that found nothing, and the
-    `wild` takes, of which nobody knows the value."""
+    `indeterminate_takes` takes, of which nobody knows the value."""
 
-    items: list[Item]
-    empties: list[Task]
-    wild: list[Task]
+    elements: list[ElementOps]
+    empty_takes: list[Operation]
+    indeterminate_takes: list[Operation]
 
 
-def read(model: Any, tasks: Sequence[Task]) -> Sorted:
+def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
     """Sort tasks of which no value is put in twice."""
-    items: dict[Hashable, Item] = {}
-    empties, wild = [], []
-    for task in tasks:
-        if task.f == model.put:
-            items.setdefault(tag(task.value), Item(len(items))).put = task
-        elif task.result is UNKNOWN:
-            wild.append(task)
-        elif task.result is None:
-            empties.append(task)
+    elements: dict[Hashable, ElementOps] = {}
+    empty_takes, indeterminate_takes = [], []
+    for op in ops:
+        if op.f == model.put_op:
+            elements.setdefault(strict_key(op.value), ElementOps(len(elements))).put = op
+        elif op.result is UNKNOWN:
+            indeterminate_takes.append(op)
+        elif op.result is None:
+            empty_takes.append(op)
         else:
-            item = items.setdefault(tag(task.result), Item(len(items)))
-            item.soonest = min(item.soonest, task.call)
-            if task.ret < item.take.ret:
-                item.take, item.again = task, item.take
-            elif task.ret < item.again.ret:
-                item.again = task
-    return Sorted(list(items.values()), empties, wild)
+            element = elements.setdefault(strict_key(op.result), ElementOps(len(elements)))
+            element.first_take_call = min(element.first_take_call, op.call)
+            if op.ret < element.take.ret:
+                element.take, element.second_take = op, element.take
+            elif op.ret < element.second_take.ret:
+                element.second_take = op
+    return CollectionOps(list(elements.values()), empty_takes, indeterminate_takes)
 
 
-def lives(items: Sequence[Item], end: int, given: dict[Item, int] | None) -> list[Life]:
+def presence_intervals(
+    elements: Sequence[ElementOps], end: int, assignment: dict[ElementOps, int] | None
+) -> list[PresenceInterval]:
     """The lives in the prefix up to rank `end`, in which nothing was taken that had not been put
-    in, and nothing twice. `given` has the calls of wild takes by the values they took; None leaves
+    in, and nothing twice. `assignment` has the calls of wild takes by the values they took; None leaves
     out all values that are not certainly taken."""
-    alive = []
-    for item in items:
-        put, inside, leaving, out = item.put.call, item.put.ret, item.take.call, item.take.ret
-        if out > end:
-            if inside > end or given is None:
+    intervals = []
+    for element in elements:
+        put_call, put_ret, take_call, take_ret = (
+            element.put.call,
+            element.put.ret,
+            element.take.call,
+            element.take.ret,
+        )
+        if take_ret > end:
+            if put_ret > end or assignment is None:
                 continue
-            leaving, out = given.get(item, item.soonest), END + 1
-            if leaving > end:
-                leaving = END
-        alive.append(Life(item, put, min(inside, out), max(leaving, put), out))
-    return alive
+            take_call, take_ret = assignment.get(element, element.first_take_call), DRAIN_RANK + 1
+            if take_call > end:
+                take_call = DRAIN_RANK
+        intervals.append(
+            PresenceInterval(
+                element, put_call, min(put_ret, take_ret), max(take_call, put_call), take_ret
+            )
+        )
+    return intervals
 
 
-class Cover:
+class IntervalUnion:
     """The stretches of time in which some value is surely inside."""
 
     def __init__(self) -> None:
@@ -129,37 +140,49 @@ class Cover:
                 low, high = min(low, self._lows[first]), max(high, self._highs[last - 1])
             self._lows[first:last], self._highs[first:last] = [low], [high]
 
-    def around(self, rank: int) -> tuple[int, int]:
+    def span_containing(self, rank: int) -> tuple[int, int]:
         """The stretch that a rank is in; from itself to itself if it is in none."""
         i = bisect_left(self._lows, rank) - 1
         return (self._lows[i], self._highs[i]) if i >= 0 and rank < self._highs[i] else (rank, rank)
 
-    def first_inside(self, empties: Sequence[Task]) -> Task | None:
+    def first_covered(self, empty_takes: Sequence[Operation]) -> Operation | None:
         """The first of these empty answers during which something was inside all the time."""
-        return next((it for it in empties if self.around(it.call)[1] > it.ret), None)
+        return next((op for op in empty_takes if self.span_containing(op.call)[1] > op.ret), None)
 
 
-def not_empty(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
+def check_empty_takes(
+    intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
+) -> IntervalConflict | None:
     """An empty answer that has no moment at which no value is surely inside, or None."""
-    cover = Cover()
-    for life in known if empties else ():
-        cover.add(life.inside, life.leaving)
-    empty = cover.first_inside(empties)
-    return Clash(EMPTY, chain(known, empty.call, empty.ret), (empty,)) if empty else None
+    occupied = IntervalUnion()
+    for interval in intervals if empty_takes else ():
+        occupied.add(interval.put_ret, interval.take_call)
+    empty = occupied.first_covered(empty_takes)
+    return (
+        IntervalConflict(NOT_EMPTY, minimal_cover(intervals, empty.call, empty.ret), (empty,))
+        if empty
+        else None
+    )
 
 
-def chain(known: Sequence[Life], low: int, high: int) -> list[Life]:
+def minimal_cover(
+    intervals: Sequence[PresenceInterval], low: int, high: int
+) -> list[PresenceInterval]:
     """As few lives as can be of which at every moment from rank `low` to `high`, both included, one
     is surely inside. There must be such lives. Each is surely inside before the one before it is
     leaving."""
-    near = [i for i, life in enumerate(known) if life.inside < high and low < life.leaving]
-    near.sort(key=lambda i: -known[i].inside)
-    links: list[Life] = []
+    overlapping = [
+        i
+        for i, interval in enumerate(intervals)
+        if interval.put_ret < high and low < interval.take_call
+    ]
+    overlapping.sort(key=lambda i: -intervals[i].put_ret)
+    cover: list[PresenceInterval] = []
     while low <= high:
-        over = []
-        while near and known[near[-1]].inside < low:
-            over.append(near.pop())
-        links.append(known[max(sorted(over), key=lambda i: known[i].leaving)])
-        assert links[-1].leaving > low
-        low = links[-1].leaving
-    return links
+        candidates = []
+        while overlapping and intervals[overlapping[-1]].put_ret < low:
+            candidates.append(overlapping.pop())
+        cover.append(intervals[max(sorted(candidates), key=lambda i: intervals[i].take_call)])
+        assert cover[-1].take_call > low
+        low = cover[-1].take_call
+    return cover

@@ -39,7 +39,7 @@ which came there no later, leaves it by T, so either it is further in the chain 
 it), or this is (b). In (b), if the chain is at its end, the order's block comes now: (a). In (b)
 all of the configuration's block has been called, since the order has left it; so it may be left.
 
-Which configurations are superfluous (`_covers`): those that another one follows in the sense of (a)
+Which configurations are superfluous (`_dominates`): those that another one follows in the sense of (a)
 or (b), or of (c): its value is refused by nobody any more and its chain is at its end, its spent
 blocks are spent in the other one too, and it began no earlier. For (c): it changes only for a block
 that cannot be hidden, and then that one could not hide it either.
@@ -62,241 +62,272 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from weaklink.checker.linearizability.encode.arrays import Ints, Speed
-from weaklink.checker.linearizability.encode.operations import CAS, FOREVER, NOTHING, REFUSED, WRITE
-from weaklink.checker.linearizability.encode.register_values import INITIAL, Columns
+from weaklink.checker.linearizability.encode.arrays import IntColumn, KernelBackend
+from weaklink.checker.linearizability.encode.operations import (
+    CAS,
+    FAILED_CAS,
+    FOREVER,
+    NO_OP,
+    WRITE,
+)
+from weaklink.checker.linearizability.encode.register_values import (
+    INITIAL_VALUE_ID,
+    RegisterColumns,
+)
 from weaklink.checker.linearizability.monitors.register_zones import (
     NEEDED,
-    UNNEEDED,
-    Blocks,
-    called_by,
+    OPTIONAL,
+    BlockTable,
+    count_called_by,
 )
 
-MOST = 2000  # configurations at a time
-LOOKS = 20_000_000  # comparisons of configurations in all: about a second of machine code
+MAX_CONFIGS = 2000  # configurations at a time
+MAX_COMPARISONS = 20_000_000  # comparisons of configurations in all: about a second of machine code
 PLACED, GAVE_UP = -1, -2
-KEEP, STEP, LEAVE = range(3)  # a configuration stays, goes along its chain, or to another block
+# a configuration stays, goes along its chain, or to another block
+STAY, ADVANCE, SWITCH_BLOCK = range(3)
 
 
-class Block(NamedTuple):
-    """A block: its `first` value, when it starts at the latest and ends at the earliest, and the
-    rank after which it is a `plain` write (FOREVER: never)."""
+class ValueBlock(NamedTuple):
+    """A block: its `head` value, when it starts at the latest and ends at the earliest, and the
+    rank after which it is a `plain_after` write (FOREVER: never)."""
 
-    first: int
+    head: int
     start: int
     end: int
-    plain: int
+    plain_after: int
 
 
-class Epoch(NamedTuple):
+class ValueEpoch(NamedTuple):
     """A value with its block, its writer's `call`, and what Blocks and Events say of it."""
 
     value: int
-    block: Block
+    block: ValueBlock
     call: int
     state: int
-    place: int
-    after: int
-    before: int
-    latest: int
-    earliest: int
-    refused: int
-    called: int
+    position: int
+    successor: int
+    prior_call: int
+    min_ret: int
+    max_call: int
+    last_fail_ret: int
+    last_fail_call: int
 
 
-class Configuration(NamedTuple):
-    """A state of the search. `used` counts the plain writes that are spent. The other spent blocks
+class SweepConfig(NamedTuple):
+    """A state of the search. `plain_used` counts the plain writes that are spent. The other spent blocks
     are in a list that all share, `spent`, from place `low` to before `high`."""
 
-    here: Epoch
-    since: int
-    begun: int
-    used: int
+    epoch: ValueEpoch
+    epoch_start: int
+    block_start: int
+    plain_used: int
     low: int
     high: int
 
 
-Front = list[Configuration]  # all that there are at one time
-Ways = list[tuple[Epoch, int]]  # in which a configuration goes on: where to, and how
+SweepFrontier = list[SweepConfig]  # all that there are at one time
+Moves = list[tuple[ValueEpoch, int]]  # in which a configuration goes on: where to, and how
 
 
-class Events(NamedTuple):
-    """By rank: the `task` at whose return an epoch must have started, or which is a refusal that
-    matters. By rank + 1: how `late` the blocks that have started by then end, at the earliest. By
+class SweepEvents(NamedTuple):
+    """By rank: the `op` at whose return an epoch must have started, or which is a refusal that
+    matters. By rank + 1: how `max_block_end` the blocks that have started by then end, at the earliest. By
     value: the last return and the last call of its refusals, the first compare-and-set of unknown
-    outcome that may follow it (`tail`), and the `next` that may follow the same. -1 is none."""
+    outcome that may follow it (`first_cas`), and the `next_cas` that may follow the same. -1 is none."""
 
-    task: Ints
-    late: Ints
-    refused: Ints
-    called: Ints
-    tail: Ints
-    next: Ints
+    op: IntColumn
+    max_block_end: IntColumn
+    last_fail_ret: IntColumn
+    last_fail_call: IntColumn
+    first_cas: IntColumn
+    next_cas: IntColumn
 
 
-def place(tasks: Columns, end: int, blocks: Blocks) -> int:
+def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
     """Place the refusals up to rank `end` among blocks that are fine, as `sweep` does. Nobody knows
     before how long that takes. So Python gets more time bit by bit, until machine code pays."""
-    ranks, values = len(blocks.zone), len(blocks.state)
-    looks = ranks
+    rank_count, value_count = len(blocks.zone), len(blocks.state)
+    budget = rank_count
     while True:
-        speed = Speed(sweep, 2 * looks)
-        looks = LOOKS if speed.is_compiled else min(looks, LOOKS)
-        tasks, blocks = Columns(*map(speed.of, tasks)), Blocks(*map(speed.of, blocks))
-        events = Events(*map(speed.empty, [*2 * [ranks], *4 * [values]]))
-        outcome: int = speed.run(sweep, tasks, end, blocks, events, looks)
-        if outcome != GAVE_UP or looks == LOOKS:
+        speed = KernelBackend(sweep, 2 * budget)
+        budget = MAX_COMPARISONS if speed.is_compiled else min(budget, MAX_COMPARISONS)
+        ops, blocks = (
+            RegisterColumns(*map(speed.convert, ops)),
+            BlockTable(*map(speed.convert, blocks)),
+        )
+        events = SweepEvents(*map(speed.empty, [*2 * [rank_count], *4 * [value_count]]))
+        outcome: int = speed.run(sweep, ops, end, blocks, events, budget)
+        if outcome != GAVE_UP or budget == MAX_COMPARISONS:
             return outcome
-        looks *= 8
+        budget *= 8
 
 
-def sweep(tasks: Columns, end: int, blocks: Blocks, events: Events, looks: int) -> int:
-    """PLACED, the rank at which no configuration is left, or GAVE_UP after `looks` comparisons."""
-    spans = _prepare(tasks, end, blocks, events)
-    epoch = _epoch(INITIAL, INITIAL, tasks, blocks, events)
-    front, spent = [Configuration(epoch, -1, -1, 0, 0, 0)], [epoch.block]
-    after, ways = front[:0], [(epoch, KEEP)]
-    ready, plain, called = spent[:0], spent[:0], 0
+def sweep(
+    ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents, budget: int
+) -> int:
+    """PLACED, the rank at which no configuration is left, or GAVE_UP after `budget` comparisons."""
+    spans = _prepare_events(ops, end, blocks, events)
+    epoch = _make_epoch(INITIAL_VALUE_ID, INITIAL_VALUE_ID, ops, blocks, events)
+    frontier, consumed = [SweepConfig(epoch, -1, -1, 0, 0, 0)], [epoch.block]
+    new_front, moves = frontier[:0], [(epoch, STAY)]
+    ready, plain, call_count = consumed[:0], consumed[:0], 0
     for cut, last in spans:
         for now in range(max(cut, 0), last + 1):
-            i = events.task[now]
+            i = events.op[now]
             if i < 0:
                 continue
-            value = tasks.new[i] if tasks.new[i] >= 0 else tasks.old[i]
-            epoch = _epoch(value, blocks.block[value], tasks, blocks, events)
-            asked = tasks.call[i] if tasks.kind[i] == REFUSED else -1
-            if now != cut and not _moves(front, spent, epoch, asked):
+            value = ops.new[i] if ops.new[i] >= 0 else ops.old[i]
+            epoch = _make_epoch(value, blocks.block[value], ops, blocks, events)
+            fail_call = ops.call[i] if ops.kind[i] == FAILED_CAS else -1
+            if now != cut and not _must_move(frontier, consumed, epoch, fail_call):
                 continue
-            if asked >= 0:
-                called = _get_ready(ready, plain, called, now, tasks, blocks, events)
-            old = len(spent)
-            after.clear()
-            for c in front:
-                ways.clear()
+            if fail_call >= 0:
+                call_count = _update_ready_blocks(
+                    ready, plain, call_count, now, ops, blocks, events
+                )
+            stale = len(consumed)
+            new_front.clear()
+            for config in frontier:
+                moves.clear()
                 if now == cut:
-                    ways.append((epoch, LEAVE))
-                elif asked < 0:
-                    _start(ways, c, spent, epoch, now)
-                elif c.here.value != value or c.since > asked:
-                    ways.append((c.here, KEEP))
-                elif c.here.earliest < now:
-                    _follow(ways, c.here, now, tasks, blocks, events)
-                    for first in _others(c, spent, ready, plain, now):
-                        other = _epoch(first, first, tasks, blocks, events)
-                        ways.append((other, LEAVE))
-                for to, how in ways:
-                    looks -= len(after)
-                    _insert(_moved(c, to, how, spent, now), after, spent, now)
-                if len(after) >= MOST or looks < 0:
+                    moves.append((epoch, SWITCH_BLOCK))
+                elif fail_call < 0:
+                    _add_start_moves(moves, config, consumed, epoch, now)
+                elif config.epoch.value != value or config.epoch_start > fail_call:
+                    moves.append((config.epoch, STAY))
+                elif config.epoch.max_call < now:
+                    _add_chain_moves(moves, config.epoch, now, ops, blocks, events)
+                    for head in _candidate_blocks(config, consumed, ready, plain, now):
+                        other = _make_epoch(head, head, ops, blocks, events)
+                        moves.append((other, SWITCH_BLOCK))
+                for target, move in moves:
+                    budget -= len(new_front)
+                    _insert_config(
+                        _apply_move(config, target, move, consumed, now), new_front, consumed, now
+                    )
+                if len(new_front) >= MAX_CONFIGS or budget < 0:
                     return GAVE_UP
-            if len(after) == 0:
+            if len(new_front) == 0:
                 return now
-            front, after = after, front
-            if old > 32:  # forget what earlier fronts had spent; to do so each time is slow
-                del spent[:old]
-                for k, (here, since, begun, used, low, high) in enumerate(front):
-                    front[k] = Configuration(here, since, begun, used, low - old, high - old)
+            frontier, new_front = new_front, frontier
+            if stale > 32:  # forget what earlier fronts had spent; to do so each time is slow
+                del consumed[:stale]
+                for k, (current, epoch_start, block_start, plain_used, low, high) in enumerate(
+                    frontier
+                ):
+                    frontier[k] = SweepConfig(
+                        current, epoch_start, block_start, plain_used, low - stale, high - stale
+                    )
     return PLACED
 
 
-def _epoch(value: int, first: int, tasks: Columns, blocks: Blocks, events: Events) -> Epoch:
-    """The epoch of a value, in the block that begins with `first`."""
-    call = tasks.call[blocks.writer[value]]  # which nobody asks of the initial value
-    return Epoch(
+def _make_epoch(
+    value: int, head: int, ops: RegisterColumns, blocks: BlockTable, events: SweepEvents
+) -> ValueEpoch:
+    """The epoch of a value, in the block that begins with `head`."""
+    call = ops.call[blocks.writer[value]]  # which nobody asks of the initial value
+    return ValueEpoch(
         value,
-        _block(first, blocks, events),
+        _make_block(head, blocks, events),
         call,
         blocks.state[value],
-        blocks.place[value],
-        blocks.after[value],
-        blocks.before[value],
-        blocks.latest[value],
-        blocks.earliest[value],
-        events.refused[value],
-        events.called[value],
+        blocks.position[value],
+        blocks.successor[value],
+        blocks.prior_call[value],
+        blocks.min_ret[value],
+        blocks.max_call[value],
+        events.last_fail_ret[value],
+        events.last_fail_call[value],
     )
 
 
-def _block(first: int, blocks: Blocks, events: Events) -> Block:
-    is_free = (blocks.state[first] == UNNEEDED) & (events.tail[first] < 0)
-    called = events.called[first]
-    return Block(first, blocks.start[first], blocks.end[first], called if is_free else FOREVER)
+def _make_block(head: int, blocks: BlockTable, events: SweepEvents) -> ValueBlock:
+    is_optional = (blocks.state[head] == OPTIONAL) & (events.first_cas[head] < 0)
+    last_fail_call = events.last_fail_call[head]
+    return ValueBlock(
+        head, blocks.start[head], blocks.end[head], last_fail_call if is_optional else FOREVER
+    )
 
 
 # Before the search: what happens when, and which stretches of time matter.
 
 
-def _prepare(tasks: Columns, end: int, blocks: Blocks, events: Events) -> list[tuple[int, int]]:
+def _prepare_events(
+    ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents
+) -> list[tuple[int, int]]:
     """Fill in the events. Returns the stretches in which refusals matter, each from a cut (-1: from
     the beginning) to a cut or the end."""
-    call, ret, kind, old, new = tasks
-    _clear(blocks, events)
+    call, ret, kind, old, new = ops
+    _init_events(blocks, events)
     spans = [(-1, -1)]
     cut = start = -1  # the last cut, and the last start of the blocks that were called
-    last = INITIAL  # the block that starts there
-    asked = -1  # the last return of a refusal that matters
-    for i in range(called_by(call, end)):
-        if call[i] > start > cut and blocks.end[last] > start:
-            _add_span(spans, cut, start, asked)
+    last_block = INITIAL_VALUE_ID  # the block that starts there
+    last_fail_ret = -1  # the last return of a refusal that matters
+    for i in range(count_called_by(call, end)):
+        if call[i] > start > cut and blocks.end[last_block] > start:
+            _add_span(spans, cut, start, last_fail_ret)
             cut = start
         value = new[i] if new[i] >= 0 else old[i]
-        if kind[i] == REFUSED:
+        if kind[i] == FAILED_CAS:
             writer = blocks.writer[value]
-            is_written = value == INITIAL or 0 <= writer < i
+            is_written = value == INITIAL_VALUE_ID or 0 <= writer < i
             if (
                 is_written
                 and ret[i] <= end
-                and _matters(value, call[i], ret[i], blocks, events.late)
+                and _can_conflict(value, call[i], ret[i], blocks, events.max_block_end)
             ):
-                asked = max(asked, ret[i])
-                events.task[ret[i]] = i
-                events.refused[value] = max(events.refused[value], ret[i])
-                events.called[value] = call[i]
-        elif new[i] >= 0 and blocks.state[value] == UNNEEDED:
-            _may_come(value, call[i], blocks)
+                last_fail_ret = max(last_fail_ret, ret[i])
+                events.op[ret[i]] = i
+                events.last_fail_ret[value] = max(events.last_fail_ret[value], ret[i])
+                events.last_fail_call[value] = call[i]
+        elif new[i] >= 0 and blocks.state[value] == OPTIONAL:
+            _add_optional_block(value, call[i], blocks)
             if kind[i] == CAS:
-                blocks.place[value] = FOREVER  # it comes in the block of its old value
-                events.next[value], events.tail[old[i]] = events.tail[old[i]], value
-        elif kind[i] != NOTHING:
-            if ret[i] == blocks.latest[value] < FOREVER:
-                events.task[ret[i]] = i
+                blocks.position[value] = FOREVER  # it comes in the block of its old value
+                events.next_cas[value], events.first_cas[old[i]] = events.first_cas[old[i]], value
+        elif kind[i] != NO_OP:
+            if ret[i] == blocks.min_ret[value] < FOREVER:
+                events.op[ret[i]] = i
             if kind[i] == WRITE and blocks.start[value] > start:
-                start, last = blocks.start[value], value
-    _add_span(spans, cut, end, asked)
+                start, last_block = blocks.start[value], value
+    _add_span(spans, cut, end, last_fail_ret)
     return spans
 
 
-def _clear(blocks: Blocks, events: Events) -> None:
+def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
     """Fill in `late`, and -1 for all other events."""
-    task, late = events.task, events.late
-    for value in range(len(events.tail)):
-        events.refused[value] = events.called[value] = events.tail[value] = -1
-    for rank in range(len(late)):
-        task[rank] = late[rank] = -1
-    for block in blocks.firsts:
+    op, max_end = events.op, events.max_block_end
+    for value in range(len(events.first_cas)):
+        events.last_fail_ret[value] = events.last_fail_call[value] = events.first_cas[value] = -1
+    for rank in range(len(max_end)):
+        op[rank] = max_end[rank] = -1
+    for block in blocks.heads:
         if block < 0:
             break
-        late[blocks.start[block] + 1] = blocks.end[block]
-    for rank in range(1, len(late)):
-        late[rank] = late[rank] if late[rank] > late[rank - 1] else late[rank - 1]
+        max_end[blocks.start[block] + 1] = blocks.end[block]
+    for rank in range(1, len(max_end)):
+        max_end[rank] = max_end[rank] if max_end[rank] > max_end[rank - 1] else max_end[rank - 1]
 
 
-def _add_span(spans: list[tuple[int, int]], cut: int, last: int, asked: int) -> None:
+def _add_span(spans: list[tuple[int, int]], cut: int, last: int, last_fail_ret: int) -> None:
     """Note the stretch after a cut, if a refusal that was called before its end returns in it or
     later."""
-    if asked > cut:
-        first = spans.pop()[0] if spans[-1][1] == cut else cut
-        spans.append((first, last))
+    if last_fail_ret > cut:
+        start = spans.pop()[0] if spans[-1][1] == cut else cut
+        spans.append((start, last))
 
 
-def _may_come(value: int, call: int, blocks: Blocks) -> None:
+def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
     """Make a block of a value that may have been written, by what was called then."""
-    blocks.block[value], blocks.place[value], blocks.before[value] = value, 0, -1
+    blocks.block[value], blocks.position[value], blocks.prior_call[value] = value, 0, -1
     blocks.start[value] = FOREVER
-    blocks.earliest[value] = blocks.end[value] = call
+    blocks.max_call[value] = blocks.end[value] = call
 
 
-def _matters(value: int, call: int, ret: int, blocks: Blocks, late: Ints) -> bool:
+def _can_conflict(
+    value: int, call: int, ret: int, blocks: BlockTable, max_block_end: IntColumn
+) -> bool:
     """Whether some order of the blocks may forbid a refusal of a value written by its call.
 
     None does if another value is there at some moment of the refusal. That is so if the next one of
@@ -304,153 +335,195 @@ def _matters(value: int, call: int, ret: int, blocks: Blocks, late: Ints) -> boo
     before and after such a moment. As no two are there at once, it is enough to ask for the last
     one that starts before some rank. (With `or` in place of `|`, machine code counts references.)
     """
-    after, block = blocks.after[value], blocks.block[value]
+    successor, block = blocks.successor[value], blocks.block[value]
     f, s = blocks.start[block], blocks.end[block]
-    is_followed = (after >= 0) & (blocks.latest[after] < ret) | (late[ret] > max(f, s))
+    is_followed = (successor >= 0) & (blocks.min_ret[successor] < ret) | (
+        max_block_end[ret] > max(f, s)
+    )
     return not is_followed | (blocks.zone[(f if f < s else ret) + 1] > call)
 
 
 # The ways in which a configuration goes on.
 
 
-def _moves(front: Front, spent: list[Block], epoch: Epoch, asked: int) -> bool:
+def _must_move(
+    frontier: SweepFrontier, consumed: list[ValueBlock], epoch: ValueEpoch, fail_call: int
+) -> bool:
     """Whether any configuration has to change where an epoch must have started, or is refused by
-    what was called at rank `asked`."""
-    for c in front:
-        if asked >= 0:
-            has_to = c.here.value == epoch.value and c.since <= asked
-        elif epoch.block.first == c.here.block.first:
-            has_to = epoch.place > c.here.place
+    what was called at rank `fail_call`."""
+    for config in frontier:
+        if fail_call >= 0:
+            must_move = config.epoch.value == epoch.value and config.epoch_start <= fail_call
+        elif epoch.block.head == config.epoch.block.head:
+            must_move = epoch.position > config.epoch.position
         else:
-            has_to = epoch.block.start == epoch.latest and not _is_spent(epoch.block, c, spent)
-        if has_to:
+            must_move = epoch.block.start == epoch.min_ret and not _is_consumed(
+                epoch.block, config, consumed
+            )
+        if must_move:
             return True
     return False
 
 
-def _start(ways: Ways, c: Configuration, spent: list[Block], epoch: Epoch, now: int) -> None:
+def _add_start_moves(
+    moves: Moves, config: SweepConfig, consumed: list[ValueBlock], epoch: ValueEpoch, now: int
+) -> None:
     """An epoch must have started by now."""
-    can = epoch.call < now and epoch.before < now
-    if epoch.block.first == c.here.block.first:
-        if epoch.place <= c.here.place:
-            ways.append((c.here, KEEP))
-        elif can:
-            ways.append((epoch, STEP))
-    elif epoch.block.start < now or _is_spent(epoch.block, c, spent):
-        ways.append((c.here, KEEP))
+    can_start = epoch.call < now and epoch.prior_call < now
+    if epoch.block.head == config.epoch.block.head:
+        if epoch.position <= config.epoch.position:
+            moves.append((config.epoch, STAY))
+        elif can_start:
+            moves.append((epoch, ADVANCE))
+    elif epoch.block.start < now or _is_consumed(epoch.block, config, consumed):
+        moves.append((config.epoch, STAY))
     else:
-        if epoch.block.end < c.begun:
-            ways.append((c.here, KEEP))
-        if can and c.here.block.end < now:
-            ways.append((epoch, LEAVE))
+        if epoch.block.end < config.block_start:
+            moves.append((config.epoch, STAY))
+        if can_start and config.epoch.block.end < now:
+            moves.append((epoch, SWITCH_BLOCK))
 
 
-def _follow(
-    ways: Ways, here: Epoch, now: int, tasks: Columns, blocks: Blocks, events: Events
+def _add_chain_moves(
+    moves: Moves,
+    current: ValueEpoch,
+    now: int,
+    ops: RegisterColumns,
+    blocks: BlockTable,
+    events: SweepEvents,
 ) -> None:
     """The epoch that is here must end by now, and a compare-and-set may follow it: the next of the
     chain, else one of unknown outcome. Of those that are plain, one will do."""
-    value, has_plain = here.after if here.after >= 0 else events.tail[here.value], False
+    value, has_plain = (
+        current.successor if current.successor >= 0 else events.first_cas[current.value],
+        False,
+    )
     while value >= 0:
-        epoch = _epoch(value, here.block.first, tasks, blocks, events)
-        is_plain = _block(value, blocks, events).plain < now
+        epoch = _make_epoch(value, current.block.head, ops, blocks, events)
+        is_plain = _make_block(value, blocks, events).plain_after < now
         if epoch.call < now and not (is_plain and has_plain):
-            ways.append((epoch, STEP))
+            moves.append((epoch, ADVANCE))
             has_plain = has_plain or is_plain
-        value = -1 if here.after >= 0 else events.next[value]
+        value = -1 if current.successor >= 0 else events.next_cas[value]
 
 
-def _others(
-    c: Configuration, spent: list[Block], ready: list[Block], plain: list[Block], now: int
+def _candidate_blocks(
+    config: SweepConfig,
+    consumed: list[ValueBlock],
+    ready: list[ValueBlock],
+    plain: list[ValueBlock],
+    now: int,
 ) -> list[int]:
     """The blocks that may come where the epoch that is here must end by now."""
-    own, is_last = c.here.block, c.here.after < 0
-    others = [
-        b.first for b in ready if is_last and b.first != own.first and not _is_spent(b, c, spent)
+    current, is_last = config.epoch.block, config.epoch.successor < 0
+    heads = [
+        b.head
+        for b in ready
+        if is_last and b.head != current.head and not _is_consumed(b, config, consumed)
     ]
-    used = c.used + (own.plain < now)
-    for k in range(c.low, c.high):
-        used += spent[k].plain < now
+    used = config.plain_used + (current.plain_after < now)
+    for k in range(config.low, config.high):
+        used += consumed[k].plain_after < now
     if is_last and used < len(plain):
-        others.append(plain[-1].first)
-    return others
+        heads.append(plain[-1].head)
+    return heads
 
 
-def _get_ready(
-    ready: list[Block],
-    plain: list[Block],
-    called: int,
+def _update_ready_blocks(
+    ready: list[ValueBlock],
+    plain: list[ValueBlock],
+    call_count: int,
     now: int,
-    tasks: Columns,
-    blocks: Blocks,
-    events: Events,
+    ops: RegisterColumns,
+    blocks: BlockTable,
+    events: SweepEvents,
 ) -> int:
     """Bring up to now the lists of blocks that can come: the `plain` writes, and the others that
-    are `ready`. Returns how many tasks have been called; `called` had been the last time."""
-    while called < len(tasks.call) and tasks.call[called] < now:
-        if tasks.kind[called] == WRITE and blocks.start[tasks.new[called]] > now:
-            ready.append(_block(tasks.new[called], blocks, events))
-        called += 1
-    plain.extend([block for block in ready if block.plain < now])
-    ready[:] = [block for block in ready if block.plain >= now and block.start > now]
-    return called
+    are `ready`. Returns how many tasks have been called; `call_count` had been the last time."""
+    while call_count < len(ops.call) and ops.call[call_count] < now:
+        if ops.kind[call_count] == WRITE and blocks.start[ops.new[call_count]] > now:
+            ready.append(_make_block(ops.new[call_count], blocks, events))
+        call_count += 1
+    plain.extend([block for block in ready if block.plain_after < now])
+    ready[:] = [block for block in ready if block.plain_after >= now and block.start > now]
+    return call_count
 
 
-def _is_spent(block: Block, c: Configuration, spent: list[Block]) -> bool:
-    is_spent = False
-    for k in range(c.low, c.high):
-        is_spent |= spent[k].first == block.first
-    return is_spent
+def _is_consumed(block: ValueBlock, config: SweepConfig, consumed: list[ValueBlock]) -> bool:
+    found = False
+    for k in range(config.low, config.high):
+        found |= consumed[k].head == block.head
+    return found
 
 
-def _moved(c: Configuration, to: Epoch, how: int, spent: list[Block], now: int) -> Configuration:
+def _apply_move(
+    config: SweepConfig, target: ValueEpoch, move: int, consumed: list[ValueBlock], now: int
+) -> SweepConfig:
     """What a configuration becomes on one of its ways. It forgets what cannot come any more."""
-    used, low = c.used, len(spent)
-    for k in range(c.low, c.high + (how == LEAVE)):
-        block = spent[k] if k < c.high else c.here.block
-        if block.plain < now:
+    used, low = config.plain_used, len(consumed)
+    for k in range(config.low, config.high + (move == SWITCH_BLOCK)):
+        block = consumed[k] if k < config.high else config.epoch.block
+        if block.plain_after < now:
             used += 1
         elif block.start > now:
-            spent.append(block)
-    since, begun = c.since if how == KEEP else now, now if how == LEAVE else c.begun
-    return Configuration(to, since, begun, used, low, len(spent))
+            consumed.append(block)
+    epoch_start, block_start = (
+        config.epoch_start if move == STAY else now,
+        now if move == SWITCH_BLOCK else config.block_start,
+    )
+    return SweepConfig(target, epoch_start, block_start, used, low, len(consumed))
 
 
 # Which configurations are superfluous.
 
 
-def _insert(new: Configuration, front: Front, spent: list[Block], now: int) -> None:
+def _insert_config(
+    new: SweepConfig, frontier: SweepFrontier, consumed: list[ValueBlock], now: int
+) -> None:
     """Add a configuration unless it is superfluous, and drop those that it makes so."""
-    for c in front:
-        if _covers(c, new, spent, now):
+    for config in frontier:
+        if _dominates(config, new, consumed, now):
             return
     count = 0
-    for c in front:
-        if not _covers(new, c, spent, now):
-            front[count] = c
+    for config in frontier:
+        if not _dominates(new, config, consumed, now):
+            frontier[count] = config
             count += 1
-    del front[count:]
-    front.append(new)
+    del frontier[count:]
+    frontier.append(new)
 
 
-def _covers(a: Configuration, b: Configuration, spent: list[Block], now: int) -> bool:
+def _dominates(a: SweepConfig, b: SweepConfig, consumed: list[ValueBlock], now: int) -> bool:
     """Whether b is superfluous beside a."""
-    block_a, block_b = a.here.block, b.here.block
-    used_a, used_b = a.used + (block_a.plain < now), b.used + (block_b.plain < now)
+    block_a, block_b = a.epoch.block, b.epoch.block
+    used_a, used_b = (
+        a.plain_used + (block_a.plain_after < now),
+        b.plain_used + (block_b.plain_after < now),
+    )
     if used_a > used_b:
         return False
     for k in range(a.low, a.high):
-        if spent[k].first != block_b.first and not _is_spent(spent[k], b, spent):
+        if consumed[k].head != block_b.head and not _is_consumed(consumed[k], b, consumed):
             return False
-    if block_a.first == block_b.first:
-        if a.here.value == b.here.value:
-            return a.begun >= b.begun and a.since >= b.since
-        return a.begun >= b.begun and a.here.state == NEEDED and a.here.place < b.here.place
-    can_come = block_a.start > now and block_a.plain >= now and not _is_spent(block_a, b, spent)
-    if can_come or block_a.end > now:
+    if block_a.head == block_b.head:
+        if a.epoch.value == b.epoch.value:
+            return a.block_start >= b.block_start and a.epoch_start >= b.epoch_start
+        return (
+            a.block_start >= b.block_start
+            and a.epoch.state == NEEDED
+            and a.epoch.position < b.epoch.position
+        )
+    can_start = (
+        block_a.start > now
+        and block_a.plain_after >= now
+        and not _is_consumed(block_a, b, consumed)
+    )
+    if can_start or block_a.end > now:
         return False
-    can_follow = used_a < used_b if block_b.plain < now else not _is_spent(block_b, a, spent)
+    can_follow = (
+        used_a < used_b if block_b.plain_after < now else not _is_consumed(block_b, a, consumed)
+    )
     if can_follow and block_b.start > now:
         return True
-    is_refused = a.here.refused > now and a.here.called > a.since
-    return a.here.after < 0 and not is_refused and a.begun >= b.begun
+    has_failed_cas = a.epoch.last_fail_ret > now and a.epoch.last_fail_call > a.epoch_start
+    return a.epoch.successor < 0 and not has_failed_cas and a.block_start >= b.block_start

@@ -33,57 +33,80 @@ from collections.abc import Sequence
 from itertools import groupby
 from operator import itemgetter
 
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.monitors.element_intervals import (
-    EMPTY,
-    ORDER,
-    Clash,
-    Cover,
-    Item,
-    Life,
-    chain,
+    NOT_EMPTY,
+    OUT_OF_ORDER,
+    ElementOps,
+    IntervalConflict,
+    IntervalUnion,
+    PresenceInterval,
+    minimal_cover,
 )
-from weaklink.checker.models.collections import order
+from weaklink.checker.models.collections import priority_key
 
-Origins = dict[Item, tuple[Life, int]]  # a life before it was narrowed, and how many come before it
+# a life before it was narrowed, and how many come before it
+OriginalIntervals = dict[ElementOps, tuple[PresenceInterval, int]]
 
 
-def clash(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
+def find_conflict(
+    intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
+) -> IntervalConflict | None:
     """What contradicts what, or None."""
-    narrowed: list[Life] = []
-    origins: Origins = {}
-    cover = Cover()
-    ordered = sorted(((order(life.item.put.value), life) for life in known), key=itemgetter(0))
-    for _, equal in groupby(ordered, key=itemgetter(0)):
-        lower = len(narrowed)
-        for _, life in equal:
-            leaving, out = cover.around(life.leaving)[1], cover.around(life.out)[0]
-            if leaving >= out:
-                covering = _covering(narrowed[:lower], origins, life.leaving, life.out)
-                return Clash(ORDER, [life, *covering])
-            narrowed.append(Life(life.item, life.put, min(life.inside, out), leaving, out))
-            origins[life.item] = life, lower
-        for life in narrowed[lower:]:
-            cover.add(life.inside, life.leaving)
-    if empty := cover.first_inside(empties):
-        return Clash(EMPTY, _covering(narrowed, origins, empty.call, empty.ret), (empty,))
+    narrowed: list[PresenceInterval] = []
+    originals: OriginalIntervals = {}
+    occupied = IntervalUnion()
+    by_priority = sorted(
+        ((priority_key(interval.element.put.value), interval) for interval in intervals),
+        key=itemgetter(0),
+    )
+    for _, group in groupby(by_priority, key=itemgetter(0)):
+        prior_count = len(narrowed)
+        for _, interval in group:
+            take_call, take_ret = (
+                occupied.span_containing(interval.take_call)[1],
+                occupied.span_containing(interval.take_ret)[0],
+            )
+            if take_call >= take_ret:
+                covering = _covering_intervals(
+                    narrowed[:prior_count], originals, interval.take_call, interval.take_ret
+                )
+                return IntervalConflict(OUT_OF_ORDER, [interval, *covering])
+            narrowed.append(
+                PresenceInterval(
+                    interval.element,
+                    interval.put_call,
+                    min(interval.put_ret, take_ret),
+                    take_call,
+                    take_ret,
+                )
+            )
+            originals[interval.element] = interval, prior_count
+        for interval in narrowed[prior_count:]:
+            occupied.add(interval.put_ret, interval.take_call)
+    if empty := occupied.first_covered(empty_takes):
+        return IntervalConflict(
+            NOT_EMPTY, _covering_intervals(narrowed, originals, empty.call, empty.ret), (empty,)
+        )
     return None
 
 
-def _covering(narrowed: Sequence[Life], origins: Origins, low: int, high: int) -> list[Life]:
+def _covering_intervals(
+    narrowed: Sequence[PresenceInterval], originals: OriginalIntervals, low: int, high: int
+) -> list[PresenceInterval]:
     """Lives that by themselves leave no gap from rank `low` to `high`, both included: a chain of
     narrowed ones, and for each what it was narrowed by."""
-    lives: dict[Item, Life] = {}
+    covering: dict[ElementOps, PresenceInterval] = {}
     todo = [(len(narrowed), low, high)]
     while todo:
         count, low, high = todo.pop()
-        for link in chain(narrowed[:count], low, high):
-            if link.item in lives:
+        for interval in minimal_cover(narrowed[:count], low, high):
+            if interval.element in covering:
                 continue
-            was, lower = origins[link.item]
-            lives[link.item] = was
-            if link.leaving > was.leaving:
-                todo.append((lower, was.leaving, link.leaving - 1))
-            if link.inside < was.inside:
-                todo.append((lower, link.inside + 1, was.out))
-    return list(lives.values())
+            original, prior_count = originals[interval.element]
+            covering[interval.element] = original
+            if interval.take_call > original.take_call:
+                todo.append((prior_count, original.take_call, interval.take_call - 1))
+            if interval.put_ret < original.put_ret:
+                todo.append((prior_count, interval.put_ret + 1, original.take_ret))
+    return list(covering.values())

@@ -39,23 +39,27 @@ from collections.abc import Sequence
 from itertools import accumulate
 from operator import attrgetter
 
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 from weaklink.checker.linearizability.monitors.element_intervals import (
-    ORDER,
-    Clash,
-    Life,
-    not_empty,
+    OUT_OF_ORDER,
+    IntervalConflict,
+    PresenceInterval,
+    check_empty_takes,
 )
 
 
-def clash(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
+def find_conflict(
+    intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
+) -> IntervalConflict | None:
     """What contradicts what, or None."""
-    by_put = sorted(known, key=attrgetter("put"))
-    puts = [life.put for life in by_put]
+    by_put = sorted(intervals, key=attrgetter("put_call"))
+    put_calls = [interval.put_call for interval in by_put]
     # by place: when the first must be out of those that are put in from there on
-    first_out = [*accumulate([life.out for life in reversed(by_put)], min, initial=FOREVER)][::-1]
-    for a in known:
-        if first_out[bisect_right(puts, a.inside)] < a.leaving:
-            b = next(b for b in known if a.inside < b.put and b.out < a.leaving)
-            return Clash(ORDER, [b, a])
-    return not_empty(known, empties)
+    min_take_ret = [
+        *accumulate([interval.take_ret for interval in reversed(by_put)], min, initial=FOREVER)
+    ][::-1]
+    for a in intervals:
+        if min_take_ret[bisect_right(put_calls, a.put_ret)] < a.take_call:
+            b = next(b for b in intervals if a.put_ret < b.put_call and b.take_ret < a.take_call)
+            return IntervalConflict(OUT_OF_ORDER, [b, a])
+    return check_empty_takes(intervals, empty_takes)

@@ -14,208 +14,233 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.linearizability.encode.arrays import Speed, as_list
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.arrays import KernelBackend, as_list
 from weaklink.checker.linearizability.encode.operations import (
     CAS,
+    FAILED_CAS,
     FOREVER,
     READ,
-    REFUSED,
     WRITE,
-    Task,
-    until,
+    Operation,
+    take_prefix,
 )
 from weaklink.checker.linearizability.encode.register_values import (
-    INITIAL,
-    Columns,
-    Values,
-    prepare,
+    INITIAL_VALUE_ID,
+    RegisterColumns,
+    UniqueValueRegister,
+    encode_unique_register,
 )
 from weaklink.checker.linearizability.monitors import failed_cas, register_zones
-from weaklink.checker.linearizability.monitors.bad_prefix import ALL, UNDECIDED, First, first_of
+from weaklink.checker.linearizability.monitors.bad_prefix import (
+    UNDECIDED,
+    WHOLE_HISTORY,
+    PrefixSearch,
+    find_shortest_bad_prefix,
+)
 from weaklink.checker.linearizability.monitors.register_zones import (
     NEEDED,
-    UNNEEDED,
+    OPTIONAL,
     UNWRITTEN,
-    Blocks,
-    Fault,
+    BlockTable,
+    ZoneViolation,
 )
 from weaklink.checker.models.base import Model
-from weaklink.checker.models.register import CasRegister, Register
+from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
 PHANTOM = "phantom"
-IMPOSSIBLE = "impossible refusal"
+IMPOSSIBLE_CAS_FAILURE = "impossible refusal"
 DOUBLE_CAS = "double cas"
 CAS_CYCLE = "cas cycle"
-INSIDE = "order inside a block"
-BETWEEN = "order between blocks"
-KEPT = "refused though its value was there"
+ORDER_WITHIN_BLOCK = "order inside a block"
+ORDER_BETWEEN_BLOCKS = "order between blocks"
+SPURIOUS_CAS_FAILURE = "refused though its value was there"
 
-WORK = 2  # microseconds that Python takes to judge a task
-SOON = 63  # ranks within which the operations that are under way have mostly returned
-MOST_REFUSALS = 50  # refusals for which all other blocks are looked at
+PYTHON_US_PER_OP = 2  # microseconds that Python takes to judge a task
+# ranks within which the operations that are under way have mostly returned
+RETURN_WINDOW_RANKS = 63
+MAX_FAILED_CAS_SCANNED = 50  # refusals for which all other blocks are looked at
 
 
-class Conflict(Struct, frozen=True):
-    """A contradiction whose `tasks` are places in the tasks of its `values`.
+class RegisterConflict(Struct, frozen=True):
+    """A contradiction whose `ops` are places in the tasks of its `values`.
 
-    `first` and `second` are pairs in real time: one task returned before the other was called. For
-    BETWEEN and INSIDE, the values that they belong to force the opposite order. For KEPT, `first`
-    is a task that needs the value, and the refusal. `second` is the refusal, and a task that comes
+    `first_edge` and `second_edge` are pairs in real time: one task returned before the other was called. For
+    BETWEEN and INSIDE, the values that they belong to force the opposite order. For KEPT, `first_edge`
+    is a task that needs the value, and the refusal. `second_edge` is the refusal, and a task that comes
     no later than the value's end; it is empty where nothing else could come before the refusal
-    returned. The `proof` saw what tasks without an answer did, so these took effect.
+    returned. The `witnesses` saw what tasks without an answer did, so these took effect.
     """
 
     kind: str
-    tasks: tuple[int, ...]
-    first: tuple[int, ...] = ()
-    second: tuple[int, ...] = ()
-    proof: tuple[int, ...] = ()
+    ops: tuple[int, ...]
+    first_edge: tuple[int, ...] = ()
+    second_edge: tuple[int, ...] = ()
+    witnesses: tuple[int, ...] = ()
     values: Any = None
 
     @property
-    def places(self) -> list[int]:
+    def indices(self) -> list[int]:
         """The tasks and the proof, by call."""
-        return sorted({*self.tasks, *self.proof})
+        return sorted({*self.ops, *self.witnesses})
 
     @property
     def is_forced(self) -> bool:
         """Whether it is a cycle of edges that the operations at their ends force, whatever else
         there is. Then what contradicts itself alone does so among all."""
-        return bool(self.second) or self.kind in (DOUBLE_CAS, CAS_CYCLE, INSIDE)
+        return bool(self.second_edge) or self.kind in (DOUBLE_CAS, CAS_CYCLE, ORDER_WITHIN_BLOCK)
 
 
-def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
+def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
     """Whether it is a register. Whether its values are unique only shows once they are numbered."""
-    return type(model) in (Register, CasRegister)
+    return type(model) in (RegisterModel, CasRegisterModel)
 
 
-def first_violation(model: Model, tasks: Sequence[Task]) -> First:
+def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
     """The rank of the return that ends the shortest prefix with a violation, or None. UNDECIDED
     where a value is written twice, or what was refused can be placed in too many ways."""
-    if (values := prepare(model, tasks)) is None:
+    if (values := encode_unique_register(model, ops)) is None:
         return UNDECIDED
-    return (yield from first_of(partial(_violated, values), values.ranks))
+    return (yield from find_shortest_bad_prefix(partial(_check_prefix, values), values.ranks))
 
 
-def violation(model: Model, tasks: Sequence[Task], end: int) -> Conflict | None:
+def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> RegisterConflict | None:
     """Why the prefix up to rank `end` has no order, with few operations. None where it has one, or
     where only a search can say that it has none."""
-    values = prepare(model, tasks)
-    conflict = _Prefix(values, end).conflict() if values else None
-    return conflict and _smallest(conflict, end)
+    values = encode_unique_register(model, ops)
+    conflict = _RegisterPrefix(values, end).find_conflict() if values else None
+    return conflict and _minimize(conflict, end)
 
 
-def _judged(values: Values, end: int) -> tuple[Columns, int, Blocks, Fault]:
+def _run_zone_check(
+    values: UniqueValueRegister, end: int
+) -> tuple[RegisterColumns, int, BlockTable, ZoneViolation]:
     """Judge a prefix: the tasks, the end in their ranks, the blocks, and what is wrong."""
-    speed = Speed(register_zones.judge, WORK * len(values.tasks))
-    tasks = Columns(*map(speed.of, (values.call, values.ret, values.kind, values.old, values.new)))
-    found = Blocks(*map(speed.empty, register_zones.sizes(values.count, len(values.ranks))))
+    speed = KernelBackend(register_zones.check_zones, PYTHON_US_PER_OP * len(values.ops))
+    ops = RegisterColumns(
+        *map(speed.convert, (values.call, values.ret, values.kind, values.old, values.new))
+    )
+    blocks = BlockTable(
+        *map(speed.empty, register_zones.block_table_sizes(values.value_count, len(values.ranks)))
+    )
     last = bisect_right(values.ranks, end) - 1
-    return tasks, last, found, speed.run(register_zones.judge, tasks, last, found)
+    return ops, last, blocks, speed.run(register_zones.check_zones, ops, last, blocks)
 
 
-def _violated(values: Values, end: int) -> int | range | None:
-    """Judge a prefix for `first_of`."""
-    tasks, last, found, (kind, seen, _, _) = _judged(values, end)
-    if kind != register_zones.FINE:
-        return values.ranks[seen] if seen < last else end
-    stuck = failed_cas.place(tasks, last, found) if values.refused else failed_cas.PLACED
+def _check_prefix(values: UniqueValueRegister, end: int) -> int | range | None:
+    """Judge a prefix for `find_shortest_bad_prefix`."""
+    ops, last, blocks, (kind, rank, _, _) = _run_zone_check(values, end)
+    if kind != register_zones.NO_VIOLATION:
+        return values.ranks[rank] if rank < last else end
+    stuck = (
+        failed_cas.place_failed_cas(ops, last, blocks)
+        if values.has_failed_cas
+        else failed_cas.PLACED
+    )
     if stuck >= 0:  # a little early, since the sweep knows of later answers
-        return range(stuck, stuck + SOON)
+        return range(stuck, stuck + RETURN_WINDOW_RANKS)
     return None if stuck == failed_cas.PLACED else UNDECIDED
 
 
-class _Prefix:
+class _RegisterPrefix:
     """A prefix that was judged, and the operations behind what is wrong with it. Tasks are places
     in Values.tasks, -1 for none, and `_rets` has FOREVER for what had not returned."""
 
-    def __init__(self, values: Values, end: int) -> None:
-        tasks, last, found, self._fault = _judged(values, end)
-        known = bisect_right(tasks.call, last)
-        self._calls, rets, self._kind, self._old, self._new = (as_list(it[:known]) for it in tasks)
+    def __init__(self, values: UniqueValueRegister, end: int) -> None:
+        ops, last, blocks, self._violation = _run_zone_check(values, end)
+        call_count = bisect_right(ops.call, last)
+        self._calls, rets, self._kind, self._old, self._new = (
+            as_list(column[:call_count]) for column in ops
+        )
         self._rets = [ret if ret <= last else FOREVER for ret in rets]
-        self._blocks = Blocks(*map(as_list, found))
+        self._blocks = BlockTable(*map(as_list, blocks))
         self._values, self._writer = values, self._blocks.writer
 
-    def conflict(self) -> Conflict | None:
+    def find_conflict(self) -> RegisterConflict | None:
         """What is wrong, unless only the search of refused_cas.py can say that."""
-        found = self._broken_rule() or (self._values.refused and self._misplaced_refusal())
-        return replace(found, values=self._values) if found else None
+        conflict = self._zone_conflict() or (
+            self._values.has_failed_cas and self._find_spurious_failure()
+        )
+        return replace(conflict, values=self._values) if conflict else None
 
-    def _broken_rule(self) -> Conflict | None:
-        kind, _, a, b = self._fault
-        if kind == register_zones.IMPOSSIBLE:
-            return Conflict(IMPOSSIBLE, (a,))
+    def _zone_conflict(self) -> RegisterConflict | None:
+        kind, _, a, b = self._violation
+        if kind == register_zones.IMPOSSIBLE_CAS_FAILURE:
+            return RegisterConflict(IMPOSSIBLE_CAS_FAILURE, (a,))
         if kind == register_zones.PHANTOM:
             path = [a]
             while (writer := self._writer[self._old[path[-1]]]) >= 0:
                 path.append(writer)
-            return Conflict(PHANTOM, tuple(path))
+            return RegisterConflict(PHANTOM, tuple(path))
         if kind == register_zones.DOUBLE_CAS:
-            tasks = [i for i in (self._writer[self._old[a]], a, b) if i >= 0]
-            return Conflict(DOUBLE_CAS, tuple(tasks), proof=self._proof(a, b))
-        if kind == register_zones.INSIDE:
-            return self._inside(a)
-        if kind == register_zones.BETWEEN:
-            return self._clash(self._called_at(a), self._called_at(b))
-        return self._cycle() if kind == register_zones.CAS_CYCLE else None
+            ops = [i for i in (self._writer[self._old[a]], a, b) if i >= 0]
+            return RegisterConflict(DOUBLE_CAS, tuple(ops), witnesses=self._find_witnesses(a, b))
+        if kind == register_zones.ORDER_WITHIN_BLOCK:
+            return self._within_block_conflict(a)
+        if kind == register_zones.ORDER_BETWEEN_BLOCKS:
+            return self._between_blocks_conflict(self._op_called_at(a), self._op_called_at(b))
+        return self._cas_cycle_conflict() if kind == register_zones.CAS_CYCLE else None
 
-    def _called_at(self, rank: int) -> int:
+    def _op_called_at(self, rank: int) -> int:
         return bisect_left(self._calls, rank)
 
-    def _returning_at(self, rank: int) -> int:
+    def _op_returning_at(self, rank: int) -> int:
         return self._rets.index(rank) if rank >= 0 else -1
 
-    def _value(self, i: int) -> int:
+    def _op_value(self, i: int) -> int:
         """The value that a task belongs to: what it read, or what it wrote."""
         return self._new[i] if self._new[i] >= 0 else self._old[i]
 
-    def _own_writer(self, i: int) -> int:
+    def _value_writer(self, i: int) -> int:
         """The writer of the value that a task belongs to."""
-        return self._writer[self._value(i)] if i >= 0 else -1
+        return self._writer[self._op_value(i)] if i >= 0 else -1
 
-    def _chain(self, value: int) -> Iterator[int]:
+    def _iter_chain(self, value: int) -> Iterator[int]:
         """A value and those that follow it."""
         while value >= 0:
             yield value
-            value = self._blocks.after[value]
+            value = self._blocks.successor[value]
 
-    def _path(self, value: int, last: int) -> list[int]:
+    def _cas_path(self, value: int, last: int) -> list[int]:
         """The compare-and-sets that lead from one value to another of its chain, if any do."""
         writers = []
-        for later in self._chain(value):
+        for later in self._iter_chain(value):
             writers.append(self._writer[later])
             if later == last:
                 return writers[1:]
         return []
 
-    def _proof(self, *unsure: int) -> tuple[int, ...]:
+    def _find_witnesses(self, *indices: int) -> tuple[int, ...]:
         """Why tasks took effect that may have no answer: who saw that, and who saw that one."""
         witnesses: dict[int, None] = {}
-        for i in unsure:
+        for i in indices:
             while self._rets[i] == FOREVER:
-                i = self._blocks.by[self._new[i]]
+                i = self._blocks.witness[self._new[i]]
                 witnesses[i] = None
-        return tuple(i for i in witnesses if i not in unsure)
+        return tuple(i for i in witnesses if i not in indices)
 
-    def _proofs(self, core: Iterable[int]) -> tuple[int, ...]:
-        return self._proof(*[i for i in core if self._rets[i] == FOREVER])
+    def _pending_witnesses(self, involved: Iterable[int]) -> tuple[int, ...]:
+        return self._find_witnesses(*[i for i in involved if self._rets[i] == FOREVER])
 
-    def _inside(self, value: int) -> Conflict:
+    def _within_block_conflict(self, value: int) -> RegisterConflict:
         """The writer or a reader of a value returned before something earlier in its chain was
         called."""
-        later, call = self._writer[value], self._blocks.before[value]
+        later, call = self._writer[value], self._blocks.prior_call[value]
         if self._rets[later] > call:
             call = max(call, self._calls[later])
             reads = (i for i, kind in enumerate(self._kind) if kind == READ)
             later = next(i for i in reads if self._old[i] == value and self._rets[i] < call)
-        earlier = self._called_at(call)
-        chain = self._own_writer(earlier), *self._path(self._value(earlier), value)
-        core = dict.fromkeys(i for i in (*chain, earlier, later) if i >= 0)
-        return Conflict(INSIDE, tuple(core), (later, earlier), proof=self._proofs(core))
+        earlier = self._op_called_at(call)
+        chain = self._value_writer(earlier), *self._cas_path(self._op_value(earlier), value)
+        involved = dict.fromkeys(i for i in (*chain, earlier, later) if i >= 0)
+        return RegisterConflict(
+            ORDER_WITHIN_BLOCK,
+            tuple(involved),
+            (later, earlier),
+            witnesses=self._pending_witnesses(involved),
+        )
 
-    def _cycle(self) -> Conflict:
+    def _cas_cycle_conflict(self) -> RegisterConflict:
         """A compare-and-set that is in no block follows from itself."""
         state, block = self._blocks.state, self._blocks.block
         value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
@@ -225,35 +250,43 @@ class _Prefix:
             i = self._writer[self._old[i]]
         cycle = path[path.index(i) :][::-1]
         if any(self._rets[j] != FOREVER for j in cycle):
-            return Conflict(CAS_CYCLE, tuple(cycle))
-        by = next(by for j in cycle if (by := self._blocks.by[self._new[j]]) not in cycle)
-        return Conflict(CAS_CYCLE, tuple(cycle), proof=(by, *self._proof(by)))
+            return RegisterConflict(CAS_CYCLE, tuple(cycle))
+        witness = next(
+            witness for j in cycle if (witness := self._blocks.witness[self._new[j]]) not in cycle
+        )
+        return RegisterConflict(
+            CAS_CYCLE, tuple(cycle), witnesses=(witness, *self._find_witnesses(witness))
+        )
 
-    def _clash(self, late_a: int, late_b: int) -> Conflict:
+    def _between_blocks_conflict(self, late_a: int, late_b: int) -> RegisterConflict:
         """Two blocks, each before the other in real time. These tasks are their last calls."""
         early_a, early_b = (
-            self._returning_at(self._blocks.start[self._blocks.block[self._value(late)]])
+            self._op_returning_at(self._blocks.start[self._blocks.block[self._op_value(late)]])
             for late in (late_a, late_b)
         )
-        first, second = self._plainest(early_a, late_b), self._plainest(early_b, late_a)
-        core: dict[int, None] = {}
+        first, second = self._simplest_edge(early_a, late_b), self._simplest_edge(early_b, late_a)
+        involved: dict[int, None] = {}
         for i, j in ((first[0], second[1]), (second[0], first[1])):
             ends = [x for x in (i, j) if x >= 0]
-            one, other = self._value(ends[0]), self._value(ends[-1])
-            joined = self._path(one, other) or self._path(other, one)
-            core |= {x: None for x in (*map(self._own_writer, ends), *ends, *joined) if x >= 0}
-        return Conflict(BETWEEN, tuple(core), first, second, self._proofs(core))
+            value_a, value_b = self._op_value(ends[0]), self._op_value(ends[-1])
+            cas_path = self._cas_path(value_a, value_b) or self._cas_path(value_b, value_a)
+            involved |= {
+                x: None for x in (*map(self._value_writer, ends), *ends, *cas_path) if x >= 0
+            }
+        return RegisterConflict(
+            ORDER_BETWEEN_BLOCKS, tuple(involved), first, second, self._pending_witnesses(involved)
+        )
 
-    def _plainest(self, early: int, late: int) -> tuple[int, int]:
+    def _simplest_edge(self, early: int, late: int) -> tuple[int, int]:
         """A pair in real time from one block to another: the writers themselves if that is one,
         since a reader would be one operation more to explain."""
-        for a in (self._own_writer(early), early):
-            for b in (self._own_writer(late), late):
+        for a in (self._value_writer(early), early):
+            for b in (self._value_writer(late), late):
                 if a >= 0 and b >= 0 and self._rets[a] < self._calls[b]:
                     return a, b
         return early, late
 
-    def _misplaced_refusal(self) -> Conflict | None:
+    def _find_spurious_failure(self) -> RegisterConflict | None:
         """A refusal whose value was certainly there all the time, where nothing else is wrong.
 
         The value had to be there before the refusal was called, since an operation of it, or of a
@@ -263,97 +296,117 @@ class _Prefix:
         exclude one another, which only the search of refused_cas.py can say.
         """
         calls, rets, old = self._calls, self._rets, self._old
-        refused = [
+        failed = [
             i
             for i, kind in enumerate(self._kind)
-            if kind == REFUSED and rets[i] != FOREVER and self._blocks.state[old[i]] != UNWRITTEN
+            if kind == FAILED_CAS and rets[i] != FOREVER and self._blocks.state[old[i]] != UNWRITTEN
         ]
-        refused.sort(key=lambda i: -rets[i])
-        come = self._come()
-        for i in refused:
-            if come.get(old[i], FOREVER) < calls[i] and rets[i] < self._stays(old[i]):
-                return self._kept(i, come[old[i]], self._called_at(self._stays(old[i])))
-        for i in refused[:MOST_REFUSALS]:
-            if come.get(old[i], FOREVER) < calls[i] and self._is_last(old[i], rets[i]):
-                return self._kept(i, come[old[i]], None)
+        failed.sort(key=lambda i: -rets[i])
+        written_by = self._written_by_ranks()
+        for i in failed:
+            if written_by.get(old[i], FOREVER) < calls[i] and rets[i] < self._present_until(old[i]):
+                return self._spurious_failure_conflict(
+                    i, written_by[old[i]], self._op_called_at(self._present_until(old[i]))
+                )
+        for i in failed[:MAX_FAILED_CAS_SCANNED]:
+            if written_by.get(old[i], FOREVER) < calls[i] and self._is_last_value(old[i], rets[i]):
+                return self._spurious_failure_conflict(i, written_by[old[i]], None)
         return None
 
-    def _come(self) -> dict[int, int]:
+    def _written_by_ranks(self) -> dict[int, int]:
         """By when each needed value has come, for certain."""
-        come, firsts = {}, self._blocks.firsts
-        for first in firsts[: firsts.index(-1)]:
+        written_by, heads = {}, self._blocks.heads
+        for head in heads[: heads.index(-1)]:
             rank = FOREVER
-            for value in reversed(list(self._chain(first))):
-                rank = come[value] = min(rank, self._blocks.latest[value])
-        return come
+            for value in reversed(list(self._iter_chain(head))):
+                rank = written_by[value] = min(rank, self._blocks.min_ret[value])
+        return written_by
 
-    def _stays(self, value: int) -> int:
+    def _present_until(self, value: int) -> int:
         """Until when a needed value stays, for certain."""
-        found, after = self._blocks, self._blocks.after[value]
-        replaced = self._calls[self._writer[after]] if after >= 0 else -1
-        return max(found.before[value], found.earliest[value], replaced)
+        blocks, successor = self._blocks, self._blocks.successor[value]
+        replaced = self._calls[self._writer[successor]] if successor >= 0 else -1
+        return max(blocks.prior_call[value], blocks.max_call[value], replaced)
 
-    def _is_last(self, value: int, ret: int) -> bool:
+    def _is_last_value(self, value: int, ret: int) -> bool:
         """Whether nothing could come after a value and before rank `ret`: each other block comes
         before its own in real time, or was called later."""
-        found, own = self._blocks, self._blocks.block[value]
+        blocks, own_block = self._blocks, self._blocks.block[value]
         for i in range(bisect_left(self._calls, ret)):
             new = self._new[i]
             if self._kind[i] == CAS and self._old[i] == value:
                 return False
-            is_other = self._kind[i] == WRITE and new != own
-            if is_other and (found.state[new] == UNNEEDED or found.start[new] > found.end[own]):
+            is_other = self._kind[i] == WRITE and new != own_block
+            if is_other and (
+                blocks.state[new] == OPTIONAL or blocks.start[new] > blocks.end[own_block]
+            ):
                 return False
-        return found.after[value] < 0  # type: ignore[no-any-return]
+        return blocks.successor[value] < 0  # type: ignore[no-any-return]
 
-    def _kept(self, refused: int, come: int, late: int | None) -> Conflict:
+    def _spurious_failure_conflict(
+        self, failed: int, written_by: int, late: int | None
+    ) -> RegisterConflict:
         """A refusal whose value had come by that rank, and stayed until the call of `late`."""
-        old, early = self._old[refused], self._returning_at(come)
+        old, early = self._old[failed], self._op_returning_at(written_by)
         writer = self._writer[old]
-        if writer >= 0 and self._rets[writer] < self._calls[refused]:
+        if writer >= 0 and self._rets[writer] < self._calls[failed]:
             early = writer  # the plainest reason
-        tasks: list[int] = []
+        ops: list[int] = []
         for i in (early, late):
             if i is not None and i >= 0:
-                value = self._value(i)
-                tasks += self._writer[value], *self._path(value, old), *self._path(old, value), i
-        core = dict.fromkeys(i for i in (*tasks, writer, refused) if i >= 0)
-        second = () if late is None else (refused, late)
-        return Conflict(KEPT, tuple(core), (early, refused), second, self._proofs(core))
+                value = self._op_value(i)
+                ops += (
+                    self._writer[value],
+                    *self._cas_path(value, old),
+                    *self._cas_path(old, value),
+                    i,
+                )
+        involved = dict.fromkeys(i for i in (*ops, writer, failed) if i >= 0)
+        second = () if late is None else (failed, late)
+        return RegisterConflict(
+            SPURIOUS_CAS_FAILURE,
+            tuple(involved),
+            (early, failed),
+            second,
+            self._pending_witnesses(involved),
+        )
 
 
 # The fewest operations that contradict one another, and how to judge them alone.
 
-MOST = 16  # operations of a core that is cut off from its chain, and made smaller all the same
-LONGEST = 400  # operations of a core with its chains
+# operations of a core that is cut off from its chain, and made smaller all the same
+MAX_UNGROUNDED_OPS = 16
+MAX_GROUNDED_OPS = 400  # operations of a core with its chains
 
 
-def standalone(conflict: Conflict, end: int, places: Sequence[int] | None = None) -> list[Task]:
-    """The operations of a conflict (or those at `places`), by call, such that they can be judged
+def standalone_ops(
+    conflict: RegisterConflict, end: int, indices: Sequence[int] | None = None
+) -> list[Operation]:
+    """The operations of a conflict (or those at `indices`), by call, such that they can be judged
     by themselves: their chain may have begun before, so a compare-and-set whose value nothing of
     them wrote is taken as a write, or, where it matters that the chain began with the initial
     value, as one of that. What contradicts itself then, does so with the comparison."""
-    values, places = conflict.values, conflict.places if places is None else places
-    writer = {values.new[i]: i for i in places if values.new[i] >= 0}
-    first = _from_initial(conflict, writer)
-    tasks = []
-    for i in places:
-        task = values.tasks[i]
-        is_cut = values.kind[i] == CAS and values.old[i] not in (INITIAL, *writer)
-        if is_cut and i == first:
-            task = replace(task, value=(values.model.initial()[0], task.written))
-        elif is_cut and conflict.kind != PHANTOM:
-            task = replace(task, f="write", value=task.written)
-        tasks.append(task)
-    return list(until(tasks, end))
+    values, indices = conflict.values, conflict.indices if indices is None else indices
+    writer = {values.new[i]: i for i in indices if values.new[i] >= 0}
+    initial_cas = _find_initial_cas(conflict, writer)
+    ops = []
+    for i in indices:
+        op = values.ops[i]
+        lacks_writer = values.kind[i] == CAS and values.old[i] not in (INITIAL_VALUE_ID, *writer)
+        if lacks_writer and i == initial_cas:
+            op = replace(op, value=(values.model.initial()[0], op.written_value))
+        elif lacks_writer and conflict.kind != PHANTOM:
+            op = replace(op, f="write", value=op.written_value)
+        ops.append(op)
+    return list(take_prefix(ops, end))
 
 
-def _from_initial(conflict: Conflict, writer: dict[int, int]) -> int:
+def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int:
     """The compare-and-set with which the initial block's chain begins among the operations, where
     the conflict rests on that block's being first; else -1."""
     values, last = conflict.values, -1
-    if conflict.second and min(conflict.first[0], conflict.second[0]) < 0:
-        i = (conflict.second if conflict.first[0] < 0 else conflict.first)[1]
+    if conflict.second_edge and min(conflict.first_edge[0], conflict.second_edge[0]) < 0:
+        i = (conflict.second_edge if conflict.first_edge[0] < 0 else conflict.first_edge)[1]
         value = values.new[i] if values.new[i] >= 0 else values.old[i]
         while value in writer and values.kind[writer[value]] == CAS:
             last = writer[value]
@@ -361,55 +414,61 @@ def _from_initial(conflict: Conflict, writer: dict[int, int]) -> int:
     return last
 
 
-def _smallest(conflict: Conflict, end: int) -> Conflict:
+def _minimize(conflict: RegisterConflict, end: int) -> RegisterConflict:
     """A conflict of the same kind among as few of its operations as can be, if it is forced."""
-    if not conflict.is_forced and conflict.kind != KEPT:
+    if not conflict.is_forced and conflict.kind != SPURIOUS_CAS_FAILURE:
         return conflict
-    whole = _grounded(conflict)
-    conflict = whole or conflict
-    if not conflict.is_forced or not (whole or len(conflict.places) <= MOST):
+    grounded = _add_source_writes(conflict)
+    conflict = grounded or conflict
+    if not conflict.is_forced or not (grounded or len(conflict.indices) <= MAX_UNGROUNDED_OPS):
         return conflict
 
-    def among(some: list[int]) -> Conflict | None:
-        return _alone(conflict, _drop_unwritten(conflict.values, some) if whole else some, end)
+    def check_subset(subset: list[int]) -> RegisterConflict | None:
+        return _recheck_subset(
+            conflict, _drop_unwritten(conflict.values, subset) if grounded else subset, end
+        )
 
-    kept = fewest(conflict.places, lambda some: among(some) is not None)
-    smaller = among(kept) if kept != conflict.places else None
-    return (whole and smaller and _grounded(smaller)) or smaller or conflict
+    kept = minimize_subset(conflict.indices, lambda subset: check_subset(subset) is not None)
+    smaller = check_subset(kept) if kept != conflict.indices else None
+    return (grounded and smaller and _add_source_writes(smaller)) or smaller or conflict
 
 
-def _grounded(conflict: Conflict) -> Conflict | None:
+def _add_source_writes(conflict: RegisterConflict) -> RegisterConflict | None:
     """Add the writes that the conflict's compare-and-sets follow from, back to a plain write or to
     the initial value: without them a compare-and-set would seem to be what is wrong. None where the
     chains are too long for that."""
-    values, core = conflict.values, set(conflict.places)
+    values, involved = conflict.values, set(conflict.indices)
     writer = {new: i for i, new in enumerate(values.new) if new >= 0}
-    for i in conflict.places:
-        while values.kind[i] == CAS and (i := writer.get(values.old[i], i)) not in core:
-            core.add(i)
-            if len(core) > LONGEST:
+    for i in conflict.indices:
+        while values.kind[i] == CAS and (i := writer.get(values.old[i], i)) not in involved:
+            involved.add(i)
+            if len(involved) > MAX_GROUNDED_OPS:
                 return None
-    return replace(conflict, tasks=(*sorted(core.difference(conflict.places)), *conflict.tasks))
+    return replace(conflict, ops=(*sorted(involved.difference(conflict.indices)), *conflict.ops))
 
 
-def _drop_unwritten(values: Values, places: list[int]) -> list[int]:
+def _drop_unwritten(values: UniqueValueRegister, indices: list[int]) -> list[int]:
     """Leave out the tasks that saw a value which none of the tasks left has written."""
     while True:
-        written = {INITIAL, *(values.new[i] for i in places)}
-        left = [i for i in places if values.kind[i] not in (READ, CAS) or values.old[i] in written]
-        if left == places:
-            return left
-        places = left
+        written = {INITIAL_VALUE_ID, *(values.new[i] for i in indices)}
+        remaining = [
+            i for i in indices if values.kind[i] not in (READ, CAS) or values.old[i] in written
+        ]
+        if remaining == indices:
+            return remaining
+        indices = remaining
 
 
-def _alone(conflict: Conflict, places: Sequence[int], end: int) -> Conflict | None:
+def _recheck_subset(
+    conflict: RegisterConflict, indices: Sequence[int], end: int
+) -> RegisterConflict | None:
     """The conflict among some of the tasks alone, if it is of the same kind and forced."""
-    part = prepare(conflict.values.model, standalone(conflict, end, places))
-    again = _Prefix(part, ALL).conflict() if part else None
-    if again is None or again.kind != conflict.kind or not again.is_forced:
+    values = encode_unique_register(conflict.values.model, standalone_ops(conflict, end, indices))
+    result = _RegisterPrefix(values, WHOLE_HISTORY).find_conflict() if values else None
+    if result is None or result.kind != conflict.kind or not result.is_forced:
         return None
-    tasks, first, second, proof = (
-        tuple(places[i] if i >= 0 else i for i in some)
-        for some in (again.tasks, again.first, again.second, again.proof)
+    ops, first_edge, second_edge, witnesses = (
+        tuple(indices[i] if i >= 0 else i for i in group)
+        for group in (result.ops, result.first_edge, result.second_edge, result.witnesses)
     )
-    return Conflict(conflict.kind, tasks, first, second, proof, conflict.values)
+    return RegisterConflict(conflict.kind, ops, first_edge, second_edge, witnesses, conflict.values)

@@ -25,192 +25,208 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from weaklink.checker.linearizability.encode.arrays import Ints, beyond
+from weaklink.checker.linearizability.encode.arrays import IntColumn, upper_bound
 from weaklink.checker.linearizability.encode.operations import (
     CAS,
+    FAILED_CAS,
     FOREVER,
-    NEVER,
-    NOTHING,
+    IMPOSSIBLE_FAILURE,
+    NO_OP,
     READ,
-    REFUSED,
 )
-from weaklink.checker.linearizability.encode.register_values import INITIAL, Columns
+from weaklink.checker.linearizability.encode.register_values import (
+    INITIAL_VALUE_ID,
+    RegisterColumns,
+)
 
-UNWRITTEN, NEEDED, UNNEEDED = range(3)  # a value; UNNEEDED: it may have been written, or not
+UNWRITTEN, NEEDED, OPTIONAL = range(3)  # a value; UNNEEDED: it may have been written, or not
 
 # What is wrong: its kind; a rank up to which there is no order either, since all that contradicts
 # itself was answered by then; and two numbers, of which the comment on each kind tells.
-Fault = tuple[int, int, int, int]
-FINE = 0
-IMPOSSIBLE = 1  # the refusal that saw what it compared with
+ZoneViolation = tuple[int, int, int, int]
+NO_VIOLATION = 0
+IMPOSSIBLE_CAS_FAILURE = 1  # the refusal that saw what it compared with
 PHANTOM = 2  # the task that needs a value without a writer
 DOUBLE_CAS = 3  # both compare-and-sets
-INSIDE = 4  # the value of which an operation returned too early
+ORDER_WITHIN_BLOCK = 4  # the value of which an operation returned too early
 CAS_CYCLE = 5
-BETWEEN = 6  # the s of both blocks
+ORDER_BETWEEN_BLOCKS = 6  # the s of both blocks
 
 
-class Blocks(NamedTuple):
-    """What `judge` finds out. A block is called by its first value.
+class BlockTable(NamedTuple):
+    """What `check_zones` finds out. A block is called by its first value.
 
-    By value: its `state`, its `writer`, and the task `by` which an unanswered writer is needed. Its
-    `block`, its `place` in the chain, and the value `after` it. The least return of its operations
-    (it has come by then at the `latest`), their greatest call (it goes then at the `earliest`), and
-    the greatest call of the chain `before` it. What is not there is -1.
+    By value: its `state`, its `writer`, and the task `witness` which an unanswered writer is needed. Its
+    `block`, its `position` in the chain, and the value `successor` it. The least return of its operations
+    (it has come by then at the `min_ret`), their greatest call (it goes then at the `max_call`), and
+    the greatest call of the chain `prior_call` it. What is not there is -1.
 
-    By block: `start` is its f and `end` its s. `firsts` lists the blocks by call and ends with -1.
+    By block: `start` is its f and `end` its s. `heads` lists the blocks by call and ends with -1.
     By rank + 1: `zone` is the s of the last forward zone that starts before that rank.
     """
 
-    state: Ints
-    writer: Ints
-    by: Ints
-    block: Ints
-    place: Ints
-    after: Ints
-    latest: Ints
-    earliest: Ints
-    before: Ints
-    start: Ints
-    end: Ints
-    firsts: Ints
-    zone: Ints
+    state: IntColumn
+    writer: IntColumn
+    witness: IntColumn
+    block: IntColumn
+    position: IntColumn
+    successor: IntColumn
+    min_ret: IntColumn
+    max_call: IntColumn
+    prior_call: IntColumn
+    start: IntColumn
+    end: IntColumn
+    heads: IntColumn
+    zone: IntColumn
 
 
-def sizes(values: int, ranks: int) -> list[int]:
+def block_table_sizes(value_count: int, rank_count: int) -> list[int]:
     """How long the members of Blocks are."""
-    return [*11 * [values], values + 1, ranks + 2]
+    return [*11 * [value_count], value_count + 1, rank_count + 2]
 
 
-def judge(tasks: Columns, end: int, blocks: Blocks) -> Fault:
+def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
     """The first thing that is wrong with the prefix up to rank `end`, apart from refusals that do
     not say what they saw. What returned later may not have happened."""
-    state, writer, after, block = blocks.state, blocks.writer, blocks.after, blocks.block
-    latest, earliest, new = blocks.latest, blocks.earliest, tasks.new
+    state, writer, successor, block = blocks.state, blocks.writer, blocks.successor, blocks.block
+    min_ret, max_call, new = blocks.min_ret, blocks.max_call, ops.new
     for value in range(len(state)):
-        state[value], latest[value] = UNWRITTEN, FOREVER
-        writer[value] = after[value] = block[value] = earliest[value] = -1
-    state[INITIAL], latest[INITIAL] = NEEDED, -1
-    known = called_by(tasks.call, end)
-    for i in range(known):
+        state[value], min_ret[value] = UNWRITTEN, FOREVER
+        writer[value] = successor[value] = block[value] = max_call[value] = -1
+    state[INITIAL_VALUE_ID], min_ret[INITIAL_VALUE_ID] = NEEDED, -1
+    call_count = count_called_by(ops.call, end)
+    for i in range(call_count):
         if new[i] >= 0:
-            state[new[i]], writer[new[i]] = UNNEEDED, i
-    fault = _need(tasks, known, end, blocks)
-    if fault[0] == FINE:
-        fault = _link(tasks, known, end, blocks)
-    if fault[0] == FINE:
-        fault = _walk(tasks, end, blocks)
-    if fault[0] == FINE:
-        fault = _between(tasks, end, blocks)
-    return fault
+            state[new[i]], writer[new[i]] = OPTIONAL, i
+    violation = _mark_needed(ops, call_count, end, blocks)
+    if violation[0] == NO_VIOLATION:
+        violation = _link_chains(ops, call_count, end, blocks)
+    if violation[0] == NO_VIOLATION:
+        violation = _check_within_blocks(ops, end, blocks)
+    if violation[0] == NO_VIOLATION:
+        violation = _check_between_blocks(ops, end, blocks)
+    return violation
 
 
-def called_by(calls: Ints, rank: int) -> int:
+def count_called_by(calls: IntColumn, rank: int) -> int:
     """How many tasks were called by this rank."""
-    return beyond(calls, 0, len(calls), rank)
+    return upper_bound(calls, 0, len(calls), rank)
 
 
-def _need(tasks: Columns, known: int, end: int, blocks: Blocks) -> Fault:
+def _mark_needed(
+    ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
+) -> ZoneViolation:
     """Part 1. A compare-and-set that is needed needs the writer of its old value too."""
-    call, ret, kind, old, new = tasks
-    state, latest, earliest = blocks.state, blocks.latest, blocks.earliest
-    for i in range(known):
-        if ret[i] > end or kind[i] == REFUSED or kind[i] == NOTHING:
+    call, ret, kind, old, new = ops
+    state, min_ret, max_call = blocks.state, blocks.min_ret, blocks.max_call
+    for i in range(call_count):
+        if ret[i] > end or kind[i] == FAILED_CAS or kind[i] == NO_OP:
             continue
-        if kind[i] == NEVER:
-            return IMPOSSIBLE, ret[i], i, -1
+        if kind[i] == IMPOSSIBLE_FAILURE:
+            return IMPOSSIBLE_CAS_FAILURE, ret[i], i, -1
         value = old[i]
         if kind[i] != READ:
             value = new[i]
             state[value] = NEEDED
-        if ret[i] < latest[value]:
-            latest[value] = ret[i]
-        earliest[value] = call[i]
-        by, value = i, old[i]
+        if ret[i] < min_ret[value]:
+            min_ret[value] = ret[i]
+        max_call[value] = call[i]
+        witness, value = i, old[i]
         while value >= 0 and state[value] != NEEDED:
             if state[value] == UNWRITTEN:
                 return PHANTOM, ret[i], i, -1
-            state[value], blocks.by[value] = NEEDED, by
-            by = blocks.writer[value]
-            value = old[by]
-    return FINE, end, -1, -1
+            state[value], blocks.witness[value] = NEEDED, witness
+            witness = blocks.writer[value]
+            value = old[witness]
+    return NO_VIOLATION, end, -1, -1
 
 
-def _link(tasks: Columns, known: int, end: int, blocks: Blocks) -> Fault:
+def _link_chains(
+    ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
+) -> ZoneViolation:
     """Part 2: link the chains, and list the blocks."""
-    call, _, kind, old, new = tasks
-    state, after, earliest, firsts = blocks.state, blocks.after, blocks.earliest, blocks.firsts
-    firsts[0], count = INITIAL, 1
-    for i in range(known):
+    call, _, kind, old, new = ops
+    state, successor, max_call, heads = (
+        blocks.state,
+        blocks.successor,
+        blocks.max_call,
+        blocks.heads,
+    )
+    heads[0], count = INITIAL_VALUE_ID, 1
+    for i in range(call_count):
         value = new[i]
         if value < 0 or state[value] != NEEDED:
             continue
-        if call[i] > earliest[value]:
-            earliest[value] = call[i]
+        if call[i] > max_call[value]:
+            max_call[value] = call[i]
         if kind[i] != CAS:
-            firsts[count] = value
+            heads[count] = value
             count += 1
-        elif after[old[i]] < 0:
-            after[old[i]] = value
+        elif successor[old[i]] < 0:
+            successor[old[i]] = value
         else:
-            other = after[old[i]]
-            seen = max(blocks.latest[value], blocks.latest[other])
-            return DOUBLE_CAS, min(seen, end), blocks.writer[other], i
-    firsts[count] = -1
-    return FINE, end, -1, -1
+            other = successor[old[i]]
+            rank = max(blocks.min_ret[value], blocks.min_ret[other])
+            return DOUBLE_CAS, min(rank, end), blocks.writer[other], i
+    heads[count] = -1
+    return NO_VIOLATION, end, -1, -1
 
 
-def _walk(tasks: Columns, end: int, blocks: Blocks) -> Fault:
+def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
     """Part 3: go along each block. What is needed and is not reached so is on a cycle."""
-    latest, earliest = blocks.latest, blocks.earliest
-    for first in blocks.firsts:
-        if first < 0:
+    min_ret, max_call = blocks.min_ret, blocks.max_call
+    for head in blocks.heads:
+        if head < 0:
             break
-        value, place, start, before = first, 0, FOREVER, -1
+        value, position, start, prior_call = head, 0, FOREVER, -1
         while value >= 0:
-            blocks.block[value], blocks.place[value], blocks.before[value] = first, place, before
-            if value != INITIAL and latest[value] < tasks.call[blocks.writer[value]]:
-                return INSIDE, latest[value], value, -1
-            if latest[value] < before:
-                return INSIDE, _answered(tasks, before, end), value, -1
-            start = latest[value] if latest[value] < start else start
-            before = earliest[value] if earliest[value] > before else before
-            value, place = blocks.after[value], place + 1
-        blocks.start[first], blocks.end[first] = start, before
-    for value in range(len(latest)):
+            blocks.block[value], blocks.position[value], blocks.prior_call[value] = (
+                head,
+                position,
+                prior_call,
+            )
+            if value != INITIAL_VALUE_ID and min_ret[value] < ops.call[blocks.writer[value]]:
+                return ORDER_WITHIN_BLOCK, min_ret[value], value, -1
+            if min_ret[value] < prior_call:
+                return ORDER_WITHIN_BLOCK, _return_rank(ops, prior_call, end), value, -1
+            start = min_ret[value] if min_ret[value] < start else start
+            prior_call = max_call[value] if max_call[value] > prior_call else prior_call
+            value, position = blocks.successor[value], position + 1
+        blocks.start[head], blocks.end[head] = start, prior_call
+    for value in range(len(min_ret)):
         if blocks.block[value] < 0 and blocks.state[value] == NEEDED:
             return CAS_CYCLE, end, -1, -1
-    return FINE, end, -1, -1
+    return NO_VIOLATION, end, -1, -1
 
 
-def _between(tasks: Columns, end: int, blocks: Blocks) -> Fault:
+def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
     """Part 4: first the forward zones among themselves, then the backward ones."""
     zone, f, s = blocks.zone, blocks.start, blocks.end
-    for at in range(len(zone)):
-        zone[at] = -1
-    for b in blocks.firsts:
+    for i in range(len(zone)):
+        zone[i] = -1
+    for b in blocks.heads:
         if b < 0:
             break
         if f[b] < s[b]:
             zone[f[b] + 1] = s[b]
-    last = -1
-    for at in range(len(zone)):
-        here, zone[at] = zone[at], last
-        if here >= 0:
-            if at - 1 < last:
-                seen = max(_answered(tasks, last, end), _answered(tasks, here, end))
-                return BETWEEN, seen, last, here
-            last = here
-    for b in blocks.firsts:
+    last_end = -1
+    for i in range(len(zone)):
+        zone_end, zone[i] = zone[i], last_end
+        if zone_end >= 0:
+            if i - 1 < last_end:
+                rank = max(_return_rank(ops, last_end, end), _return_rank(ops, zone_end, end))
+                return ORDER_BETWEEN_BLOCKS, rank, last_end, zone_end
+            last_end = zone_end
+    for b in blocks.heads:
         if b < 0:
             break
-        around = zone[s[b] + 1]
-        if s[b] <= f[b] < around:
-            seen = max(f[b], _answered(tasks, s[b], end), _answered(tasks, around, end))
-            return BETWEEN, seen, around, s[b]
-    return FINE, end, -1, -1
+        outer_end = zone[s[b] + 1]
+        if s[b] <= f[b] < outer_end:
+            rank = max(f[b], _return_rank(ops, s[b], end), _return_rank(ops, outer_end, end))
+            return ORDER_BETWEEN_BLOCKS, rank, outer_end, s[b]
+    return NO_VIOLATION, end, -1, -1
 
 
-def _answered(tasks: Columns, call: int, end: int) -> int:
+def _return_rank(ops: RegisterColumns, call: int, end: int) -> int:
     """When the task that was called at this rank returned; `end` if it had not by then."""
-    return min(tasks.ret[called_by(tasks.call, call) - 1], end)
+    return min(ops.ret[count_called_by(ops.call, call) - 1], end)

@@ -1,8 +1,8 @@
 """Sets to which no element is added twice: which prefix is the first with a violation.
 
-Where elements are removed, each is judged by itself (`kind_of`), which is exact as long as no read
+Where elements are removed, each is judged by itself (`check_element`), which is exact as long as no read
 of the whole set ties them together; where none is removed, reads of the whole set are judged, too
-(`Levels`). Both at once need a search.
+(`GrowOnlySetLevels`). Both at once need a search.
 """
 
 from __future__ import annotations
@@ -14,103 +14,119 @@ from itertools import pairwise
 from operator import attrgetter
 from typing import Any
 
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task, known_at
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_of_rank
 from weaklink.checker.linearizability.monitors.bad_prefix import (
-    ALL,
+    WHOLE_HISTORY,
     Contradiction,
-    First,
-    first_of,
-    first_wrong,
-    is_unique,
-    returns,
+    PrefixSearch,
+    find_first_bad_return,
+    find_shortest_bad_prefix,
+    has_unique_values,
+    return_ranks,
 )
-from weaklink.checker.models.base import Model, tag
-from weaklink.checker.models.collections import Set, elements
+from weaklink.checker.models.base import Model, strict_key
+from weaklink.checker.models.collections import SetModel, element_keys
 
 PHANTOM = "never added"  # who saw the element, and its add if that was called too late
-DOUBLED = "twice in a read"  # the read
-PARTED = "reads that part"  # both reads
-LATE = "out of order"  # the first task returned before the last was called, which comes before it
-LOST = "absent or there"  # operations on one element of a set from which some are removed
+DUPLICATE = "twice in a read"  # the read
+DIVERGENT_READS = "reads that part"  # both reads
+# the first task returned before the last was called, which comes before it
+OUT_OF_ORDER = "out of order"
+# operations on one element of a set from which some are removed
+WRONG_MEMBERSHIP = "absent or there"
 
-ByElement = dict[Any, list[Task]]
+OpsByElement = dict[Any, list[Operation]]
 _CALL, _RET = attrgetter("call"), attrgetter("ret")
 
 
-def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
+def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
     """Whether these tasks are of a set as this file means it."""
-    if type(model) is not Set or not is_unique(tasks, "add"):
+    if type(model) is not SetModel or not has_unique_values(ops, "add"):
         return False
-    return _is_whole(tasks) or not any(task.f == "read" and task.must for task in tasks)
+    return _is_grow_only(ops) or not any(op.f == "read" and op.is_certain for op in ops)
 
 
-def first_violation(model: Model, tasks: Sequence[Task]) -> First:
+def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
     """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
     every look at a prefix, or at an element."""
-    if _is_whole(tasks):
-        return (yield from first_of(partial(_violated, Levels(tasks)), returns(tasks)))
+    if _is_grow_only(ops):
+        return (
+            yield from find_shortest_bad_prefix(
+                partial(_check_prefix, GrowOnlySetLevels(ops)), return_ranks(ops)
+            )
+        )
     ends = []
-    for ops in _by_element(tasks).values():
-        if (end := (yield from first_wrong(partial(kind_of, ops), ops))) is not None:
+    for element_ops in _group_by_element(ops).values():
+        if (
+            end := (
+                yield from find_first_bad_return(partial(check_element, element_ops), element_ops)
+            )
+        ) is not None:
             ends.append(end)
             yield
     return min(ends, default=None)
 
 
-def _violated(levels: Levels, end: int) -> int | None:
-    """Judge a prefix of a set that only grows, for `first_of`. What is wrong is mostly complete at
+def _check_prefix(levels: GrowOnlySetLevels, end: int) -> int | None:
+    """Judge a prefix of a set that only grows, for `find_shortest_bad_prefix`. What is wrong is mostly complete at
     the last return of its operations."""
-    bad = levels.wrong(end)
-    if bad is None:
+    violation = levels.check_prefix(end)
+    if violation is None:
         return None
-    guess = max(task.ret for task in bad.tasks if task.ret <= end)
-    return guess if guess == end or levels.wrong(guess) else end
+    guess = max(op.ret for op in violation.ops if op.ret <= end)
+    return guess if guess == end or levels.check_prefix(guess) else end
 
 
-def _is_whole(tasks: Sequence[Task]) -> bool:
-    return not any(task.f == "remove" for task in tasks)
+def _is_grow_only(ops: Sequence[Operation]) -> bool:
+    return not any(op.f == "remove" for op in ops)
 
 
-def _by_element(tasks: Iterable[Task]) -> ByElement:
+def _group_by_element(ops: Iterable[Operation]) -> OpsByElement:
     """The operations on each element; reads of the whole are none."""
-    groups: ByElement = {}
-    for task in tasks:
-        if task.f in ("add", "remove") or (task.f == "contains" and task.must):
-            groups.setdefault(tag(task.value), []).append(task)
+    groups: OpsByElement = {}
+    for op in ops:
+        if op.f in ("add", "remove") or (op.f == "contains" and op.is_certain):
+            groups.setdefault(strict_key(op.value), []).append(op)
     return groups
 
 
-def violation(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
+def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
     """Why the prefix up to rank `end` has no order, or None."""
-    if _is_whole(tasks):
-        bad = Levels(tasks).wrong(end)
-        if bad is None:
+    if _is_grow_only(ops):
+        violation = GrowOnlySetLevels(ops).check_prefix(end)
+        if violation is None:
             return None
-        return Contradiction(bad.kind, tuple({t.at: known_at(t, end) for t in bad.tasks}.values()))
-    for ops in _by_element(tasks).values():
-        if kind := kind_of(ops, end):
-            core = _smallest([known_at(task, end) for task in ops if task.call <= end], kind)
-            return Contradiction(kind, tuple(core))
+        return Contradiction(
+            violation.kind, tuple({op.op_id: as_of_rank(op, end) for op in violation.ops}.values())
+        )
+    for element_ops in _group_by_element(ops).values():
+        if kind := check_element(element_ops, end):
+            minimal = _minimize([as_of_rank(op, end) for op in element_ops if op.call <= end], kind)
+            return Contradiction(kind, tuple(minimal))
     return None
 
 
-def _smallest(ops: list[Task], kind: str) -> list[Task]:
+def _minimize(ops: list[Operation], kind: str) -> list[Operation]:
     """Drop the answers that a contradiction of this kind does not need (what only observes may be
     dropped: what has no order without it has none with it)."""
-    updates = [task for task in ops if task.f != "contains"]
+    updates = [op for op in ops if op.f != "contains"]
 
-    def beside(answers: list[Task]) -> list[Task]:
-        return sorted(updates + answers, key=_CALL)
+    def with_updates(subset: list[Operation]) -> list[Operation]:
+        return sorted(updates + subset, key=_CALL)
 
-    asked = [task for task in ops if task.f == "contains" and task.must]
-    return beside(fewest(asked, lambda some: kind_of(beside(some), ALL) == kind))
+    lookups = [op for op in ops if op.f == "contains" and op.is_certain]
+    return with_updates(
+        minimize_subset(
+            lookups, lambda subset: check_element(with_updates(subset), WHOLE_HISTORY) == kind
+        )
+    )
 
 
 # Sets that only grow, and are read as a whole: elements added once, none removed.
 
 
-class Levels:
+class GrowOnlySetLevels:
     """The tasks of a set by level.
 
     All that an answer says is that one operation comes before another: a read comes after the adds
@@ -130,101 +146,105 @@ class Levels:
       comes before it.
     """
 
-    def __init__(self, tasks: Sequence[Task]) -> None:
-        self._adds = {tag(t.value): t for t in tasks if t.f == "add"}
-        self._asked = [t for t in tasks if t.f == "contains" and t.must]
-        self._reads: list[tuple[frozenset[Any], Task]] = []  # by size, which names a level
-        reads = sorted((t for t in tasks if t.f == "read" and t.must), key=_RET)
+    def __init__(self, ops: Sequence[Operation]) -> None:
+        self._adds = {strict_key(op.value): op for op in ops if op.f == "add"}
+        self._lookups = [op for op in ops if op.f == "contains" and op.is_certain]
+        self._reads: list[tuple[frozenset[Any], Operation]] = []  # by size, which names a level
+        reads = sorted((op for op in ops if op.f == "read" and op.is_certain), key=_RET)
         # The first thing that is wrong with reads by themselves. Later reads are left out.
-        self._early = next(filter(None, map(self._place, reads)), None)
-        self._level = {
-            element: len(more)
-            for less, more in pairwise([frozenset(), *(seen for seen, _ in self._reads)])
-            if len(less) < len(more)
-            for element in more - less
+        self._read_violation = next(filter(None, map(self._insert_read, reads)), None)
+        self._element_level = {
+            element: len(larger)
+            for smaller, larger in pairwise([frozenset(), *(seen for seen, _ in self._reads)])
+            if len(smaller) < len(larger)
+            for element in larger - smaller
         }
 
-    def _place(self, read: Task) -> Contradiction | None:
+    def _insert_read(self, read: Operation) -> Contradiction | None:
         """Put a read among the others by size, if it fits to those beside it."""
-        listed = elements(read.result)
+        listed = element_keys(read.result)
         seen = frozenset(listed)
         if len(listed) > len(seen):
-            return Contradiction(DOUBLED, (read,))
-        if phantom := self._phantom(read, seen):
+            return Contradiction(DUPLICATE, (read,))
+        if phantom := self._find_phantom(read, seen):
             return phantom
-        place = bisect_left(self._reads, len(seen), key=lambda read: len(read[0]))
-        for other, by in self._reads[max(place - 1, 0) : place + 1]:
+        index = bisect_left(self._reads, len(seen), key=lambda read: len(read[0]))
+        for other, other_read in self._reads[max(index - 1, 0) : index + 1]:
             if not (other <= seen or seen <= other):
-                return Contradiction(PARTED, (read, by))
-        self._reads.insert(place, (seen, read))
+                return Contradiction(DIVERGENT_READS, (read, other_read))
+        self._reads.insert(index, (seen, read))
         return None
 
-    def _phantom(self, seer: Task, seen: Iterable[Any]) -> Contradiction | None:
+    def _find_phantom(self, observer: Operation, seen: Iterable[Any]) -> Contradiction | None:
         for element in seen:
             add = self._adds.get(element)
-            if add is None or add.call > seer.ret:
-                return Contradiction(PHANTOM, (seer,) if add is None else (seer, add))
+            if add is None or add.call > observer.ret:
+                return Contradiction(PHANTOM, (observer,) if add is None else (observer, add))
         return None
 
-    def wrong(self, end: int) -> Contradiction | None:
+    def check_prefix(self, end: int) -> Contradiction | None:
         """What is wrong with the prefix up to rank `end`, or None."""
-        if self._early and self._early.tasks[0].ret <= end:
-            return self._early
-        there = _by_element(task for task in self._asked if task.ret <= end and task.result)
-        absent = _by_element(task for task in self._asked if task.ret <= end and not task.result)
-        for element, tasks in there.items():
-            if phantom := self._phantom(min(tasks, key=_RET), [element]):
+        if self._read_violation and self._read_violation.ops[0].ret <= end:
+            return self._read_violation
+        present = _group_by_element(op for op in self._lookups if op.ret <= end and op.result)
+        absent = _group_by_element(op for op in self._lookups if op.ret <= end and not op.result)
+        for element, ops in present.items():
+            if phantom := self._find_phantom(min(ops, key=_RET), [element]):
                 return phantom
-        for high, low in self._climb(there, absent, end):
-            if high.ret < low.call:
-                return Contradiction(LATE, (high, *self._between(low, high, end), low))
+        for later, earlier in self._iter_precedence(present, absent, end):
+            if later.ret < earlier.call:
+                return Contradiction(
+                    OUT_OF_ORDER, (later, *self._order_witnesses(earlier, later, end), earlier)
+                )
         return None
 
-    def _climb(self, there: ByElement, absent: ByElement, end: int) -> Iterator[tuple[Task, Task]]:
+    def _iter_precedence(
+        self, present: OpsByElement, absent: OpsByElement, end: int
+    ) -> Iterator[tuple[Operation, Operation]]:
         """Go up the levels: each task, and of all that come before it the one called last. The adds
         of one level come after all that is below it, and in any order."""
-        reads: dict[int, list[Task]] = {}
+        reads: dict[int, list[Operation]] = {}
         for seen, read in self._reads:
             if read.ret <= end:
                 reads.setdefault(len(seen), []).append(read)
         levels = [*reads, FOREVER]
         added: dict[int, list[Any]] = {level: [] for level in levels}
         for element, add in self._adds.items():
-            level = levels[bisect_left(levels, self._level.get(element, FOREVER))]
-            if add.ret <= end or level != FOREVER or element in there:
+            level = levels[bisect_left(levels, self._element_level.get(element, FOREVER))]
+            if add.ret <= end or level != FOREVER or element in present:
                 added[level].append(element)
-        late = Task("start", None, None, -1, -1, -1)
+        last_called = Operation("start", None, None, -1, -1, -1)
         for level in levels:
-            below = late
+            below = last_called
             for element in added[level]:
                 add = self._adds[element]
                 before = max([below, *absent.get(element, ())], key=_CALL)
                 yield add, before
                 last = max(add, before, key=_CALL)
-                for task in there.get(element, ()):
-                    yield task, last
-                late = max(late, last, key=_CALL)
+                for op in present.get(element, ()):
+                    yield op, last
+                last_called = max(last_called, last, key=_CALL)
             for read in reads.get(level, ()):
-                yield read, late
-            late = max([late, *reads.get(level, ())], key=_CALL)
+                yield read, last_called
+            last_called = max([last_called, *reads.get(level, ())], key=_CALL)
 
-    def _between(self, low: Task, high: Task, end: int) -> list[Task]:
-        """What shows that `low` comes before `high`: an add, a read, or both, by what they saw."""
-        if low.f == high.f == "read":
-            missing = set(elements(high.result)) - set(elements(low.result))
+    def _order_witnesses(self, earlier: Operation, later: Operation, end: int) -> list[Operation]:
+        """What shows that `earlier` comes before `later`: an add, a read, or both, by what they saw."""
+        if earlier.f == later.f == "read":
+            missing = set(element_keys(later.result)) - set(element_keys(earlier.result))
             return [self._adds[next(iter(missing))]]
-        tasks = [self._adds[tag(t.value)] for t in (low, high) if t.f == "contains"]
-        first, second = tag(low.value), tag(high.value)
-        if "read" in (low.f, high.f) or first == second:
-            return tasks
+        ops = [self._adds[strict_key(op.value)] for op in (earlier, later) if op.f == "contains"]
+        first, second = strict_key(earlier.value), strict_key(later.value)
+        if "read" in (earlier.f, later.f) or first == second:
+            return ops
         reads = (read for seen, read in self._reads if first in seen and second not in seen)
-        return [*tasks, next(read for read in reads if read.ret <= end)]
+        return [*ops, next(read for read in reads if read.ret <= end)]
 
 
 # One element of a set: added once, removed, and asked for.
 
 
-def kind_of(ops: Sequence[Task], end: int) -> str | None:
+def check_element(ops: Sequence[Operation], end: int) -> str | None:
     """What is wrong with the operations on one element up to rank `end`, or None.
 
     Where no read of the whole set has to be placed, every operation is of one element, and a
@@ -249,24 +269,24 @@ def kind_of(ops: Sequence[Task], end: int) -> str | None:
     leave it out: removes of what is absent, and "absent", are always legal. A remove without an
     answer may be the one at q, and else is left out.
     """
-    known = [known_at(task, end) for task in ops if task.call <= end]
-    add = next((task for task in known if task.f == "add"), None)
-    there = [task for task in known if task.f == "contains" and task.result and task.must]
-    if add is None or not (add.must or there):
-        return PHANTOM if there else None
-    latest = min([add.ret, *map(_RET, there)])
+    invoked = [as_of_rank(op, end) for op in ops if op.call <= end]
+    add = next((op for op in invoked if op.f == "add"), None)
+    present = [op for op in invoked if op.f == "contains" and op.result and op.is_certain]
+    if add is None or not (add.is_certain or present):
+        return PHANTOM if present else None
+    latest = min([add.ret, *map(_RET, present)])
     if latest < add.call:
         return PHANTOM
-    removes = [task for task in known if task.f == "remove"]
-    outside = removes + [task for task in known if task.f == "contains" and not task.result]
-    soonest = min((task.ret for task in outside if task.call > latest), default=FOREVER)
-    if soonest == FOREVER:
+    removes = [op for op in invoked if op.f == "remove"]
+    outside = removes + [op for op in invoked if op.f == "contains" and not op.result]
+    absent_by = min((op.ret for op in outside if op.call > latest), default=FOREVER)
+    if absent_by == FOREVER:
         return None
-    asked = max(map(_CALL, there), default=-1)
+    last_present_call = max(map(_CALL, present), default=-1)
     for remove in removes:
-        q = max(remove.call, asked)
-        is_later = latest < q < min(remove.ret, soonest)  # case 1
-        is_at_once = q <= latest and max(q, add.call) < remove.ret  # case 2
-        if is_later or is_at_once:
+        q = max(remove.call, last_present_call)
+        is_later = latest < q < min(remove.ret, absent_by)  # case 1
+        is_simultaneous = q <= latest and max(q, add.call) < remove.ret  # case 2
+        if is_later or is_simultaneous:
             return None
-    return LOST
+    return WRONG_MEMBERSHIP

@@ -33,68 +33,73 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from operator import attrgetter
 
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.monitors.element_intervals import (
-    ORDER,
-    Clash,
-    Life,
-    chain,
-    not_empty,
+    OUT_OF_ORDER,
+    IntervalConflict,
+    PresenceInterval,
+    check_empty_takes,
+    minimal_cover,
 )
 
 
-def clash(known: Sequence[Life], empties: Sequence[Task]) -> Clash | None:
+def find_conflict(
+    intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
+) -> IntervalConflict | None:
     """What contradicts what, or None."""
-    sure = sorted((life for life in known if life.inside < life.leaving), key=attrgetter("inside"))
-    insides = [life.inside for life in sure]
-    left = _Left([life.leaving for life in sure])
-    later = sorted(range(len(sure)), key=lambda i: -sure[i].put)
-    early: list[int] = []  # those that are left and may be pushed before s
-    for first, s in enumerate(insides):
-        while later and sure[later[-1]].put < s:
-            early.append(later.pop())
-        while first in left:
-            f, last = sure[first].leaving, first + 1
-            while (further := bisect_left(insides, f, last)) > last:
-                f, last = max(f, left.latest(last, further)), further
-            wrapping = [i for i in early if i < last and sure[i].out > f]
+    definite = sorted(
+        (interval for interval in intervals if interval.put_ret < interval.take_call),
+        key=attrgetter("put_ret"),
+    )
+    put_rets = [interval.put_ret for interval in definite]
+    remaining = _MaxSegmentTree([interval.take_call for interval in definite])
+    not_called = sorted(range(len(definite)), key=lambda i: -definite[i].put_call)
+    called: list[int] = []  # those that are left and may be pushed before s
+    for first, s in enumerate(put_rets):
+        while not_called and definite[not_called[-1]].put_call < s:
+            called.append(not_called.pop())
+        while first in remaining:
+            f, last = definite[first].take_call, first + 1
+            while (further := bisect_left(put_rets, f, last)) > last:
+                f, last = max(f, remaining.range_max(last, further)), further
+            wrapping = [i for i in called if i < last and definite[i].take_ret > f]
             if not wrapping:
-                cluster = [sure[i] for i in range(first, last) if i in left]
-                return Clash(ORDER, chain(cluster, s + 1, f - 1))
+                cluster = [definite[i] for i in range(first, last) if i in remaining]
+                return IntervalConflict(OUT_OF_ORDER, minimal_cover(cluster, s + 1, f - 1))
             for i in wrapping:
-                early.remove(i)
-                left.remove(i)
-    return not_empty(known, empties)
+                called.remove(i)
+                remaining.remove(i)
+    return check_empty_takes(intervals, empty_takes)
 
 
-class _Left:
+class _MaxSegmentTree:
     """The lives that are left, by place, and when they are leaving. It is a tree in which each
     node n has the greater of nodes 2n and 2n + 1, and a life that is left out has -1."""
 
-    def __init__(self, leaving: list[int]) -> None:
-        self._size = len(leaving)
-        tree = self._tree = [-1] * self._size + leaving
+    def __init__(self, values: list[int]) -> None:
+        self._size = len(values)
+        tree = self._tree = [-1] * self._size + values
         for node in reversed(range(1, self._size)):
             tree[node] = max(tree[2 * node], tree[2 * node + 1])
 
-    def __contains__(self, place: int) -> bool:
-        return self._tree[self._size + place] >= 0
+    def __contains__(self, index: int) -> bool:
+        return self._tree[self._size + index] >= 0
 
-    def remove(self, place: int) -> None:
+    def remove(self, index: int) -> None:
         """Leave a life out."""
-        tree, node, latest = self._tree, self._size + place, -1
-        while node and tree[node] != latest:
-            tree[node] = latest
-            latest, node = max(latest, tree[node ^ 1]), node // 2
+        tree, node, maximum = self._tree, self._size + index, -1
+        while node and tree[node] != maximum:
+            tree[node] = maximum
+            maximum, node = max(maximum, tree[node ^ 1]), node // 2
 
-    def latest(self, first: int, last: int) -> int:
+    def range_max(self, first: int, last: int) -> int:
         """When the last is leaving of those from place `first` to before `last`."""
-        tree, latest = self._tree, -1
+        tree, maximum = self._tree, -1
         first, last = first + self._size, last + self._size
         while first < last:
-            if first % 2 and tree[first] > latest:
-                latest = tree[first]
-            if last % 2 and tree[last - 1] > latest:
-                latest = tree[last - 1]
+            if first % 2 and tree[first] > maximum:
+                maximum = tree[first]
+            if last % 2 and tree[last - 1] > maximum:
+                maximum = tree[last - 1]
             first, last = (first + 1) // 2, last // 2
-        return latest
+        return maximum

@@ -10,31 +10,35 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.linearizability.monitors.bad_prefix import ALL, Contradiction, First
-from weaklink.checker.models.base import Model, tag
-from weaklink.checker.models.counter import UniqueIds
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.monitors.bad_prefix import (
+    WHOLE_HISTORY,
+    Contradiction,
+    PrefixSearch,
+)
+from weaklink.checker.models.base import Model, strict_key
+from weaklink.checker.models.counter import UniqueIdsModel
 
-TWICE = "given twice"  # two operations that were answered the same id, by return
+DUPLICATE_ID = "given twice"  # two operations that were answered the same id, by return
 
 
-def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
+def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
     """Whether these tasks are those of something that gives out ids."""
-    return type(model) is UniqueIds
+    return type(model) is UniqueIdsModel
 
 
-def first_violation(model: Model, tasks: Sequence[Task]) -> First:
+def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
     """The rank of the first return of an id that had been given out, or None. Never yields."""
-    twice = violation(model, tasks, ALL)
-    return None if twice is None else twice.tasks[1].ret
+    duplicate = explain_violation(model, ops, WHOLE_HISTORY)
+    return None if duplicate is None else duplicate.ops[1].ret
     yield
 
 
-def violation(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
+def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
     """The first id that was given out twice in the prefix up to rank `end`, or None."""
-    given: dict[Hashable, Task] = {}
-    for task in sorted((task for task in tasks if task.ret <= end), key=lambda task: task.ret):
-        first = given.setdefault(tag(task.result), task)
-        if first is not task:
-            return Contradiction(TWICE, (first, task))
+    issued: dict[Hashable, Operation] = {}
+    for op in sorted((op for op in ops if op.ret <= end), key=lambda op: op.ret):
+        first = issued.setdefault(strict_key(op.result), op)
+        if first is not op:
+            return Contradiction(DUPLICATE_ID, (first, op))
     return None

@@ -30,218 +30,242 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Any
 
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task
-from weaklink.checker.linearizability.monitors.append_only import DOUBLED, PHANTOM, Chain, ordered
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
+from weaklink.checker.linearizability.monitors.append_only import (
+    DUPLICATE,
+    PHANTOM,
+    StateChain,
+    check_real_time_order,
+)
 from weaklink.checker.linearizability.monitors.bad_prefix import (
     UNDECIDED,
     Contradiction,
-    First,
-    first_of,
-    returns,
+    PrefixSearch,
+    find_shortest_bad_prefix,
+    return_ranks,
 )
-from weaklink.checker.models.base import Model, same, tag
-from weaklink.checker.models.register import VersionedRegister, is_pair, may_answer, version_in
+from weaklink.checker.models.base import Model, strict_equal, strict_key
+from weaklink.checker.models.register import (
+    VersionedRegisterModel,
+    get_version,
+    is_consistent_result,
+    is_pair,
+)
 
 # Kinds, beside those of append_only.py. The value of a contradiction is a version.
-MISTOLD = "an answer that its operation cannot give"
-PARTED = "two values of one version"  # who told each; nobody tells the initial value
-REFUSED = "refused though the version was right"  # the refusal; in a short history also why
+INVALID_RESPONSE = "an answer that its operation cannot give"
+CONFLICTING_VALUES = "two values of one version"  # who told each; nobody tells the initial value
+# the refusal; in a short history also why
+SPURIOUS_CAS_FAILURE = "refused though the version was right"
 
-UNSURE = Contradiction("unsure", ())
+INCONCLUSIVE = Contradiction("unsure", ())
 
-MOST_SHRUNK = 300  # tasks among which those are looked for that a refusal contradicts
+MAX_OPS_TO_MINIMIZE = 300  # tasks among which those are looked for that a refusal contradicts
 
 
-def is_fit(model: Model, tasks: Sequence[Task]) -> bool:
+def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
     """Whether these tasks are of a versioned register of which every answered write tells the
     version that it made."""
-    if type(model) is not VersionedRegister:
+    if type(model) is not VersionedRegisterModel:
         return False
-    return all(version_in(t.result) is not None for t in tasks if t.must and t.f == "write")
+    return all(
+        get_version(op.result) is not None for op in ops if op.is_certain and op.f == "write"
+    )
 
 
-def first_violation(model: Model, tasks: Sequence[Task]) -> First:
+def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
     """The rank of the return that ends the shortest prefix with a violation, or None; UNDECIDED:
     see the module. Yields after every look at a prefix."""
 
-    def violated(end: int) -> int | None:
-        wrong = _judge(model, tasks, end)
-        return UNDECIDED if wrong is UNSURE else None if wrong is None else end
+    def check_prefix(end: int) -> int | None:
+        violation = _check_prefix(model, ops, end)
+        return UNDECIDED if violation is INCONCLUSIVE else None if violation is None else end
 
-    return first_of(violated, returns(tasks))
+    return find_shortest_bad_prefix(check_prefix, return_ranks(ops))
 
 
-def violation(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
+def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
     """Why the prefix up to rank `end` has no order, or None. What returned later may not have
     happened, and if it did, then with the same answer."""
 
-    def is_refused(some: Sequence[Task]) -> bool:
-        wrong = _judge(model, some, end)
-        return wrong is not None and wrong.kind == REFUSED
+    def has_spurious_failure(subset: Sequence[Operation]) -> bool:
+        violation = _check_prefix(model, subset, end)
+        return violation is not None and violation.kind == SPURIOUS_CAS_FAILURE
 
-    if len(tasks) > MOST_SHRUNK or not is_refused(tasks):
-        wrong = _judge(model, tasks, end)
-        return None if wrong is UNSURE else wrong
-    needed = fewest([task for task in tasks if task.call <= end], is_refused)
-    wrong = _judge(model, needed, end)
-    assert wrong is not None
-    others = [task for task in needed if task.at != wrong.tasks[0].at]
-    return Contradiction(REFUSED, (*wrong.tasks, *others), wrong.value)
+    if len(ops) > MAX_OPS_TO_MINIMIZE or not has_spurious_failure(ops):
+        violation = _check_prefix(model, ops, end)
+        return None if violation is INCONCLUSIVE else violation
+    needed = minimize_subset([op for op in ops if op.call <= end], has_spurious_failure)
+    violation = _check_prefix(model, needed, end)
+    assert violation is not None
+    others = [op for op in needed if op.op_id != violation.ops[0].op_id]
+    return Contradiction(SPURIOUS_CAS_FAILURE, (*violation.ops, *others), violation.value)
 
 
-def _judge(model: Model, tasks: Sequence[Task], end: int) -> Contradiction | None:
+def _check_prefix(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
     """Why the prefix up to rank `end` has no order, None where it has one, or UNSURE."""
-    known = [task for task in tasks if task.call <= end]
-    versions = _Versions(*model.initial())
-    for task in known:
-        if task.ret > end:
-            versions.unsure(task)
-        elif wrong := versions.sure(task):
-            return wrong
+    invoked = [op for op in ops if op.call <= end]
+    versions = _VersionChain(*model.initial())
+    for op in invoked:
+        if op.ret > end:
+            versions.add_pending(op)
+        elif violation := versions.add_completed(op):
+            return violation
     chain = versions.chain
-    if chain.top() - chain.first > len(known):
-        return Contradiction(PHANTOM, (chain.highest(),), chain.top())
-    return versions.fill() or ordered(chain) or versions.refuse()
+    if chain.max_position() - chain.start > len(invoked):
+        return Contradiction(PHANTOM, (chain.highest_op(),), chain.max_position())
+    return versions.fill_gaps() or check_real_time_order(chain) or versions.check_failed_cas()
 
 
-class _Versions:
+class _VersionChain:
     """The operations of a prefix by the versions that they made or saw: the places of `chain`."""
 
     def __init__(self, value: Any, version: int) -> None:
-        self.chain = Chain({}, {}, version)
+        self.chain = StateChain({}, {}, version)
         self._values: dict[int, Any] = {version: value}
-        self._whose: dict[int, Task] = {}  # who told the value of a version
-        self._maybe: dict[int, list[Task]] = {}  # what can have made only this version, by call
-        self._spare: dict[Any, list[Task]] = {}  # writes without an answer by value, by call
-        self._left: list[Task] = []  # those of them that no version needs, the last call first
-        self._refused: dict[int, list[Task]] = {}  # by the version that was not there
-        self._bounds: dict[int, int] = {}
+        self._value_sources: dict[int, Operation] = {}  # who told the value of a version
+        # what can have made only this version, by call
+        self._candidates: dict[int, list[Operation]] = {}
+        # writes without an answer by value, by call
+        self._pending_writes: dict[Any, list[Operation]] = {}
+        # those of them that no version needs, the last call first
+        self._unused_writes: list[Operation] = []
+        self._failed_cas: dict[int, list[Operation]] = {}  # by the version that was not there
+        self._deadlines: dict[int, int] = {}
 
-    def sure(self, task: Task) -> Contradiction | None:
+    def add_completed(self, op: Operation) -> Contradiction | None:
         """Part 1: sort in an operation that was answered."""
-        chain, version = self.chain, _version(task)
+        chain, version = self.chain, _op_version(op)
         if version is None:
-            if task.f == "refused":
-                self._refused.setdefault(task.value[0], []).append(task)
+            if op.f == "refused":
+                self._failed_cas.setdefault(op.value[0], []).append(op)
             return None
-        if task.f in ("write", "cas"):
-            if not may_answer((task.written, version), task.result):
-                return Contradiction(MISTOLD, (task,), version)
-            if version <= chain.first:
-                return Contradiction(PHANTOM, (task,), version)
-            if (maker := chain.writers.setdefault(version, task)) is not task:
-                return Contradiction(DOUBLED, (maker, task), version)
-            return self._told(version, task.written, task)
-        if task.f == "refused" and version == task.value[0]:
-            return Contradiction(MISTOLD, (task,), version)
-        if version < chain.first:
-            return Contradiction(PHANTOM, (task,), version)
-        chain.readers.setdefault(version, []).append(task)
-        return self._told(version, task.result[0], task) if is_pair(task.result) else None
+        if op.f in ("write", "cas"):
+            if not is_consistent_result((op.written_value, version), op.result):
+                return Contradiction(INVALID_RESPONSE, (op,), version)
+            if version <= chain.start:
+                return Contradiction(PHANTOM, (op,), version)
+            if (writer := chain.writers.setdefault(version, op)) is not op:
+                return Contradiction(DUPLICATE, (writer, op), version)
+            return self._record_value(version, op.written_value, op)
+        if op.f == "refused" and version == op.value[0]:
+            return Contradiction(INVALID_RESPONSE, (op,), version)
+        if version < chain.start:
+            return Contradiction(PHANTOM, (op,), version)
+        chain.readers.setdefault(version, []).append(op)
+        return self._record_value(version, op.result[0], op) if is_pair(op.result) else None
 
-    def _told(self, version: int, value: Any, task: Task) -> Contradiction | None:
+    def _record_value(self, version: int, value: Any, op: Operation) -> Contradiction | None:
         """An operation says that a version has this value."""
         if version not in self._values:
-            self._values[version], self._whose[version] = value, task
-        elif not same(self._values[version], value):
-            whose = self._whose.get(version)
-            return Contradiction(PARTED, (whose, task) if whose else (task,), version)
+            self._values[version], self._value_sources[version] = value, op
+        elif not strict_equal(self._values[version], value):
+            source = self._value_sources.get(version)
+            return Contradiction(CONFLICTING_VALUES, (source, op) if source else (op,), version)
         return None
 
-    def unsure(self, task: Task) -> None:
+    def add_pending(self, op: Operation) -> None:
         """Sort in an operation that may not have happened."""
-        if task.f not in ("write", "cas"):
+        if op.f not in ("write", "cas"):
             return
-        if (version := _version(task)) is None:
-            self._spare.setdefault(tag(task.value), []).append(task)
-        elif may_answer((task.written, version), task.result):
-            self._maybe.setdefault(version, []).append(task)
+        if (version := _op_version(op)) is None:
+            self._pending_writes.setdefault(strict_key(op.value), []).append(op)
+        elif is_consistent_result((op.written_value, version), op.result):
+            self._candidates.setdefault(version, []).append(op)
 
-    def fill(self) -> Contradiction | None:
+    def fill_gaps(self) -> Contradiction | None:
         """Part 2: find who made the versions of which no answer tells."""
-        makers, values = self.chain.writers, self._values
-        bounds = self._bounds = self.chain.bounds()
-        for version, tasks in self._maybe.items():
-            for task in tasks:
-                fits = version not in values or same(values[version], task.written)
-                if fits and task.call <= bounds.get(version, -1):
-                    makers.setdefault(version, task)
-        gaps = sorted(bounds.keys() - makers.keys())
+        writers, values = self.chain.writers, self._values
+        deadlines = self._deadlines = self.chain.deadlines()
+        for version, ops in self._candidates.items():
+            for op in ops:
+                fits = version not in values or strict_equal(values[version], op.written_value)
+                if fits and op.call <= deadlines.get(version, -1):
+                    writers.setdefault(version, op)
+        gaps = sorted(deadlines.keys() - writers.keys())
         for version in (gap for gap in gaps if gap in values):
-            writes = self._spare.get(tag(values[version]), [])
-            in_time = bisect_right(writes, bounds[version], key=lambda t: t.call)
+            writes = self._pending_writes.get(strict_key(values[version]), [])
+            in_time = bisect_right(writes, deadlines[version], key=lambda op: op.call)
             if not in_time:
-                return Contradiction(PHANTOM, (self._whose[version],), version)
-            makers[version] = writes.pop(in_time - 1)
-        self._left = sorted((t for ts in self._spare.values() for t in ts), key=lambda t: -t.call)
+                return Contradiction(PHANTOM, (self._value_sources[version],), version)
+            writers[version] = writes.pop(in_time - 1)
+        self._unused_writes = sorted(
+            (op for group in self._pending_writes.values() for op in group), key=lambda op: -op.call
+        )
         for version in (gap for gap in gaps if gap not in values):
-            if not self._left or self._left[-1].call > bounds[version]:
-                seers = self.chain.readers.get(version) or [self.chain.highest()]
-                return Contradiction(PHANTOM, (seers[0],), version)
-            makers[version] = self._left.pop()
+            if not self._unused_writes or self._unused_writes[-1].call > deadlines[version]:
+                readers = self.chain.readers.get(version) or [self.chain.highest_op()]
+                return Contradiction(PHANTOM, (readers[0],), version)
+            writers[version] = self._unused_writes.pop()
         return None
 
-    def refuse(self) -> Contradiction | None:
+    def check_failed_cas(self) -> Contradiction | None:
         """Part 4: a refusal that says nothing but that the version differed, where it did not; None
         if all can be placed. `fill` must have been done, and the order be right."""
-        chain, top = self.chain, self.chain.top()
-        begun, low, version = [-1], -1, chain.first
-        while self._refused:
-            refused = self._refused.get(version, ())
-            begun = _useful(begun, refused)
-            if version >= top and _over(begun[-1], refused) == FOREVER:
+        chain, top = self.chain, self.chain.max_position()
+        starts, last_call, version = [-1], -1, chain.start
+        while self._failed_cas:
+            failed_cas = self._failed_cas.get(version, ())
+            starts = _prune_starts(starts, failed_cas)
+            if version >= top and _end_deadline(starts[-1], failed_cas) == FOREVER:
                 break
-            if version >= top and not self._more(version + 1):
-                return self._impossible_refusal(version, begun[-1])
-            seers = chain.readers.get(version, ())
-            low = max(low, chain.writers[version + 1].call, *(t.call for t in seers))
-            calls = [t.call for t in self._refused.get(version + 1, ())]
-            starts = set()
-            for x in begun:
-                earliest = max(x, low)
-                last = min(self._bounds.get(version + 1, FOREVER), _over(x, refused))
-                starts |= {y for y in (earliest, *calls) if earliest <= y < last}
-            if not starts:
-                return self._impossible_refusal(version, begun[-1])
-            begun, version = sorted(starts), version + 1
+            if version >= top and not self._extend_chain(version + 1):
+                return self._spurious_failure(version, starts[-1])
+            readers = chain.readers.get(version, ())
+            last_call = max(
+                last_call, chain.writers[version + 1].call, *(op.call for op in readers)
+            )
+            calls = [op.call for op in self._failed_cas.get(version + 1, ())]
+            next_starts = set()
+            for start in starts:
+                earliest = max(start, last_call)
+                deadline = min(
+                    self._deadlines.get(version + 1, FOREVER), _end_deadline(start, failed_cas)
+                )
+                next_starts |= {rank for rank in (earliest, *calls) if earliest <= rank < deadline}
+            if not next_starts:
+                return self._spurious_failure(version, starts[-1])
+            starts, version = sorted(next_starts), version + 1
         return None
 
-    def _more(self, version: int) -> bool:
+    def _extend_chain(self, version: int) -> bool:
         """Let one version more be made, by what was called first."""
-        able = [*self._maybe.get(version, ())[:1], *self._left[-1:]]
-        if not able:
+        candidates = [*self._candidates.get(version, ())[:1], *self._unused_writes[-1:]]
+        if not candidates:
             return False
-        task = self.chain.writers[version] = min(able, key=lambda t: t.call)
-        if self._left and task is self._left[-1]:
-            self._left.pop()
+        op = self.chain.writers[version] = min(candidates, key=lambda op: op.call)
+        if self._unused_writes and op is self._unused_writes[-1]:
+            self._unused_writes.pop()
         return True
 
-    def _impossible_refusal(self, version: int, begun: int) -> Contradiction:
+    def _spurious_failure(self, version: int, start: int) -> Contradiction:
         """The refusal that returned first of those called after a version began; else one that
         kept an earlier version from being there. UNSURE if there are writes without an answer."""
-        if self._spare:
-            return UNSURE
-        late = [t for t in self._refused.get(version, ()) if t.call > begun]
-        some = late or [t for ts in self._refused.values() for t in ts]
-        return Contradiction(REFUSED, (min(some, key=lambda t: t.ret),), version)
+        if self._pending_writes:
+            return INCONCLUSIVE
+        late = [op for op in self._failed_cas.get(version, ()) if op.call > start]
+        candidates = late or [op for group in self._failed_cas.values() for op in group]
+        return Contradiction(
+            SPURIOUS_CAS_FAILURE, (min(candidates, key=lambda op: op.ret),), version
+        )
 
 
-def _version(task: Task) -> int | None:
+def _op_version(op: Operation) -> int | None:
     """The version that an operation made or saw, None where that is not known."""
-    version: int | None = task.value[0] + 1 if task.f == "cas" else version_in(task.result)
+    version: int | None = op.value[0] + 1 if op.f == "cas" else get_version(op.result)
     return version
 
 
-def _over(begun: int, refused: Sequence[Task]) -> int:
+def _end_deadline(start: int, failed_cas: Sequence[Operation]) -> int:
     """By when a version that began just after a moment must be over."""
-    return min((t.ret for t in refused if t.call > begun), default=FOREVER)
+    return min((op.ret for op in failed_cas if op.call > start), default=FOREVER)
 
 
-def _useful(begun: Sequence[int], refused: Sequence[Task]) -> list[int]:
+def _prune_starts(starts: Sequence[int], failed_cas: Sequence[Operation]) -> list[int]:
     """The beginnings of which each leaves more time than the ones before it."""
     useful: list[int] = []
-    for x in begun:
-        if not useful or _over(x, refused) > _over(useful[-1], refused):
-            useful.append(x)
+    for start in starts:
+        if not useful or _end_deadline(start, failed_cas) > _end_deadline(useful[-1], failed_cas):
+            useful.append(start)
     return useful

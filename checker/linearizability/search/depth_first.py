@@ -11,85 +11,94 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import Any
 
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.linearizability.search.common import SLICE, Progress, Scan, Search
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.search.common import (
+    CONFIGS_PER_SLICE,
+    EventScan,
+    ResumableSearch,
+    SearchProgress,
+)
 from weaklink.checker.linearizability.search.state_table import ILLEGAL
 from weaklink.checker.models.base import Model
 
-Configuration = tuple[int, int, int]
+DepthFirstConfig = tuple[int, int, int]
 
 
-def depth_first(scan: Scan, progress: Progress) -> Search:
+def depth_first_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
     """Search for an order. Uses two rules of the frontier search (see
     checker/linearizability/search/frontier.py), R1 and R2, which need nothing of the model; so it
     is a second opinion on R3 to R5."""
     deepest = 0
-    for count, (k, _, _) in enumerate(_visits(scan), 1):
+    for count, (k, _, _) in enumerate(_visit_configs(scan), 1):
         if k > deepest:
             deepest = k
-            progress.passed(scan, k)
+            progress.record_reached(scan, k)
         if k == len(scan.returns):
             return None
-        if count % SLICE == 0:
+        if count % CONFIGS_PER_SLICE == 0:
             yield count
-    return scan.ends(deepest)
+    return scan.return_rank(deepest)
 
 
-def states_since(model: Model, tasks: Sequence[Task], last: Task, slices: int) -> list[Any] | None:
-    """The states that an object whose history has no order can come to while `last` is open, and
+def reachable_states_during(
+    model: Model, ops: Sequence[Operation], last_op: Operation, max_slices: int
+) -> list[Any] | None:
+    """The states that an object whose history has no order can come to while `last_op` is open, and
     perhaps some more; None where that takes more than so many slices of work."""
-    scan = Scan(model, tasks, drop=False)
-    since = sum(scan.tasks[i].ret < last.call for i in scan.returns)
-    visits = _visits(scan)
-    states = {state for k, state, _ in islice(visits, slices * SLICE) if k >= since}
+    scan = EventScan(model, ops, prune=False)
+    first_step = sum(scan.ops[i].ret < last_op.call for i in scan.returns)
+    visits = _visit_configs(scan)
+    states = {
+        state for k, state, _ in islice(visits, max_slices * CONFIGS_PER_SLICE) if k >= first_step
+    }
     return None if next(visits, None) else [scan.table.states[s] for s in sorted(states)]
 
 
-def states_passed(scan: Scan, slices: int) -> list[set[int]] | None:
+def reachable_states_by_step(scan: EventScan, max_slices: int) -> list[set[int]] | None:
     """For each step the states in which some order comes to it: once all that returned before it is
     done, perhaps with some of what was open then. None where that takes more than so many slices of
     work."""
     states: list[set[int]] = [set() for _ in range(len(scan.returns) + 1)]
-    visits = _visits(scan)
-    beginning = -1, 0, [_settle(scan, 0, 0, 0)]
-    for k, _, following in chain([beginning], islice(visits, slices * SLICE)):
-        for later, state, _ in following:
-            for step in range(k + 1, later + 1):
+    visits = _visit_configs(scan)
+    initial = -1, 0, [_advance(scan, 0, 0, 0)]
+    for k, _, successors in chain([initial], islice(visits, max_slices * CONFIGS_PER_SLICE)):
+        for next_step, state, _ in successors:
+            for step in range(k + 1, next_step + 1):
                 states[step].add(state)
     return None if next(visits, None) else states
 
 
-def _visits(scan: Scan) -> Iterator[tuple[int, int, list[Configuration]]]:
+def _visit_configs(scan: EventScan) -> Iterator[tuple[int, int, list[DepthFirstConfig]]]:
     """The step and the state of each configuration, depth first, and those that follow it."""
-    seen: set[Configuration] = set()
-    stack = [_settle(scan, 0, 0, 0)]
+    seen: set[DepthFirstConfig] = set()
+    stack = [_advance(scan, 0, 0, 0)]
     while stack:
-        k, state, done = here = stack.pop()
-        if here not in seen:
-            seen.add(here)
-            following = _successors(scan, k, state, done) if k < len(scan.returns) else []
-            stack += following
-            yield k, state, following
+        k, state, done = config = stack.pop()
+        if config not in seen:
+            seen.add(config)
+            successors = _successors(scan, k, state, done) if k < len(scan.returns) else []
+            stack += successors
+            yield k, state, successors
 
 
-def _successors(scan: Scan, k: int, state: int, done: int) -> list[Configuration]:
+def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFirstConfig]:
     """The configurations after one more task; the one to try first is last: the task that must
     return, then those that return soon."""
     view, step = scan.view(k), scan.table.next
     moves = []
-    for groups in (view.updates, view.blind):
+    for groups in (view.updates, view.blind_writes):
         for group in groups:
             for bit in group.bits:
                 if not done & bit:
-                    after = step(state, group.c)
-                    if after != ILLEGAL:
-                        moves.append((bit == view.bit, -bit, after))
+                    next_state = step(state, group.op_class)
+                    if next_state != ILLEGAL:
+                        moves.append((bit == view.bit, -bit, next_state))
                     break
     moves.sort()
-    return [_settle(scan, k, after, done | -bit) for _, bit, after in moves]
+    return [_advance(scan, k, next_state, done | -bit) for _, bit, next_state in moves]
 
 
-def _settle(scan: Scan, k: int, state: int, done: int) -> Configuration:
+def _advance(scan: EventScan, k: int, state: int, done: int) -> DepthFirstConfig:
     """A configuration with every observer linearized that the state allows (R1), moved on to the
     first step whose task is not linearized."""
     last, step = len(scan.returns), scan.table.next

@@ -40,84 +40,96 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from heapq import heapify, heappop, heappush
 
-from weaklink.checker.linearizability.search.common import SLICE, Progress, Scan, Search, View
+from weaklink.checker.linearizability.search.common import (
+    CONFIGS_PER_SLICE,
+    EventScan,
+    ResumableSearch,
+    SearchProgress,
+    StepView,
+)
 from weaklink.checker.linearizability.search.state_table import ILLEGAL
 from weaklink.checker.models.base import BLIND, OBSERVER
 
-STEPS = 512  # between two times that a search can be stopped
+STEPS_PER_SLICE = 512  # between two times that a search can be stopped
 
 # A configuration is (state, finished updates) -> (good, used): `good` has the bits of satisfied
 # observers and of settled writes (more is better), `used` those of visible writes and unknown
 # updates (fewer is better).
-Fronts = dict[tuple[int, int], list[tuple[int, int]]]
+Frontier = dict[tuple[int, int], list[tuple[int, int]]]
 
 
-def frontier(scan: Scan, progress: Progress) -> Search:
+def frontier_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
     """Search for a contradiction, from return to return."""
-    front: Fronts = {(0, 0): [(0, 0)]}
+    frontier: Frontier = {(0, 0): [(0, 0)]}
     for k in range(len(scan.returns)):
         view = scan.view(k)
-        if view.fresh:
-            front = _observe(scan, front, view.fresh)
-        ready, todo = _split(view, scan.table.kinds[view.c], front)
+        if view.new_observers:
+            frontier = _satisfy_observers(scan, frontier, view.new_observers)
+        ready, todo = _split_frontier(view, scan.table.kinds[view.op_class], frontier)
         if todo:
-            yield from _towards(scan, k, todo, ready, progress)
-        front = _retire(ready, view.bit)
-        if not front:
-            return scan.ends(k)
-        progress.passed(scan, k + 1)
-        if k % STEPS == STEPS - 1:
-            yield sum(map(len, front.values()))
+            yield from _search_step(scan, k, todo, ready, progress)
+        frontier = _retire_bit(ready, view.bit)
+        if not frontier:
+            return scan.return_rank(k)
+        progress.record_reached(scan, k + 1)
+        if k % STEPS_PER_SLICE == STEPS_PER_SLICE - 1:
+            yield sum(map(len, frontier.values()))
     return None
 
 
-def _observe(scan: Scan, front: Fronts, fresh: Iterable[tuple[int, int]]) -> Fronts:
+def _satisfy_observers(
+    scan: EventScan, frontier: Frontier, new_observers: Iterable[tuple[int, int]]
+) -> Frontier:
     """The frontier after observers have been called: those that the state allows are satisfied."""
     step = scan.table.next
-    observed: Fronts = {}
-    for (state, done), pairs in front.items():
-        now = 0
-        for bit, c in fresh:
+    observed: Frontier = {}
+    for (state, done), pairs in frontier.items():
+        satisfied = 0
+        for bit, c in new_observers:
             if step(state, c) == state:
-                now |= bit
-        observed[state, done] = [(good | now, used) for good, used in pairs] if now else pairs
+                satisfied |= bit
+        observed[state, done] = (
+            [(good | satisfied, used) for good, used in pairs] if satisfied else pairs
+        )
     return observed
 
 
-def _split(view: View, kind: int, front: Fronts) -> tuple[Fronts, list[tuple[int, int, int, int]]]:
+def _split_frontier(
+    view: StepView, kind: int, frontier: Frontier
+) -> tuple[Frontier, list[tuple[int, int, int, int]]]:
     """The configurations that may let the task return as they are, and those to search from; one
     in which a settled write is not visible is both."""
     bit = view.bit
-    ready: Fronts = {}
+    ready: Frontier = {}
     todo = []
-    for name, pairs in front.items():
+    for key, pairs in frontier.items():
         for good, used in pairs:
-            mask = good if kind == OBSERVER else used if kind == BLIND else name[1]
+            mask = good if kind == OBSERVER else used if kind == BLIND else key[1]
             if mask & bit:
-                _insert(ready, name, good, used)
+                _insert_config(ready, key, good, used)
                 continue
             if good & bit:
-                _insert(ready, name, good, used)
-            todo.append((*name, good, used))
+                _insert_config(ready, key, good, used)
+            todo.append((*key, good, used))
     return ready, todo
 
 
-def _retire(front: Fronts, bit: int) -> Fronts:
+def _retire_bit(frontier: Frontier, bit: int) -> Frontier:
     """The frontier after the task has returned: its bit is free for another."""
     keep = ~bit
-    retired: Fronts = {}
-    for (state, done), pairs in front.items():
-        name = (state, done & keep)
+    retired: Frontier = {}
+    for (state, done), pairs in frontier.items():
+        key = (state, done & keep)
         for good, used in pairs:
-            _insert(retired, name, good & keep, used & keep)
+            _insert_config(retired, key, good & keep, used & keep)
     return retired
 
 
-def _insert(front: Fronts, name: tuple[int, int], good: int, used: int) -> bool:
+def _insert_config(frontier: Frontier, key: tuple[int, int], good: int, used: int) -> bool:
     """Add a configuration unless another makes it superfluous (R5); false where one does."""
-    pairs = front.get(name)
+    pairs = frontier.get(key)
     if pairs is None:
-        front[name] = [(good, used)]
+        frontier[key] = [(good, used)]
         return True
     for g, u in pairs:
         if good | g == g and used | u == used:
@@ -127,115 +139,119 @@ def _insert(front: Fronts, name: tuple[int, int], good: int, used: int) -> bool:
     return True
 
 
-def _towards(
-    scan: Scan, k: int, todo: list[tuple[int, int, int, int]], ready: Fronts, progress: Progress
+def _search_step(
+    scan: EventScan,
+    k: int,
+    todo: list[tuple[int, int, int, int]],
+    ready: Frontier,
+    progress: SearchProgress,
 ) -> Iterator[int]:
     """Search from all configurations of `todo` together, best first, until the task of step k is
     linearized; what is found goes to `ready`."""
-    moves = _Moves(scan, scan.view(k))
-    queued: Fronts = {}
+    moves = _StepMoves(scan, scan.view(k))
+    queued: Frontier = {}
     heap = []
     for state, done, good, used in todo:
-        if _insert(queued, (state, done), good, used):
-            heap.append((moves.rank(good, used), state, done, good, used))
+        if _insert_config(queued, (state, done), good, used):
+            heap.append((moves.priority(good, used), state, done, good, used))
     heapify(heap)
-    spent = looked = 0
+    work = explored = 0
     while heap:
         _, state, done, good, used = heappop(heap)
         if (good, used) not in queued[state, done]:
             continue  # something better has come since
-        for after, done2, good2, used2, is_there in moves.from_(state, done, good, used):
-            spent += len(queued.get((after, done2), ())) >> 4  # long fronts make this slow
-            if is_there:
-                _insert(ready, (after, done2), good2, used2)
-            elif _insert(queued, (after, done2), good2, used2):
-                heappush(heap, (moves.rank(good2, used2), after, done2, good2, used2))
-        looked += 1
-        spent += 1
-        if spent >= SLICE:
-            spent = 0
-            progress.looked(scan, k, looked)
+        for after, done2, good2, used2, is_goal in moves.successors(state, done, good, used):
+            work += len(queued.get((after, done2), ())) >> 4  # long fronts make this slow
+            if is_goal:
+                _insert_config(ready, (after, done2), good2, used2)
+            elif _insert_config(queued, (after, done2), good2, used2):
+                heappush(heap, (moves.priority(good2, used2), after, done2, good2, used2))
+        explored += 1
+        work += 1
+        if work >= CONFIGS_PER_SLICE:
+            work = 0
+            progress.record_explored(scan, k, explored)
             yield len(todo) + sum(map(len, queued.values()))
-    progress.looked(scan, k, looked)
+    progress.record_explored(scan, k, explored)
 
 
-class _Moves:
+class _StepMoves:
     """The tasks that a search at one step may linearize, and what each is good for."""
 
-    def __init__(self, scan: Scan, view: View) -> None:
+    def __init__(self, scan: EventScan, view: StepView) -> None:
         table = scan.table
-        self._step = table.next
+        self._next_state = table.next
         self._view = view
-        self._kind = table.kinds[view.c]
+        self._kind = table.kinds[view.op_class]
         self._observers = 0
         for bit, _ in view.observers:
             self._observers |= bit
         self._satisfied: dict[int, int] = {}
-        self._unknown = ~((1 << scan.wide) - 1)
+        self._indeterminate_mask = ~((1 << scan.max_open) - 1)
         self._writes = []
-        for group in view.blind:
-            after = table.landing[group.c]
-            sees, enables = self._seen_in(after), self._enabled_in(after)
-            is_goal = group.c == view.c
-            if sees or enables or is_goal:
-                self._writes.append((group.bits, after, sees, enables, is_goal))
+        for group in view.blind_writes:
+            after = table.target_states[group.op_class]
+            satisfies, enables = self._satisfied_observers(after), self._enabled_updates(after)
+            is_goal = group.op_class == view.op_class
+            if satisfies or enables or is_goal:
+                self._writes.append((group.bits, after, satisfies, enables, is_goal))
 
-    def rank(self, good: int, used: int) -> int:
+    def priority(self, good: int, used: int) -> int:
         """Small is to be looked at first: many observers satisfied, few tasks used."""
         return used.bit_count() - ((good & self._observers).bit_count() << 20)
 
-    def _seen_in(self, state: int) -> int:
+    def _satisfied_observers(self, state: int) -> int:
         """The open observers that this state satisfies."""
         satisfied = self._satisfied.get(state)
         if satisfied is None:
             satisfied = 0
             for bit, c in self._view.observers:
-                if self._step(state, c) == state:
+                if self._next_state(state, c) == state:
                     satisfied |= bit
             self._satisfied[state] = satisfied
         return satisfied
 
-    def _enabled_in(self, state: int) -> int:
+    def _enabled_updates(self, state: int) -> int:
         """The open updates that this state allows."""
         enabled = 0
         for group in self._view.updates:
-            if self._step(state, group.c) != ILLEGAL:
+            if self._next_state(state, group.op_class) != ILLEGAL:
                 for bit in group.bits:
                     enabled |= bit
         return enabled
 
-    def from_(
+    def successors(
         self, state: int, done: int, good: int, used: int
     ) -> list[tuple[int, int, int, int, bool]]:
         """The configurations one task further, each with whether the search ends there."""
         view, bit = self._view, self._view.bit
         seeks_observer = self._kind == OBSERVER
         moves = []
-        for bits, after, sees, enables, is_goal in self._writes:
-            chosen = _first_free(bits, used)
+        for bits, after, satisfies, enables, is_goal in self._writes:
+            chosen = _first_free_bit(bits, used)
             if not chosen:
                 continue
-            ends = is_goal and chosen == bit
-            if not (ends or sees & ~good or enables & ~(done | used)):
+            is_target = is_goal and chosen == bit
+            if not (is_target or satisfies & ~good or enables & ~(done | used)):
                 continue
-            better = good | sees | view.blind_mask
-            there = ends or (seeks_observer and bool(better & bit))
-            moves.append((after, done, better, used | chosen, there))
+            new_good = good | satisfies | view.blind_mask
+            is_final = is_target or (seeks_observer and bool(new_good & bit))
+            moves.append((after, done, new_good, used | chosen, is_final))
         for group in view.updates:
-            chosen = _first_free(group.bits, done | used)
-            after = self._step(state, group.c) if chosen else ILLEGAL
+            chosen = _first_free_bit(group.bits, done | used)
+            after = self._next_state(state, group.op_class) if chosen else ILLEGAL
             if after == ILLEGAL:
                 continue
-            better = good | self._seen_in(after)
-            there = chosen == bit or (seeks_observer and bool(better & bit))
-            if chosen & self._unknown:
-                moves.append((after, done, better, used | chosen, there))
+            new_good = good | self._satisfied_observers(after)
+            is_final = chosen == bit or (seeks_observer and bool(new_good & bit))
+            if chosen & self._indeterminate_mask:
+                moves.append((after, done, new_good, used | chosen, is_final))
             else:
-                moves.append((after, done | chosen, better, used, there))
+                moves.append((after, done | chosen, new_good, used, is_final))
         return moves
 
 
-def _first_free(bits: tuple[int, ...], taken: int) -> int:
+def _first_free_bit(bits: tuple[int, ...], taken: int) -> int:
     """The first bit that is not taken, or 0."""
     for bit in bits:
         if not bit & taken:

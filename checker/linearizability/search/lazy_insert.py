@@ -37,16 +37,33 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task
-from weaklink.checker.linearizability.search.common import SLICE, Progress, Scan, Search
-from weaklink.checker.models.base import UNKNOWN, Model, tag
-from weaklink.checker.models.collections import AppendList, FifoQueue, PriorityQueue, Stack, order
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
+from weaklink.checker.linearizability.search.common import (
+    CONFIGS_PER_SLICE,
+    EventScan,
+    ResumableSearch,
+    SearchProgress,
+)
+from weaklink.checker.models.base import UNKNOWN, Model, strict_key
+from weaklink.checker.models.collections import (
+    AppendListModel,
+    FifoQueueModel,
+    PriorityQueueModel,
+    StackModel,
+    priority_key,
+)
 
-PUTS = {FifoQueue: "enqueue", Stack: "push", PriorityQueue: "insert", AppendList: "append"}
-TOP = 6  # places that agree in so many of their newest puts are likely to fail alike
+PUT_OPERATIONS = {
+    FifoQueueModel: "enqueue",
+    StackModel: "push",
+    PriorityQueueModel: "insert",
+    AppendListModel: "append",
+}
+# places that agree in so many of their newest puts are likely to fail alike
+SIMILARITY_SUFFIX_LENGTH = 6
 
 
-class Put(Struct, frozen=True, order=True, cache_hash=True, gc=False):
+class PendingPut(Struct, frozen=True, order=True, cache_hash=True, gc=False):
     """A put that waits: it happened between `call` and `end`."""
 
     end: int
@@ -55,167 +72,209 @@ class Put(Struct, frozen=True, order=True, cache_hash=True, gc=False):
     priority: Any
 
 
-class Place(Struct, frozen=True, cache_hash=True, gc=False):
-    """How far an order has come. `step` and `done` are of a scan of the answers; `waiting` is
-    sorted; `used` counts the takes without an answer that were needed; `listed` is a list's
+class LazyInsertConfig(Struct, frozen=True, cache_hash=True, gc=False):
+    """How far an order has come. `step` and `done` are of a scan of the answers; `pending` is
+    sorted; `takes_used` counts the takes without an answer that were needed; `list_prefix` is a list's
     elements so far."""
 
     step: int
     done: int
-    waiting: tuple[Put, ...]
-    used: int
-    listed: tuple[Hashable, ...]
+    pending: tuple[PendingPut, ...]
+    takes_used: int
+    list_prefix: tuple[Hashable, ...]
 
 
-_Taken = tuple[int, tuple[Put, ...], int]  # the time, what still waits, and `used`
+_TakeResult = tuple[int, tuple[PendingPut, ...], int]  # the time, what still waits, and `used`
 
 
-class Answers(Scan):
+class LazyInsertScan(EventScan):
     """A scan of the takes and reads whose answers are known, and what can be done at each step."""
 
-    def __init__(self, model: Model, tasks: Sequence[Task]) -> None:
-        self._kind = type(model)
-        put = PUTS[self._kind]
-        super().__init__(model, [t for t in tasks if t.f != put and t.result is not UNKNOWN])
+    def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
+        self._model_type = type(model)
+        put = PUT_OPERATIONS[self._model_type]
+        super().__init__(model, [op for op in ops if op.f != put and op.result is not UNKNOWN])
         self._puts = [
-            Put(t.ret, t.call, tag(t.value), order(t.value) if put == "insert" else None)
-            for t in tasks
-            if t.f == put
+            PendingPut(
+                op.ret,
+                op.call,
+                strict_key(op.value),
+                priority_key(op.value) if put == "insert" else None,
+            )
+            for op in ops
+            if op.f == put
         ]
         calls = [put.call for put in self._puts]
-        self._called = [bisect_left(calls, self.ends(k)) for k in range(len(self.returns))]
-        self._called.append(len(calls))
-        self._lost_puts = [0, *accumulate(put.end == FOREVER for put in self._puts)]
-        self._unseen = [t.call for t in tasks if t.f not in (put, "read") and t.result is UNKNOWN]
-        self._wanted = [_wanted(task) for task in self.tasks]
+        self._puts_called = [
+            bisect_left(calls, self.return_rank(k)) for k in range(len(self.returns))
+        ]
+        self._puts_called.append(len(calls))
+        self._indeterminate_put_counts = [0, *accumulate(put.end == FOREVER for put in self._puts)]
+        self._indeterminate_take_calls = [
+            op.call for op in ops if op.f not in (put, "read") and op.result is UNKNOWN
+        ]
+        self._results = [_result_elements(op) for op in self.ops]
 
-    def first(self) -> Place:
+    def initial_config(self) -> LazyInsertConfig:
         """Where every order begins."""
-        return Place(0, 0, tuple(sorted(self._puts[: self._called[0]])), 0, ())
+        return LazyInsertConfig(0, 0, tuple(sorted(self._puts[: self._puts_called[0]])), 0, ())
 
-    def moves(self, place: Place, now: int) -> Iterator[tuple[Place, int]]:
+    def successors(
+        self, config: LazyInsertConfig, now: int
+    ) -> Iterator[tuple[LazyInsertConfig, int]]:
         """The places one move further, each with its time."""
-        k, done, listed = place.step, place.done, place.listed
-        soonest: dict[int, int] = {}
-        for i in sorted(self.opened(k), key=lambda i: self.tasks[i].ret):
-            wanted, t = self._wanted[i], max(now, self.tasks[i].call)
-            if done & self.bits[i] or t >= soonest.get(self.class_of[i], FOREVER):
+        k, done, prefix = config.step, config.done, config.list_prefix
+        earliest_by_class: dict[int, int] = {}
+        for i in sorted(self.open_ops(k), key=lambda i: self.ops[i].ret):
+            result, t = self._results[i], max(now, self.ops[i].call)
+            if done & self.bits[i] or t >= earliest_by_class.get(self.class_of[i], FOREVER):
                 continue
-            soonest[self.class_of[i]] = t
-            if wanted == listed:
-                for at, waiting, used in self._taken(place, None, t):
-                    yield self._after(k, done | self.bits[i], waiting, used, listed), at
-            elif self._kind is not AppendList:
-                for at, waiting, used in self._choices(place, wanted[0], t):
-                    yield self._after(k, done | self.bits[i], waiting, used, listed), at
-            elif i == self.returns[k] and wanted[: len(listed)] == listed:
-                for at, waiting, used in self._choices(place, wanted[len(listed)], now):
-                    yield Place(k, done, waiting, used, wanted[: len(listed) + 1]), at
+            earliest_by_class[self.class_of[i]] = t
+            if result == prefix:
+                for time, pending, used in self._take(config, None, t):
+                    yield self._advance(k, done | self.bits[i], pending, used, prefix), time
+            elif self._model_type is not AppendListModel:
+                for time, pending, used in self._take_choices(config, result[0], t):
+                    yield self._advance(k, done | self.bits[i], pending, used, prefix), time
+            elif i == self.returns[k] and result[: len(prefix)] == prefix:
+                for time, pending, used in self._take_choices(config, result[len(prefix)], now):
+                    yield LazyInsertConfig(k, done, pending, used, result[: len(prefix) + 1]), time
 
-    def cost(self, place: Place, t: int) -> tuple[int, ...]:
+    def cost(self, config: LazyInsertConfig, t: int) -> tuple[int, ...]:
         """Less for a place that leaves more open: it has needed fewer operations without an answer,
         it is earlier, and a stack's puts have more room."""
-        answered = _ended(place.waiting, FOREVER)
-        lost = self._lost_puts[self._called[place.step]] - (len(place.waiting) - answered)
-        room = sum(q.end - q.call for q in place.waiting[:answered]) if self._kind is Stack else 0
-        return place.used + lost, t, -place.step, -room
+        completed = _count_ended(config.pending, FOREVER)
+        indeterminate = self._indeterminate_put_counts[self._puts_called[config.step]] - (
+            len(config.pending) - completed
+        )
+        slack = (
+            sum(q.end - q.call for q in config.pending[:completed])
+            if self._model_type is StackModel
+            else 0
+        )
+        return config.takes_used + indeterminate, t, -config.step, -slack
 
-    def _choices(self, place: Place, value: Hashable, t: int) -> Iterator[_Taken]:
+    def _take_choices(
+        self, config: LazyInsertConfig, value: Hashable, t: int
+    ) -> Iterator[_TakeResult]:
         """The ways to take a value, at t or later.
 
         Of two puts the one that ends first is taken first, unless it was called later and so costs
         time, or has more in its way. A stack gives the newer of two that have ended, unless the
         other lies within it.
         """
-        if self._kind is Stack:
-            puts = [put for put in place.waiting if put.value == value]
+        if self._model_type is StackModel:
+            puts = [put for put in config.pending if put.value == value]
             latest = -1
-            lost = [put for put in puts if put.end == FOREVER]
-            for put in [*reversed(puts[: len(puts) - len(lost)]), *lost[:1]]:
+            indeterminate = [put for put in puts if put.end == FOREVER]
+            for put in [*reversed(puts[: len(puts) - len(indeterminate)]), *indeterminate[:1]]:
                 if put.end > t or put.call > latest:
-                    yield from self._taken(place, put, max(t, put.call))
+                    yield from self._take(config, put, max(t, put.call))
                     latest = put.call if put.end < t else latest
             return
-        earliest, least = FOREVER, (FOREVER, 0)
-        for put in place.waiting:
+        earliest, best = FOREVER, (FOREVER, 0)
+        for put in config.pending:
             if put.call < earliest and put.value == value:
                 earliest = put.call
-                for at, waiting, used in self._taken(place, put, max(t, put.call)):
-                    if (at, used) < least:
-                        least = at, used
-                        yield at, waiting, used
-                if least == (t, place.used):
+                for time, pending, used in self._take(config, put, max(t, put.call)):
+                    if (time, used) < best:
+                        best = time, used
+                        yield time, pending, used
+                if best == (t, config.takes_used):
                     return
 
-    def _taken(self, place: Place, put: Put | None, t: int) -> Iterator[_Taken]:
+    def _take(
+        self, config: LazyInsertConfig, put: PendingPut | None, t: int
+    ) -> Iterator[_TakeResult]:
         """What comes of taking a put (None: of finding nothing more), if that can be done."""
-        while t < self.ends(place.step):
-            left = self._left(place.waiting, put, t)
-            used = place.used + len(place.waiting) - len(left) - (put is not None)
-            if used > len(self._unseen):
+        while t < self.return_rank(config.step):
+            remaining = self._remaining_puts(config.pending, put, t)
+            used = config.takes_used + len(config.pending) - len(remaining) - (put is not None)
+            if used > len(self._indeterminate_take_calls):
                 return
-            if used == place.used or self._unseen[used - 1] <= t:
-                yield t, left, used
+            if used == config.takes_used or self._indeterminate_take_calls[used - 1] <= t:
+                yield t, remaining, used
                 return
-            t = self._unseen[used - 1]
+            t = self._indeterminate_take_calls[used - 1]
 
-    def _left(self, waiting: tuple[Put, ...], put: Put | None, t: int) -> tuple[Put, ...]:
+    def _remaining_puts(
+        self, pending: tuple[PendingPut, ...], put: PendingPut | None, t: int
+    ) -> tuple[PendingPut, ...]:
         """What still waits once a put is taken at t, and what was in its way is removed."""
         if put is None:
-            return waiting[_ended(waiting, t) :]
-        at = bisect_left(waiting, put)
-        others = waiting[:at] + waiting[at + 1 :]
-        if self._kind is PriorityQueue:
+            return pending[_count_ended(pending, t) :]
+        index = bisect_left(pending, put)
+        others = pending[:index] + pending[index + 1 :]
+        if self._model_type is PriorityQueueModel:
             return tuple([q for q in others if q.end > t or q.priority >= put.priority])
-        if self._kind is not Stack:
-            return others[_ended(others, put.call) :]
-        low, high = _ended(others, min(put.end, t)), _ended(others, t)
+        if self._model_type is not StackModel:
+            return others[_count_ended(others, put.call) :]
+        low, high = _count_ended(others, min(put.end, t)), _count_ended(others, t)
         below = [replace(q, end=put.end) for q in others[low:high] if q.call < put.end]
         return others[:low] + tuple(sorted(below)) + others[high:]
 
-    def _after(
-        self, k: int, done: int, waiting: tuple[Put, ...], used: int, listed: tuple[Hashable, ...]
-    ) -> Place:
+    def _advance(
+        self,
+        k: int,
+        done: int,
+        pending: tuple[PendingPut, ...],
+        used: int,
+        prefix: tuple[Hashable, ...],
+    ) -> LazyInsertConfig:
         """The place, moved on to the first step whose answer is not done."""
-        begun, last = k, len(self.returns)
+        start_step, last = k, len(self.returns)
         while k < last and done & (bit := self.bits[self.returns[k]]):
             done &= ~bit
             k += 1
-        if new := self._puts[self._called[begun] : self._called[k]]:
-            waiting = tuple(sorted((*waiting, *new)))
-        return Place(k, done, waiting, used, listed)
+        if new := self._puts[self._puts_called[start_step] : self._puts_called[k]]:
+            pending = tuple(sorted((*pending, *new)))
+        return LazyInsertConfig(k, done, pending, used, prefix)
 
 
-def by_answers(scan: Answers, progress: Progress) -> Search:
+def lazy_insert_search(scan: LazyInsertScan, progress: SearchProgress) -> ResumableSearch:
     """Search for an order. A place is visited again only at an earlier time."""
-    levels: list[list[Any]] = [[(-1, scan.first())]]  # heaps of (rank ..., time, place)
-    seen: dict[Place, int] = {}
-    alike: Counter[Hashable] = Counter()
-    deepest = spent = held = 0
-    for heap, following in _sweeps(levels):
-        *_, now, place = heappop(heap)
-        if place.step == len(scan.returns):
+    levels: list[list[Any]] = [[(-1, scan.initial_config())]]  # heaps of (rank ..., time, place)
+    seen: dict[LazyInsertConfig, int] = {}
+    similar_counts: Counter[Hashable] = Counter()
+    deepest = work = stored = 0
+    for heap, next_heap in _sweep_levels(levels):
+        *_, now, config = heappop(heap)
+        if config.step == len(scan.returns):
             return None
-        deepest = max(deepest, place.step)
-        progress.passed(scan, place.step)
-        progress.looked(scan, place.step, len(heap))
-        size = 1 + (len(place.waiting) + len(place.listed)) // 32
-        for after, t in scan.moves(place, now):
-            spent += size
-            if t < seen.get(after, FOREVER):
-                seen[after] = t
-                top = after.step, after.done, after.used, after.waiting[-TOP:]
-                alike[top] += 1
-                held += size
-                heappush(following, (alike[top], *scan.cost(after, t), held, t, after))
-        spent += 1
-        if spent >= SLICE:
-            spent = 0
-            yield held
-    return scan.ends(deepest)
+        deepest = max(deepest, config.step)
+        progress.record_reached(scan, config.step)
+        progress.record_explored(scan, config.step, len(heap))
+        size = 1 + (len(config.pending) + len(config.list_prefix)) // 32
+        for successor, t in scan.successors(config, now):
+            work += size
+            if t < seen.get(successor, FOREVER):
+                seen[successor] = t
+                similarity_key = (
+                    successor.step,
+                    successor.done,
+                    successor.takes_used,
+                    successor.pending[-SIMILARITY_SUFFIX_LENGTH:],
+                )
+                similar_counts[similarity_key] += 1
+                stored += size
+                heappush(
+                    next_heap,
+                    (
+                        similar_counts[similarity_key],
+                        *scan.cost(successor, t),
+                        stored,
+                        t,
+                        successor,
+                    ),
+                )
+        work += 1
+        if work >= CONFIGS_PER_SLICE:
+            work = 0
+            yield stored
+    return scan.return_rank(deepest)
 
 
-def _sweeps(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:
+def _sweep_levels(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:
     """The level to take a place from, and the one that its moves lead to, until all are empty.
 
     A level has the places that so many moves led to. A sweep takes one from each level in turn. It
@@ -227,24 +286,24 @@ def _sweeps(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:
             levels.pop()
         if not levels:
             return
-        at = max(0, len(levels) - (sweep & -sweep))
-        while at < len(levels):
-            if levels[at]:
-                if at + 1 == len(levels):
+        depth = max(0, len(levels) - (sweep & -sweep))
+        while depth < len(levels):
+            if levels[depth]:
+                if depth + 1 == len(levels):
                     levels.append([])
-                yield levels[at], levels[at + 1]
-            at += 1
+                yield levels[depth], levels[depth + 1]
+            depth += 1
 
 
-def _ended(waiting: Sequence[Put], t: int) -> int:
+def _count_ended(pending: Sequence[PendingPut], t: int) -> int:
     """How many of the waiting puts ended before t."""
-    return bisect_left(waiting, t, key=attrgetter("end"))
+    return bisect_left(pending, t, key=attrgetter("end"))
 
 
-def _wanted(task: Task) -> tuple[Hashable, ...]:
+def _result_elements(op: Operation) -> tuple[Hashable, ...]:
     """The elements that an answer names."""
-    if task.result is None:
+    if op.result is None:
         return ()
-    if task.f != "read":
-        return (tag(task.result),)
-    return tuple(map(tag, task.result)) if type(task.result) is tuple else (UNKNOWN,)
+    if op.f != "read":
+        return (strict_key(op.result),)
+    return tuple(map(strict_key, op.result)) if type(op.result) is tuple else (UNKNOWN,)

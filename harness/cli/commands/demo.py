@@ -8,114 +8,126 @@ import subprocess
 from collections.abc import Mapping, Sequence
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, UserError, nearest
+from weaklink.harness.base.errors import InfrastructureError, UserError, suggest_spelling
 from weaklink.harness.base.log import log_command
 from weaklink.harness.cli.commands import run
-from weaklink.harness.cli.terminal import say
+from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.drivers.live.hosts.probe import probe
-from weaklink.harness.history.formatting import clean
+from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
+from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import host_capabilities, plan_loader
-from weaklink.harness.runner.repro_command import program
+from weaklink.harness.runner.repro_command import executable_name
 
-FOLDER = "databases"
-POWER = "power cuts of databases"
-NETWORKS = "networks of programs and databases"
-ETCD = "upgrades and backups of etcd"
-OF_FAULTS = {
-    "partition": NETWORKS,
-    "packet": NETWORKS,
-    "lose-unsynced": POWER,
-    "torn-write": POWER,
+DEMO_PLAN_DIR = "databases"
+POWER_FAILURE_FEATURE = "power cuts of databases"
+NETWORK_FEATURE = "networks of programs and databases"
+ETCD_ADMIN_FEATURE = "upgrades and backups of etcd"
+FEATURE_BY_FAULT = {
+    "partition": NETWORK_FEATURE,
+    "packet": NETWORK_FEATURE,
+    "lose-unsynced": POWER_FAILURE_FEATURE,
+    "torn-write": POWER_FAILURE_FEATURE,
     "slow-disk": "disks of databases",
     "fill-disk": "disks of databases",
     "bump-clock": "clocks of databases",
     "strobe-clock": "clocks of databases",
-    "upgrade": ETCD,
-    "restore": ETCD,
+    "upgrade": ETCD_ADMIN_FEATURE,
+    "restore": ETCD_ADMIN_FEATURE,
 }
 
 
-def known(name: str, flags: plan_loader.Flags) -> int:
+def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
     """List the findings and whether this machine can run them; or run one, by its name or by that
     of its database, after installing what it lacks. The exit code."""
-    plans = {
+    paths = {
         path.stem: path
-        for root in plan_loader.roots()
-        for path in plan_loader.in_folder(root / FOLDER)
+        for root in plan_loader.plan_search_roots()
+        for path in plan_loader.list_plans_in(root / DEMO_PLAN_DIR)
     }
-    read = {
-        stem: plan_loader.load_all([str(path)], plan_loader.Flags())[0]
-        for stem, path in plans.items()
+    plans = {
+        stem: plan_loader.load_plans([str(path)], plan_loader.PlanOverrides())[0]
+        for stem, path in paths.items()
     }
     if not name:
-        _list(read)
+        _list_demos(plans)
         return 0
-    fitting = [stem for stem, plan in read.items() if name in (stem, plan.system.name)]
-    if not fitting:
-        systems = {plan.system.name for plan in read.values()}
-        raise UserError(f"nothing is known of {name!r}: {nearest(name, {*systems, *read})}")
+    matches = [stem for stem, plan in plans.items() if name in (stem, plan.system.name)]
+    if not matches:
+        systems = {plan.system.name for plan in plans.values()}
+        raise UserError(
+            f"nothing is known of {name!r}: {suggest_spelling(name, {*systems, *plans})}"
+        )
     # What goes wrong comes before the settings that prevent it.
-    chosen = min(fitting, key=lambda stem: Verdict.INVALID not in read[stem].expect.values())
-    rows = _required_rows(read[chosen], _able())
-    for command in dict.fromkeys(command for row in rows for command in row.install_commands):
-        _install(command)
-    if left := _missing(read[chosen], _able()):
+    chosen = min(matches, key=lambda stem: Verdict.INVALID not in plans[stem].expect.values())
+    required = _required_features(plans[chosen], _probe_features())
+    for command in dict.fromkeys(
+        command for feature in required for command in feature.install_commands
+    ):
+        _run_install_command(command)
+    if missing := _missing_dependency_hints(plans[chosen], _probe_features()):
         raise InfrastructureError(
-            f"{chosen} takes more than this machine has: {'; '.join(left)}",
+            f"{chosen} takes more than this machine has: {'; '.join(missing)}",
             code=ErrorCode.DEPENDENCY_MISSING,
         )
-    say(f"{clean(read[chosen].title)}\n{clean(read[chosen].description).strip()}\n")
-    code = run.run([str(plans[chosen])], flags, json=False, report=None)
-    others = [stem for stem in fitting if stem != chosen]
+    echo(
+        f"{sanitize_line(plans[chosen].title)}\n{sanitize_line(plans[chosen].description).strip()}\n"
+    )
+    exit_code = run.run_plans([str(paths[chosen])], overrides, as_json=False, junit_path=None)
+    others = [stem for stem in matches if stem != chosen]
     if others:
-        say(f"more of {read[chosen].system.name}: {', '.join(others)}")
-    return code
+        echo(f"more of {plans[chosen].system.name}: {', '.join(others)}")
+    return exit_code
 
 
-def _list(plans: Mapping[str, Plan]) -> None:
-    able, wide = _able(), max(map(len, plans))
+def _list_demos(plans: Mapping[str, Plan]) -> None:
+    features, width = _probe_features(), max(map(len, plans))
     for stem, plan in plans.items():
-        cures = _missing(plan, able)
-        say(f"{'no ' if cures else 'yes'}  {stem:<{wide}}  {clean(plan.title)}")
-        for cure in cures:
-            say(f"{'':{wide + 7}}takes: {cure}")
-    say(f"`{program()} known NAME` runs one, and installs what it takes; yes: all is here")
+        hints = _missing_dependency_hints(plan, features)
+        echo(f"{'no ' if hints else 'yes'}  {stem:<{width}}  {sanitize_line(plan.title)}")
+        for hint in hints:
+            echo(f"{'':{width + 7}}takes: {hint}")
+    echo(f"`{executable_name()} known NAME` runs one, and installs what it takes; yes: all is here")
 
 
-def _able() -> Mapping[str, host_capabilities.Row]:
-    return {row.what: row for row in host_capabilities.rows(probe())}
+def _probe_features() -> Mapping[str, host_capabilities.FeatureStatus]:
+    return {feature.name: feature for feature in host_capabilities.evaluate_features(probe_host())}
 
 
-def _missing(plan: Plan, able: Mapping[str, host_capabilities.Row]) -> Sequence[str]:
+def _missing_dependency_hints(
+    plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
+) -> Sequence[str]:
     """How to get what this plan needs and this machine lacks."""
-    return list(dict.fromkeys(cure for row in _required_rows(plan, able) for cure in row.cures))
+    return list(
+        dict.fromkeys(
+            hint for feature in _required_features(plan, features) for hint in feature.install_hints
+        )
+    )
 
 
-def _required_rows(
-    plan: Plan, able: Mapping[str, host_capabilities.Row]
-) -> list[host_capabilities.Row]:
-    needs = [f"system: {plan.system.name}"]
-    needs += [f"hosts: {plan.hosts}"] if plan.hosts == "namespaces" else []
-    needs += [OF_FAULTS.get(fault.name, "") for fault in plan.nemesis]
-    return [able[need] for need in dict.fromkeys(needs) if need in able]
+def _required_features(
+    plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
+) -> list[host_capabilities.FeatureStatus]:
+    names = [f"system: {plan.system.name}"]
+    names += [f"hosts: {plan.hosts}"] if plan.hosts == "namespaces" else []
+    names += [FEATURE_BY_FAULT.get(fault.name, "") for fault in plan.nemesis]
+    return [features[name] for name in dict.fromkeys(names) if name in features]
 
 
-def _install(cure: str) -> None:
+def _run_install_command(command_line: str) -> None:
     """Announce and run an install command. System packages are only installed as root."""
-    command = shlex.split(cure)
-    if command[0] == "apt-get":
+    argv = shlex.split(command_line)
+    if argv[0] == "apt-get":
         if os.geteuid():
             return
-        command[1:2] = ["install", "-y", "-qq", "--no-install-recommends"]
-    say(f"installing: {shlex.join(command)}")
-    log_command("local", command)
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        last = (done.stderr or done.stdout).strip().splitlines()[-1:]
+        argv[1:2] = ["install", "-y", "-qq", "--no-install-recommends"]
+    echo(f"installing: {shlex.join(argv)}")
+    log_command("local", argv)
+    process = subprocess.run(argv, capture_output=True, text=True, check=False)
+    if process.returncode:
+        last_line = (process.stderr or process.stdout).strip().splitlines()[-1:]
         raise InfrastructureError(
-            f"{cure} failed: {' '.join(last)}",
+            f"{command_line} failed: {' '.join(last_line)}",
             code=ErrorCode.INSTALL_FAILED,
-            exit_status=done.returncode,
+            exit_status=process.returncode,
         )

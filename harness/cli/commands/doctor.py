@@ -7,62 +7,72 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.cli.terminal import say, say_json
-from weaklink.harness.drivers.live.child_runtime import fresh_loop
-from weaklink.harness.drivers.live.hosts.local import Reaper
-from weaklink.harness.drivers.live.hosts.probe import probe
-from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+from weaklink.harness.cli.terminal import echo, echo_json
+from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
+from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
+from weaklink.harness.drivers.live.hosts.local import RunReaper
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.drivers.live.hosts.ssh import SshHosts
 from weaklink.harness.plan.ssh_target import SshOptions
 from weaklink.harness.runner import host_capabilities, plan_loader
 
-HERE = "this machine"
-NODE, SYSTEM = "n1", "toy"  # as a remote host is opened for them; nothing of it is started
+LOCAL_HOST = "this machine"
+# as a remote host is opened for them; nothing of it is started
+PROBE_NODE, PROBE_SYSTEM = ("n1", "toy")
 
 
-def doctor(hosts: Sequence[str], *, sets: Sequence[str], json: bool) -> int:
+def report_host_capabilities(
+    hosts: Sequence[str], *, set_options: Sequence[str], as_json: bool
+) -> int:
     """Print what each host can do, or this machine where none is named; returns 255 where a host
     cannot be used."""
-    access = convert_options(
-        SshOptions, plan_loader.options_from_flags(sets, "driver_options", struct=SshOptions)
+    ssh_options = convert_options(
+        SshOptions, plan_loader.options_from_flags(set_options, "driver_options", struct=SshOptions)
     )
-    code = EXIT_OK
-    for place, host in enumerate(hosts or [HERE]):
+    exit_code = EXIT_OK
+    for index, host in enumerate(hosts or [LOCAL_HOST]):
         try:
-            findings = probe() if host == HERE else examine(host, access)
+            probes = probe_host() if host == LOCAL_HOST else probe_remote_host(host, ssh_options)
         except InfrastructureError as error:
-            code = EXIT_BROKEN
-            if json:
-                say_json({"host": host, "error": str(error)})
+            exit_code = EXIT_ERROR
+            if as_json:
+                echo_json({"host": host, "error": str(error)})
             else:
-                say(str(error), err=True)
+                echo(str(error), err=True)
             continue
-        abilities = host_capabilities.rows(findings, is_controller=host == HERE)
-        if json:
-            say_json({"host": host, "able": abilities, "seen": findings})
+        features = host_capabilities.evaluate_features(probes, is_controller=host == LOCAL_HOST)
+        if as_json:
+            echo_json({"host": host, "able": features, "seen": probes})
         else:
-            say(("\n" if place else "") + host_capabilities.text(host, findings, abilities))
-    return code
+            echo(
+                ("\n" if index else "")
+                + host_capabilities.format_feature_table(host, probes, features)
+            )
+    return exit_code
 
 
-def examine(address: str, access: SshOptions) -> Mapping[str, list[str]]:
+def probe_remote_host(address: str, ssh_options: SshOptions) -> Mapping[str, list[str]]:
     """What a host has and can do (harness.drivers.live.hosts.probe), as a run would see it: by the
     agent, which is gone again at the end. Raises InfrastructureError where the host cannot be used,
     UserError for a wrong address."""
-    with ScratchDirectory() as folder, fresh_loop() as loop:
-        return loop.run_until_complete(_examine(address, access, folder))
+    with ScratchDirectory() as scratch_dir, temporary_event_loop() as loop:
+        return loop.run_until_complete(_probe_over_ssh(address, ssh_options, scratch_dir))
 
 
-async def _examine(address: str, access: SshOptions, folder: Path) -> Mapping[str, list[str]]:
-    failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    reaper = Reaper()
+async def _probe_over_ssh(
+    address: str, ssh_options: SshOptions, scratch_dir: Path
+) -> Mapping[str, list[str]]:
+    failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    reaper = RunReaper()
     try:
-        hosts = SshHosts([address], [NODE], folder, reaper, SYSTEM, access, failed)
+        hosts = SshHosts(
+            [address], [PROBE_NODE], scratch_dir, reaper, PROBE_SYSTEM, ssh_options, failure
+        )
         try:
             await hosts.open()
-            return await hosts.of[NODE].call(probe)
+            return await hosts.by_node[PROBE_NODE].call(probe_host)
         finally:
             await hosts.close()
     finally:

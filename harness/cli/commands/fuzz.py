@@ -14,437 +14,541 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.state_coverage import NOBODY, Situation
-from weaklink.harness.base.durations import SECOND, Nanos, show
+from weaklink.harness.analysis.state_coverage import NO_ROLES, CoveragePoint
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, WeaklinkError
-from weaklink.harness.base.exit_codes import EXIT_UNKNOWN, EXIT_WRONG, worst_across
-from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_run_exit_codes
+from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.cli import failure_db, summary as paragraph
-from weaklink.harness.cli.commands.run import finish
-from weaklink.harness.cli.commands.shrink import Smaller, smaller
-from weaklink.harness.cli.execution import Hands, attempt, outcome_of
-from weaklink.harness.cli.failure_db import FailedRuns, Saved
+from weaklink.harness.cli.commands.run import write_reports
+from weaklink.harness.cli.commands.shrink import ShrinkResult, shrink_saved_run
+from weaklink.harness.cli.execution import ExecutorConfig, as_run_result, run_catching_errors
+from weaklink.harness.cli.failure_db import FailedRuns, SavedExample
 from weaklink.harness.cli.legacy_results import convert_signatures
-from weaklink.harness.cli.progress import LINE_EVERY
-from weaklink.harness.cli.terminal import say, say_progress
-from weaklink.harness.contracts.checker import Result
+from weaklink.harness.cli.progress import LINE_INTERVAL_S
+from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.fuzz import ROUNDS, drawn, drawn_settings, drawn_values, promising
-from weaklink.harness.fuzz.fault_schedules import unpromised
-from weaklink.harness.history.formatting import clean, several
+from weaklink.harness.fuzz import (
+    KEEP_BASE_PERIOD,
+    generate_plan,
+    get_generated_values,
+    list_fuzzable_settings,
+    select_base_plans,
+)
+from weaklink.harness.fuzz.fault_schedules import get_excluded_faults
+from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.plan.tunables import Value
+from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_info, plan_loader
-from weaklink.harness.runner.isolation import patience
-from weaklink.harness.runner.plan_loader import Flags
-from weaklink.harness.runner.repro_command import program, run_command
+from weaklink.harness.runner.isolation import run_timeout
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.repro_command import executable_name, format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store import campaign_stats
-from weaklink.harness.store.error_findings import error_finding
-from weaklink.harness.store.run_directory import ask_inside, folder_name, load_outcome, write_json
-from weaklink.harness.store.run_result import RunResult, gist, judge
-from weaklink.harness.store.signature import Signature
-from weaklink.harness.store.triage import morning
+from weaklink.harness.store.error_findings import error_to_finding
+from weaklink.harness.store.run_directory import (
+    ensure_inside,
+    format_directory_name,
+    recover_run_result,
+    write_json,
+)
+from weaklink.harness.store.run_result import RunResult, compare_with_expected, first_clause
+from weaklink.harness.store.signature import FailureSignature
+from weaklink.harness.store.triage import load_triage
 
-SHRINKING = {DriverMode.SIM: 60 * SECOND, DriverMode.LIVE: 600 * SECOND}  # per failure, at most
+# per failure, at most
+MAX_SHRINK_TIME = {DriverMode.SIM: 60 * SECOND, DriverMode.LIVE: 600 * SECOND}
 # The runs that must fit into that time. Fewer live runs find nothing smaller.
-FIT = {DriverMode.SIM: 0, DriverMode.LIVE: 10}
-SHARE = 0.25  # of a campaign's time, for all failures together
-RETRIES = 5  # seeds that an example of an earlier failure is given: its moment may have moved
-SHOWN = 3  # states that no fault met, and reasons why nobody knows
+MIN_SHRINK_RUNS = {DriverMode.SIM: 0, DriverMode.LIVE: 10}
+SHRINK_TIME_FRACTION = 0.25  # of a campaign's time, for all failures together
+# seeds that an example of an earlier failure is given: its moment may have moved
+SEEDS_PER_EXAMPLE = 5
+MAX_ITEMS_SHOWN = 3  # states that no fault met, and reasons why nobody knows
 
-Drawn = Mapping[str, Value]  # settings, and the number of `nodes`
+RandomizedSettings = Mapping[str, SettingValue]  # settings, and the number of `nodes`
 
 
-class Run(Struct, frozen=True):
-    """A piece of work: to run a plan, which `command` does again. Failures that are `known` are
-    counted, and no more; that of a plan which `is_smallest` is not made smaller. `earlier` is the
+class RunTask(Struct, frozen=True):
+    """A piece of work: to run a plan, which `command` does again. Failures that are `known_signatures` are
+    counted, and no more; that of a plan which `is_minimal` is not made smaller. `retried_signature` is the
     failure that the plan is an example of."""
 
     plan: Plan
     command: str
-    known: frozenset[str]
-    earlier: str = ""
-    is_smallest: bool = False
+    known_signatures: frozenset[str]
+    retried_signature: str = ""
+    is_minimal: bool = False
 
     @property
-    def is_sparse(self) -> bool:
+    def is_shrunk_example(self) -> bool:
         """Whether it is an example with so few operations that a mended system may leave a check
         without a verdict. Such a run says nothing, and is not counted."""
-        return bool(self.earlier) and self.plan.ops is not None
+        return bool(self.retried_signature) and self.plan.ops is not None
 
 
-class Shrink(Struct, frozen=True):
-    """A piece of work: to make the plan of a failed run smaller. It was handed out at `begun`
+class ShrinkTask(Struct, frozen=True):
+    """A piece of work: to make the plan of a failed run smaller. It was handed out at `start`
     (s, monotonic)."""
 
-    failure: str
-    folder: Path
-    limit: Nanos
-    begun: float = 0.0
+    signature: str
+    run_dir: Path
+    time_limit: Nanos
+    start: float = 0.0
 
 
-def chaos(
+def run_chaos(
     names: Sequence[str],
-    flags: Flags,
+    overrides: PlanOverrides,
     *,
-    budget: str,
-    report: Path | None,
-    hands: Hands,
+    max_time: str,
+    junit_path: Path | None,
+    executor: ExecutorConfig,
 ) -> int:
-    """Run the plans in turn, each time with a seed nobody has used, until `budget` is spent; the
+    """Run the plans in turn, each time with a seed nobody has used, until `max_time` is spent; the
     exit code over all runs.
 
     A run begins while time is left, so the last one may end after the budget. Passing runs are
     counted, and leave no folder.
     """
-    plans = plan_loader.load_runnable(names, flags)
-    convert_signatures(flags.results, partial(failure_db.is_asked_for, plans=plans))
-    first = _first_seed(flags)
+    plans = plan_loader.load_runnable_plans(names, overrides)
+    convert_signatures(overrides.results_dir, partial(failure_db.is_covered_by, plans=plans))
+    first_seed = _first_seed(overrides)
     campaign = _Campaign(
-        flags, Retention.FAILURES_AND_UNKNOWNS, budget, several(len(plans), "plan"), first
+        overrides,
+        Retention.FAILURES_AND_UNKNOWNS,
+        max_time,
+        pluralize(len(plans), "plan"),
+        first_seed,
     )
-    fresh = (replace(plans[n % len(plans)], seed=first + n) for n in count())
-    return campaign.run("chaos", hands.share(fresh), plans, hands, report)
+    new_plans = (replace(plans[n % len(plans)], seed=first_seed + n) for n in count())
+    return campaign.run("chaos", executor.select_shard(new_plans), plans, executor, junit_path)
 
 
-def explore(
+def run_fuzz(
     names: Sequence[str],
-    flags: Flags,
+    overrides: PlanOverrides,
     *,
-    budget: str,
-    report: Path | None,
-    hands: Hands,
+    max_time: str,
+    junit_path: Path | None,
+    executor: ExecutorConfig,
 ) -> int:
-    """Run plans that are drawn, each only once, as `chaos` does. `names` are systems or plans to
+    """Run plans that are drawn, each only once, as `run_chaos` does. `names` are systems or plans to
     draw them from. A run of which nobody knows whether it went wrong is counted, and does not
     fail, unless nobody knows of any."""
-    plans = _promising(names, flags)
-    convert_signatures(flags.results, partial(failure_db.is_asked_for, plans=plans))
-    for kind, why in dict.fromkeys(item for plan in plans for item in unpromised(plan).items()):
-        say_progress(f"no {kind} faults are drawn: {why}")
-    if names_drawn := dict.fromkeys(name for plan in plans for name in drawn_settings(plan)):
-        say_progress(
-            f"randomized settings, unless they are in `overrides`: {', '.join(names_drawn)}"
+    plans = _load_base_plans(names, overrides)
+    convert_signatures(overrides.results_dir, partial(failure_db.is_covered_by, plans=plans))
+    for kind, reason in dict.fromkeys(
+        item for plan in plans for item in get_excluded_faults(plan).items()
+    ):
+        echo_progress(f"no {kind} faults are drawn: {reason}")
+    if setting_names := dict.fromkeys(
+        name for plan in plans for name in list_fuzzable_settings(plan)
+    ):
+        echo_progress(
+            f"randomized settings, unless they are in `overrides`: {', '.join(setting_names)}"
         )
-    first = _first_seed(flags)
-    if flags.seed is None:
-        first -= first % (len(plans) * ROUNDS)  # so that no shard leaves out what others do
-    flags = replace(flags, explored=tuple(names))
-    what = f"drawn from {several(len(plans), 'plan')}"
-    campaign = _Campaign(flags, Retention.FAILURES, budget, what, first)
-    fresh = (drawn(plans, seed) for seed in count(first))
-    return campaign.run("explore", hands.share(fresh), plans, hands, report)
+    first_seed = _first_seed(overrides)
+    if overrides.seed is None:
+        # so that no shard leaves out what others do
+        first_seed -= first_seed % (len(plans) * KEEP_BASE_PERIOD)
+    overrides = replace(overrides, fuzz_targets=tuple(names))
+    description = f"drawn from {pluralize(len(plans), 'plan')}"
+    campaign = _Campaign(overrides, Retention.FAILURES, max_time, description, first_seed)
+    new_plans = (generate_plan(plans, seed) for seed in count(first_seed))
+    return campaign.run("explore", executor.select_shard(new_plans), plans, executor, junit_path)
 
 
-def _promising(names: Sequence[str], flags: Flags) -> list[Plan]:
+def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
     """The plans of these names, or of these systems, that expect nothing to go wrong."""
     plans: list[Plan] = []
     for name in names:
-        of_system = [str(file) for file in plan_loader.of_system(name, plan_loader.roots())]
-        plans += plan_loader.load_runnable(of_system or [name], flags)
-    if fit := promising(plans):
-        return fit
-    what = "every plan expects something to go wrong, so nothing would be new"
-    raise UserError(f"{', '.join(names)}: {what}")
+        system_plans = [
+            str(file)
+            for file in plan_loader.find_plans_for_system(name, plan_loader.plan_search_roots())
+        ]
+        plans += plan_loader.load_runnable_plans(system_plans or [name], overrides)
+    if base_plans := select_base_plans(plans):
+        return base_plans
+    message = "every plan expects something to go wrong, so nothing would be new"
+    raise UserError(f"{', '.join(names)}: {message}")
 
 
-def _first_seed(flags: Flags) -> int:
-    return flags.seed if flags.seed is not None else secrets.randbelow(1_000_000_000)
+def _first_seed(overrides: PlanOverrides) -> int:
+    return overrides.seed if overrides.seed is not None else secrets.randbelow(1_000_000_000)
 
 
 class _Campaign:
     """Runs until time is over, and what is learnt of them."""
 
     def __init__(
-        self, flags: Flags, retention: Retention, budget: str, what: str, seed: int
+        self,
+        overrides: PlanOverrides,
+        retention: Retention,
+        max_time: str,
+        description: str,
+        first_seed: int,
     ) -> None:
-        limit = plan_loader.duration_of("--budget", budget)
-        seeds = f"seeds from {seed}, for {show(limit)}" if limit else f"seed {seed}"
-        say_progress(f"{what}, {seeds}")
-        self._flags, self._retention = flags, retention
-        self._begun = self._said = time.monotonic()
-        self._end = self._begun + limit / SECOND
-        self._started = datetime.now().astimezone()
-        self._under_way: dict[str, Run] = {}  # by their commands
+        max_time_ns = plan_loader.parse_duration_option("--budget", max_time)
+        seeds = (
+            f"seeds from {first_seed}, for {format_duration(max_time_ns)}"
+            if max_time_ns
+            else f"seed {first_seed}"
+        )
+        echo_progress(f"{description}, {seeds}")
+        self._overrides, self._retention = overrides, retention
+        self._start = self._last_progress = time.monotonic()
+        self._deadline = self._start + max_time_ns / SECOND
+        self._started_at = datetime.now().astimezone()
+        self._in_flight: dict[str, RunTask] = {}  # by their commands
         self._outcomes: list[RunResult] = []
-        self._values: list[Drawn] = []  # for each of them that is unknown
-        self._failed: dict[str, FailedRuns] = {}  # by what they are called
-        self._tally = campaign_stats.Tally(self._started, self._started)
-        name = f"{folder_name(self._started)}-{secrets.token_hex(3)}.json"
-        self._tally_file = flags.results / campaign_stats.NIGHTS / name
-        self._to_shrink: list[RunResult] = []
-        self._shrinking: dict[str, float] = {}  # seconds, by failure: set aside, or taken
-        self._situations: dict[Situation, int] = {}  # the number of the run that first was in it
+        self._unknown_settings: list[RandomizedSettings] = []  # for each of them that is unknown
+        self._failures: dict[str, FailedRuns] = {}  # by what they are called
+        self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
+        file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
+        self._stats_file = overrides.results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
+        self._shrink_queue: list[RunResult] = []
+        self._shrink_seconds: dict[str, float] = {}  # seconds, by failure: set aside, or taken
+        self._coverage: dict[CoveragePoint, int] = {}  # the number of the run that first was in it
 
     def run(
         self,
         command: str,
-        fresh: Iterable[Plan],
+        new_plans: Iterable[Plan],
         plans: Sequence[Plan],
-        hands: Hands,
-        report: Path | None,
+        executor: ExecutorConfig,
+        junit_path: Path | None,
     ) -> int:
         """Go on until time is over; what is known by then is said also where somebody ends it."""
-        if report is not None:
-            junit.write(report, [])  # what cannot be written is said now, not when all is over
-        results = self._flags.results
-        if self._end > self._begun:  # else it is one run, as we say to repeat it: no new night
-            self._tally.campaigns = [f"{command} {hands.shard}".strip()]
-        saved = failure_db.saved(results, plans) if self._flags.seed is None else ()
-        jobs = hands.at_a_time(plans)
-        work = self._work(saved, iter(fresh), len(plans), max(1, jobs))
-        do = partial(_do, results, self._retention)
+        if junit_path is not None:
+            # what cannot be written is said now, not when all is over
+            junit.write_junit_xml(junit_path, [])
+        results_dir = self._overrides.results_dir
+        if self._deadline > self._start:  # else it is one run, as we say to repeat it: no new night
+            self._stats.campaigns = [f"{command} {executor.shard}".strip()]
+        examples = (
+            failure_db.load_examples(results_dir, plans) if self._overrides.seed is None else ()
+        )
+        jobs = executor.parallelism(plans)
+        tasks = self._schedule_tasks(examples, iter(new_plans), len(plans), max(1, jobs))
+        execute = partial(_execute_task, results_dir, self._retention)
         try:
-            for _, piece, came in hands.carry_out(do, work, jobs, _patience):
-                if isinstance(piece, Run):
-                    assert came is not None and not isinstance(came, Smaller)
-                    judged = None if isinstance(came, RunResult) else self._judged(piece)
-                    outcome = judged or outcome_of(came, piece.plan, piece.command)
-                    values = drawn_values(piece.plan, plans) if self._flags.explored else {}
-                    self._ran(piece, _unless_refused(piece.plan, values, outcome), values)
+            for _, task, result in executor.imap_unordered(execute, tasks, jobs, _task_timeout):
+                if isinstance(task, RunTask):
+                    assert result is not None and not isinstance(result, ShrinkResult)
+                    saved_outcome = (
+                        None if isinstance(result, RunResult) else self._load_saved_outcome(task)
+                    )
+                    outcome = saved_outcome or as_run_result(result, task.plan, task.command)
+                    settings = (
+                        get_generated_values(task.plan, plans)
+                        if self._overrides.fuzz_targets
+                        else {}
+                    )
+                    self._record_run(
+                        task, _excuse_rejected_settings(task.plan, settings, outcome), settings
+                    )
                 else:
-                    self._shrinking[piece.failure] = time.monotonic() - piece.begun
-                    if isinstance(came, Smaller):
-                        self._shrunk(piece.failure, came)
+                    self._shrink_seconds[task.signature] = time.monotonic() - task.start
+                    if isinstance(result, ShrinkResult):
+                        self._record_shrink(task.signature, result)
         finally:
-            for piece in [*self._under_way.values()]:
-                if judged := self._judged(piece):
-                    self._ran(piece, judged, {})
-            self._remember()
+            for task in [*self._in_flight.values()]:
+                if saved_outcome := self._load_saved_outcome(task):
+                    self._record_run(task, saved_outcome, {})
+            self._save_failures()
             try:
-                self._say()
-                failure_db.forget(results, self._tally.ended)
+                self._print_summary()
+                failure_db.prune_old_results(results_dir, self._stats.ended)
             finally:
-                finish(self._outcomes, results, report, excused=self._excused())
-        excused = self._excused()
-        return worst_across([one.exit for one in self._outcomes if one.exit not in excused])
+                write_reports(
+                    self._outcomes,
+                    results_dir,
+                    junit_path,
+                    tolerated_exit_codes=self._tolerated_exit_codes(),
+                )
+        tolerated = self._tolerated_exit_codes()
+        return combine_run_exit_codes(
+            [run.exit for run in self._outcomes if run.exit not in tolerated]
+        )
 
-    def _judged(self, piece: Run) -> RunResult | None:
+    def _load_saved_outcome(self, task: RunTask) -> RunResult | None:
         """What came of a run whose process was ended while it drew pictures."""
-        return load_outcome(self._flags.results, piece.plan.name, piece.command, self._started)
+        return recover_run_result(
+            self._overrides.results_dir, task.plan.name, task.command, self._started_at
+        )
 
-    def _remember(self) -> None:
-        if self._failed:
-            failure_db.remember(self._failed, self._flags.results, self._unseen())
-        self._save_tally()
+    def _save_failures(self) -> None:
+        if self._failures:
+            failure_db.save_failures(
+                self._failures, self._overrides.results_dir, self._resolved_signatures()
+            )
+        self._save_stats()
 
-    def _save_tally(self) -> None:
+    def _save_stats(self) -> None:
         """Write down what is counted so far: the campaign may be killed."""
-        self._tally.ended = datetime.now().astimezone()
+        self._stats.ended = datetime.now().astimezone()
         if self._outcomes:
             with suppress(OSError, UserError):  # which is said at the end
-                ask_inside(self._flags.results, self._tally_file)
-                self._tally_file.parent.mkdir(parents=True, exist_ok=True)
-                write_json(self._tally_file, self._tally)
+                ensure_inside(self._overrides.results_dir, self._stats_file)
+                self._stats_file.parent.mkdir(parents=True, exist_ok=True)
+                write_json(self._stats_file, self._stats)
 
-    def _say(self) -> None:
+    def _print_summary(self) -> None:
         """What failed, what did not fail again, and what was seen."""
         if self._outcomes:
-            unsaved = None if self._tally_file.is_file() else self._tally
-            if unsaved:
-                say(f"{self._tally_file} cannot be written: these runs are not counted", err=True)
-            summary = morning(self._flags.results, program(), unsaved)
-            paragraphs = failure_db.told(summary, self._failed, self._tally.retried)
-            paragraphs += self._undecided()
-            paragraphs += _met(self._situations, len(self._outcomes))
-            paragraphs += paragraph.never_seen(self._tally.reached)
-            paragraph.say_all(self._outcomes, paragraphs)
+            unsaved_stats = None if self._stats_file.is_file() else self._stats
+            if unsaved_stats:
+                echo(f"{self._stats_file} cannot be written: these runs are not counted", err=True)
+            triage = load_triage(self._overrides.results_dir, executable_name(), unsaved_stats)
+            paragraphs = failure_db.format_failure_groups(
+                triage, self._failures, self._stats.retried
+            )
+            paragraphs += self._format_unknown_reasons()
+            paragraphs += _format_state_coverage(self._coverage, len(self._outcomes))
+            paragraphs += paragraph.format_uncovered_assertions(self._stats.reached)
+            paragraph.print_totals(self._outcomes, paragraphs)
 
-    def _excused(self) -> tuple[int, ...]:
+    def _tolerated_exit_codes(self) -> tuple[int, ...]:
         """The exit code of runs of which nobody knows, where that may be, but not of all runs."""
         may_be_unknown = EXIT_UNKNOWN in self._retention.passing_exit_codes
-        is_judged = any(outcome.exit != EXIT_UNKNOWN for outcome in self._outcomes)
-        return (EXIT_UNKNOWN,) if may_be_unknown and is_judged else ()
+        has_verdict = any(outcome.exit != EXIT_UNKNOWN for outcome in self._outcomes)
+        return (EXIT_UNKNOWN,) if may_be_unknown and has_verdict else ()
 
-    def _unseen(self) -> set[str]:
+    def _resolved_signatures(self) -> set[str]:
         """Earlier failures of which all examples pass now."""
-        return {name for name, exits in self._tally.retried.items() if not any(exits)}
+        return {
+            signature
+            for signature, exit_codes in self._stats.retried.items()
+            if not any(exit_codes)
+        }
 
-    def _undecided(self) -> list[str]:
+    def _format_unknown_reasons(self) -> list[str]:
         """Why nobody knows of some runs whether they went wrong; the most frequent reasons."""
-        groups: dict[Signature, tuple[str, list[Drawn]]] = {}
-        for outcome, values in zip(self._outcomes, self._values, strict=True):
-            if outcome.exit == EXIT_UNKNOWN and outcome.failure not in self._failed:
-                for name, judged in outcome.results.items():
-                    if judged.exit == EXIT_UNKNOWN:
-                        signature = Signature.from_finding(name, judged.verdict, judged.findings[0])
-                        _, runs = groups.setdefault(signature, (f"{name}: {judged.cause}", []))
-                        runs.append(values)
+        groups: dict[FailureSignature, tuple[str, list[RandomizedSettings]]] = {}
+        for outcome, settings in zip(self._outcomes, self._unknown_settings, strict=True):
+            if outcome.exit == EXIT_UNKNOWN and outcome.failure not in self._failures:
+                for name, check in outcome.results.items():
+                    if check.exit_code == EXIT_UNKNOWN:
+                        signature = FailureSignature.from_finding(
+                            name, check.verdict, check.findings[0]
+                        )
+                        _, runs = groups.setdefault(signature, (f"{name}: {check.cause}", []))
+                        runs.append(settings)
         return [
-            f"unknown in {several(len(runs), 'run')}: {why}" + (f" (drawn: {all_})" if all_ else "")
-            for why, runs in sorted(groups.values(), key=lambda it: -len(it[1]))[:SHOWN]
-            for all_ in [_shared(runs)]
+            f"unknown in {pluralize(len(runs), 'run')}: {reason}"
+            + (f" (drawn: {common})" if common else "")
+            for reason, runs in sorted(groups.values(), key=lambda group: -len(group[1]))[
+                :MAX_ITEMS_SHOWN
+            ]
+            for common in [_format_common_settings(runs)]
         ]
 
-    def _work(
-        self, saved: Iterable[Saved], fresh: Iterator[Plan], plans: int, jobs: int
-    ) -> Iterator[Run | Shrink]:
+    def _schedule_tasks(
+        self,
+        examples: Iterable[SavedExample],
+        new_plans: Iterator[Plan],
+        plan_count: int,
+        jobs: int,
+    ) -> Iterator[RunTask | ShrinkTask]:
         """What to do next, as somebody is free: examples of earlier failures, in up to half of the
-        time, then at least one fresh plan. Each of the `plans` has a run before anything is made
+        time, then at least one fresh plan. Each of the `plan_count` has a run before anything is made
         smaller, while that fits in half of what is left. From then on a new failure is made smaller
         at once, as long as that has taken no more than its SHARE of the time of all `jobs`."""
-        flags = Flags(results=self._flags.results)
-        for one in saved:
-            for seed in range(one.plan.seed, one.plan.seed + RETRIES):
-                is_late = time.monotonic() > (self._begun + self._end) / 2
-                if not is_late and one.name not in self._failed:
-                    piece = self._to_run(replace(one.plan, seed=seed), flags)
-                    yield replace(piece, earlier=one.name, is_smallest=one.is_smallest)
-        half = (time.monotonic() + self._end) / 2
-        for number in range(plans):
-            if number and time.monotonic() >= half:
+        overrides = PlanOverrides(results_dir=self._overrides.results_dir)
+        for example in examples:
+            for seed in range(example.plan.seed, example.plan.seed + SEEDS_PER_EXAMPLE):
+                is_late = time.monotonic() > (self._start + self._deadline) / 2
+                if not is_late and example.signature not in self._failures:
+                    task = self._make_run_task(replace(example.plan, seed=seed), overrides)
+                    yield replace(
+                        task, retried_signature=example.signature, is_minimal=example.is_minimal
+                    )
+        halfway = (time.monotonic() + self._deadline) / 2
+        for i in range(plan_count):
+            if i and time.monotonic() >= halfway:
                 break
-            yield self._to_run(next(fresh), self._flags)
-        while (left := self._end - time.monotonic()) > 0:
-            taken, now = sum(self._shrinking.values()), time.monotonic()
-            if self._to_shrink and taken <= SHARE * jobs * (now - self._begun):
-                rest = SHARE * jobs * (self._end - self._begun) - taken
+            yield self._make_run_task(next(new_plans), self._overrides)
+        while (remaining_s := self._deadline - time.monotonic()) > 0:
+            used_s, now = sum(self._shrink_seconds.values()), time.monotonic()
+            if self._shrink_queue and used_s <= SHRINK_TIME_FRACTION * jobs * (now - self._start):
+                allowance_s = SHRINK_TIME_FRACTION * jobs * (self._deadline - self._start) - used_s
                 # Some of it is for the smallest run and its pictures, and for the next failure.
-                share = min(left / 2, rest / max(1.5, len(self._to_shrink)))
-                failed = self._to_shrink.pop(0)
+                allotted_s = min(remaining_s / 2, allowance_s / max(1.5, len(self._shrink_queue)))
+                failed = self._shrink_queue.pop(0)
                 mode = failed.driver.capabilities.mode
-                limit = min(SHRINKING[mode], round(share * SECOND))
-                if limit < FIT[mode] * failed.duration_s * SECOND:
+                time_limit = min(MAX_SHRINK_TIME[mode], round(allotted_s * SECOND))
+                if time_limit < MIN_SHRINK_RUNS[mode] * failed.duration_s * SECOND:
                     continue
-                self._shrinking[failed.failure] = limit / SECOND
+                self._shrink_seconds[failed.failure] = time_limit / SECOND
                 assert failed.folder is not None
-                say_progress(f"{failed.plan}: making its plan smaller for {show(limit)}", err=True)
-                yield Shrink(failed.failure, failed.folder, limit, now)
+                echo_progress(
+                    f"{failed.plan}: making its plan smaller for {format_duration(time_limit)}",
+                    err=True,
+                )
+                yield ShrinkTask(failed.failure, failed.folder, time_limit, now)
             else:
-                yield self._to_run(next(fresh), self._flags)
+                yield self._make_run_task(next(new_plans), self._overrides)
 
-    def _to_run(self, plan: Plan, flags: Flags) -> Run:
-        piece = Run(plan, run_command(plan, flags), frozenset(self._failed))
-        self._under_way[piece.command] = piece
-        return piece
+    def _make_run_task(self, plan: Plan, overrides: PlanOverrides) -> RunTask:
+        task = RunTask(plan, format_repro_command(plan, overrides), frozenset(self._failures))
+        self._in_flight[task.command] = task
+        return task
 
-    def _ran(self, piece: Run, outcome: RunResult, values: Drawn) -> None:
-        self._under_way.pop(piece.command, None)
-        if piece.is_sparse and outcome.exit == EXIT_UNKNOWN:
+    def _record_run(self, task: RunTask, outcome: RunResult, settings: RandomizedSettings) -> None:
+        self._in_flight.pop(task.command, None)
+        if task.is_shrunk_example and outcome.exit == EXIT_UNKNOWN:
             return
-        for situation in outcome.situations:
-            self._situations.setdefault(situation, len(self._outcomes))
+        for point in outcome.situations:
+            self._coverage.setdefault(point, len(self._outcomes))
         outcome = replace(outcome, situations=frozenset())
         self._outcomes.append(replace(outcome, reached={}))  # which the tally sums up
-        self._values.append(values if outcome.exit == EXIT_UNKNOWN else {})
-        if piece.earlier:
-            self._tally.retried.setdefault(piece.earlier, []).append(outcome.exit)
+        self._unknown_settings.append(settings if outcome.exit == EXIT_UNKNOWN else {})
+        if task.retried_signature:
+            self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit)
         is_failure = (
-            outcome.failure in self._failed
+            outcome.failure in self._failures
             or outcome.exit not in self._retention.passing_exit_codes
         )
-        began, folder = datetime.fromisoformat(outcome.started), self._left(outcome.folder)
-        self._tally.count(outcome, began, folder, outcome.failure if is_failure else "")
-        if outcome.failure in self._failed:
-            self._failed[outcome.failure].runs.append(outcome)
+        started_at, run_dir = (
+            datetime.fromisoformat(outcome.started),
+            self._register_run_dir(outcome.folder),
+        )
+        self._stats.add_run(outcome, started_at, run_dir, outcome.failure if is_failure else "")
+        if outcome.failure in self._failures:
+            self._failures[outcome.failure].runs.append(outcome)
         elif is_failure:
-            self._failed[outcome.failure] = FailedRuns(piece.plan, [outcome])
-            self._remember()
-            if outcome.exit == EXIT_WRONG and outcome.folder and not piece.is_smallest:
-                self._to_shrink.append(outcome)
+            self._failures[outcome.failure] = FailedRuns(task.plan, [outcome])
+            self._save_failures()
+            if outcome.exit == EXIT_FAILED and outcome.folder and not task.is_minimal:
+                self._shrink_queue.append(outcome)
             notes = (
-                [RunNote(NoteCode.RANDOM_SETTINGS, f"drawn for this run: {_shared([values])}")]
-                if values
+                [
+                    RunNote(
+                        NoteCode.RANDOM_SETTINGS,
+                        f"drawn for this run: {_format_common_settings([settings])}",
+                    )
+                ]
+                if settings
                 else []
             )
-            paragraph.say_run(replace(outcome, notes=(*outcome.notes, *notes)), piece.plan)
-        if time.monotonic() - self._said > LINE_EVERY:
-            self._said = time.monotonic()
-            self._save_tally()
-            tally = paragraph.count([one.exit for one in self._outcomes])
-            say_progress(f"runs so far: {tally}", err=True)
+            paragraph.print_run_summary(replace(outcome, notes=(*outcome.notes, *notes)), task.plan)
+        if time.monotonic() - self._last_progress > LINE_INTERVAL_S:
+            self._last_progress = time.monotonic()
+            self._save_stats()
+            counts = paragraph.format_exit_counts([run.exit for run in self._outcomes])
+            echo_progress(f"runs so far: {counts}", err=True)
 
-    def _shrunk(self, failure: str, small: Smaller) -> None:
+    def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:
         """From now on the smaller plan shows this failure. Its runs are not counted."""
-        self._failed[failure].small = small
-        folder = self._left(small.outcome.folder)
-        if small.shown:
-            seen, run = self._tally.seen[failure], small.outcome
-            seen.headline, seen.command, seen.folder = run.headline, run.command, folder
-        self._remember()
+        self._failures[signature].shrink_result = shrink_result
+        run_dir = self._register_run_dir(shrink_result.outcome.folder)
+        if shrink_result.reproductions:
+            failure_stats, run = self._stats.seen[signature], shrink_result.outcome
+            failure_stats.headline, failure_stats.command, failure_stats.folder = (
+                run.headline,
+                run.command,
+                run_dir,
+            )
+        self._save_failures()
 
-    def _left(self, folder: Path | None) -> str:
+    def _register_run_dir(self, run_dir: Path | None) -> str:
         """Note that this campaign has left a folder; its way from the results."""
-        if folder is None:
+        if run_dir is None:
             return ""
-        self._tally.folders.append(f"{folder.parent.name}/{folder.name}")
-        return self._tally.folders[-1]
+        self._stats.folders.append(f"{run_dir.parent.name}/{run_dir.name}")
+        return self._stats.folders[-1]
 
 
-def _shared(runs: Sequence[Drawn]) -> str:
+def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
     """What was drawn for all of these runs, in words.
 
-    >>> _shared([{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}])
+    >>> _format_common_settings([{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}])
     '--batch 8 or 2, nodes 2'
     """
     names = [name for name in runs[0] if all(name in run for run in runs)]
     values = {name: [*dict.fromkeys(str(run[name]) for run in runs)] for name in names}
     return ", ".join(
-        f"{name} {' or '.join(its if len(its) <= SHOWN else [*its[:SHOWN], 'others'])}"
-        for name, its in values.items()
+        f"{name} {' or '.join(choices if len(choices) <= MAX_ITEMS_SHOWN else [*choices[:MAX_ITEMS_SHOWN], 'others'])}"
+        for name, choices in values.items()
     )
 
 
-def _unless_refused(plan: Plan, values: Drawn, outcome: RunResult) -> RunResult:
-    """A program may refuse to start or to work with the `values` that were drawn for it. That is no
+def _excuse_rejected_settings(
+    plan: Plan, settings: RandomizedSettings, outcome: RunResult
+) -> RunResult:
+    """A program may refuse to start or to work with the `settings` that were drawn for it. That is no
     failure: the runs that keep their plan's values say whether it works at all."""
     if (
         outcome.error is None
-        or not values
-        or not isinstance(plan_info.system_of(plan), ExternalSystem)
+        or not settings
+        or not isinstance(plan_info.build_plan_system(plan), ExternalSystem)
     ):
         return outcome
     error = outcome.error
     if outcome.ops and error.code != ErrorCode.OPERATION_NEVER_SUCCEEDED:  # Something else failed.
         return outcome
     last_log_line = error.fields.get("log_tail", "").splitlines()[-1:]
-    message = clean(": ".join([gist(error.message), *last_log_line]))
-    finding = replace(error_finding(error), message=message)
-    results = {"node-crashes": judge("node-crashes", Result.unknown(finding), {})}
-    return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=results)
+    message = sanitize_line(": ".join([first_clause(error.message), *last_log_line]))
+    finding = replace(error_to_finding(error), message=message)
+    check_results = {
+        "node-crashes": compare_with_expected("node-crashes", CheckResult.unknown(finding), {})
+    }
+    return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=check_results)
 
 
-def _do(results: Path, retention: Retention, piece: Run | Shrink) -> RunResult | Smaller | None:
+def _execute_task(
+    results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
+) -> RunResult | ShrinkResult | None:
     """Carry out a piece of work. What cannot be made smaller stays as it is."""
-    if isinstance(piece, Run):
-        retention = Retention.FAILURES if piece.is_sparse else retention
-        return attempt(
-            piece.plan,
+    if isinstance(task, RunTask):
+        retention = Retention.FAILURES if task.is_shrunk_example else retention
+        return run_catching_errors(
+            task.plan,
             RunOptions(
-                results=results,
-                command=piece.command,
+                results_dir=results_dir,
+                command=task.command,
                 retention=retention,
-                known_failures=piece.known,
+                known_failures=task.known_signatures,
             ),
         )
     try:
-        return smaller(piece.folder, piece.limit, results)
+        return shrink_saved_run(task.run_dir, task.time_limit, results_dir)
     except WeaklinkError:
         return None
     except OSError as error:  # a full disk, or somebody deletes what is no longer wanted
-        say(f"{piece.folder}: its plan could not be made smaller: {error}", err=True)
+        echo(f"{task.run_dir}: its plan could not be made smaller: {error}", err=True)
         return None
 
 
-def _patience(piece: Run | Shrink) -> float:
-    return patience(piece.plan) if isinstance(piece, Run) else 600 + 2 * piece.limit / SECOND
+def _task_timeout(task: RunTask | ShrinkTask) -> float:
+    return (
+        run_timeout(task.plan) if isinstance(task, RunTask) else 600 + 2 * task.time_limit / SECOND
+    )
 
 
-def _met(situations: Mapping[Situation, int], runs: int) -> list[str]:
+def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int) -> list[str]:
     """How much of the system was seen, and whether there is still something new; nothing where
     nodes do not say what they are."""
-    states = {state for state, _ in situations} - {NOBODY}
+    states = {state for state, _ in coverage} - {NO_ROLES}
     if not states:
         return []
-    late = sum(run >= 0.9 * runs for run in situations.values())
-    quiet = sorted(states - {state for state, fault in situations if fault})
-    more = f"; and {len(quiet) - SHOWN:,} more" if len(quiet) > SHOWN else ""
+    late_count = sum(run_index >= 0.9 * run_count for run_index in coverage.values())
+    unfaulted = sorted(states - {state for state, fault in coverage if fault})
+    suffix = (
+        f"; and {len(unfaulted) - MAX_ITEMS_SHOWN:,} more"
+        if len(unfaulted) > MAX_ITEMS_SHOWN
+        else ""
+    )
     return [
-        f"seen: {len(situations):,} situations, {late:,} of them only in the last tenth of runs "
+        f"seen: {len(coverage):,} situations, {late_count:,} of them only in the last tenth of runs "
         "(a situation: the roles of all nodes, and a fault or none)",
-        *([f"never met by a fault: {'; '.join(quiet[:SHOWN])}{more}"] if quiet else []),
+        *(
+            [f"never met by a fault: {'; '.join(unfaulted[:MAX_ITEMS_SHOWN])}{suffix}"]
+            if unfaulted
+            else []
+        ),
     ]

@@ -16,29 +16,37 @@ from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, UserError
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.options import OptionCode, OptionErrors
 from weaklink.harness.cli.commands import mutate, run
-from weaklink.harness.cli.help_parser import forms_of_peers, lines_about, manual, takes_port
-from weaklink.harness.cli.terminal import say
-from weaklink.harness.contracts.driver import Setup, SystemSpec
-from weaklink.harness.contracts.nemesis import Kill, Start
+from weaklink.harness.cli.help_parser import (
+    candidate_peer_formats,
+    find_matching_lines,
+    guess_port_option,
+    read_help_text,
+)
+from weaklink.harness.cli.terminal import echo
+from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
+from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.contracts.system import System
-from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
-from weaklink.harness.drivers.live.hosts.probe import seems_python
-from weaklink.harness.history.formatting import several
+from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.hosts.capability_probe import is_python_command
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.runner import components, plan_loader
-from weaklink.harness.runner.host_capabilities import PROGRAMS
-from weaklink.harness.runner.repro_command import program
+from weaklink.harness.runner.host_capabilities import DATABASE_PROGRAMS
+from weaklink.harness.runner.repro_command import executable_name
 from weaklink.systems.external import protocol_detection
 
-KNOWN = re.compile(r"client|node|number|address|data|peers|members|each_peer|each_member|n\d+")
-PEERS = re.compile(r"\{(peers|members|each_peer|each_member|n\d+)\}")  # what tells of the others
-AS_ROOT = re.compile(r"(?<![/\w])root\b(?!/)")
-WAIT = "10s"  # for nodes that are started in another way than was typed
-PATIENCE = 90.0  # seconds in which other ways to name the peers are tried
-SYSTEM = """\
+BUILTIN_PLACEHOLDER = re.compile(
+    r"client|node|number|address|data|peers|members|each_peer|each_member|n\d+"
+)
+# what tells of the others
+PEER_PLACEHOLDER = re.compile(r"\{(peers|members|each_peer|each_member|n\d+)\}")
+MENTIONS_ROOT = re.compile(r"(?<![/\w])root\b(?!/)")
+RETRY_STARTUP_TIMEOUT = "10s"  # for nodes that are started in another way than was typed
+DETECTION_TIMEOUT_S = 90.0  # seconds in which other ways to name the peers are tried
+SYSTEM_TEMPLATE = """\
 # How Weaklink starts a node of {name}, and what clients ask it.
 # All keys are in docs/reference/programs.md.
 #
@@ -53,7 +61,7 @@ timeout: 5s  # of an operation
 # role: {{get: /status, name: role, names: {{primary: leader}}}}  # for faults that hit the leader
 # dump: {{get: /all}}  # what a node holds at the end, which must be the same for all
 """
-PLAN = """\
+PLAN_TEMPLATE = """\
 # {run}
 # Every key is in docs/reference/plans.md.
 title: {name} {promise}
@@ -66,20 +74,24 @@ nemesis:
 time_limit: 20s
 rate: 50
 """
-SIMULATED = "sim  # a seed gives the same run each time; `live` takes real time and real networks"
-PROMISES = {
+SIM_DRIVER_YAML = (
+    "sim  # a seed gives the same run each time; `live` takes real time and real networks"
+)
+GUARANTEE_BY_WORKLOAD = {
     "register": "keeps its registers linearizable",
     "queue": "loses no job",
 }
-ALONE = "  - {fault: kill, targets: one, interval: 4s}"
-PAUSE = """\
+SINGLE_NODE_KILL_YAML = "  - {fault: kill, targets: one, interval: 4s}"
+PAUSE_YAML = """\
   - {fault: pause, targets: one, interval: 4s}
   # When it is killed, it forgets what it had acknowledged. If it should remember, kill it, too:
   # - {fault: kill, targets: one, interval: 4s}"""
-KILL = "  - {fault: kill, targets: quorum-safe, interval: 4s}  # the others stay a majority"
-PART = "  - {fault: partition, targets: quorum-safe, interval: 4s}"
-LED = "thresholds: {reads_per_node: 0}  # a leader answers for all\n"
-UNKNOWN_CLIENT = """\
+QUORUM_SAFE_KILL_YAML = (
+    "  - {fault: kill, targets: quorum-safe, interval: 4s}  # the others stay a majority"
+)
+PARTITION_YAML = "  - {fault: partition, targets: quorum-safe, interval: 4s}"
+LEADER_THRESHOLDS_YAML = "thresholds: {reads_per_node: 0}  # a leader answers for all\n"
+CLIENT_TEMPLATE = """\
 client:
   # None of the usual ways to write a key and read it again worked: say how it is done.
   http:
@@ -92,319 +104,393 @@ client:
   # command: [python3, client.py]  # a client in any language; with `operations: [read, write]`"""
 
 
-class Seen(Struct, frozen=True):
+class ProgramProfile(Struct, frozen=True):
     """What became of nodes that were started with these `options`: how they are asked; which do not
-    get what the first was told (`apart`); whether one of them answers for all (`led`); whether all
-    is gone after a kill (`forgets`); and what they say to whoever comes."""
+    get what the first was told (`unreplicated_nodes`); whether one of them answers for all (`leader_only`); whether all
+    is gone after a kill (`loses_data`); and what they say to whoever comes."""
 
     options: Mapping[str, Any]
-    found: protocol_detection.Found | None = None
-    apart: Sequence[NodeId] = ()
-    led: bool = False
-    forgets: bool = False
-    greeting: str = ""
+    protocol: protocol_detection.DetectedProtocol | None = None
+    unreplicated_nodes: Sequence[NodeId] = ()
+    leader_only: bool = False
+    loses_data: bool = False
+    banner: str = ""
 
 
-def new(command: Sequence[str], results: Path) -> int:
+def init_plan(command: Sequence[str], results_dir: Path) -> int:
     """Write the system's file and a plan, or take those that are there, and try them without
     faults; the exit code. Raises UserError and InfrastructureError."""
-    nodes = 3 if any(PEERS.search(word) for word in command) else 1
-    name = _checked(command, nodes).name
-    system, plan = Path(f"{name}.yaml"), Path("plans", f"{name}.yaml")
-    for path in (system, plan):
+    node_count = 3 if any(PEER_PLACEHOLDER.search(arg) for arg in command) else 1
+    name = _validate_command(command, node_count).name
+    system_path, plan_path = Path(f"{name}.yaml"), Path("plans", f"{name}.yaml")
+    for path in (system_path, plan_path):
         if path.is_symlink() and not path.exists():
             raise UserError(f"{path}: this is a broken symbolic link. Remove it and try again")
-    again = _typed([program(), "new", *command])
-    seen: Seen | None = None
-    if system.exists():
-        say(f"{system} is there, and stays as it is")
+    retry_command = _format_command([executable_name(), "new", *command])
+    profile: ProgramProfile | None = None
+    if system_path.exists():
+        echo(f"{system_path} is there, and stays as it is")
     else:
-        what = "a node" if nodes == 1 else f"{nodes} nodes"
-        say(f"starting {what} to see what {name} speaks ...")
-        seen = _look_around(command, nodes)
-        _write_system(system, name, seen)
-        if seen.found is None:
-            say(_how_to_ask(name, system, seen))
-            say(f"then try again: {again}")
+        node_text = "a node" if node_count == 1 else f"{node_count} nodes"
+        echo(f"starting {node_text} to see what {name} speaks ...")
+        profile = _detect_configuration(command, node_count)
+        _write_system_file(system_path, name, profile)
+        if profile.protocol is None:
+            echo(_format_client_hint(name, system_path, profile))
+            echo(f"then try again: {retry_command}")
             return EXIT_UNKNOWN
-    is_simulated = not plan.exists() and seems_python(command)
-    if not plan.exists():
-        _write_plan(plan, name, system, nodes, seen, SIMULATED if is_simulated else "live")
+    is_simulated = not plan_path.exists() and is_python_command(command)
+    if not plan_path.exists():
+        _write_plan_file(
+            plan_path,
+            name,
+            system_path,
+            node_count,
+            profile,
+            SIM_DRIVER_YAML if is_simulated else "live",
+        )
     if is_simulated:
-        say(f"{name} is in Python, so it runs simulated: a failure can be replayed and stopped")
-    flags = plan_loader.Flags(
-        results=results, sets=("nemesis=[]", "time_limit=3s", "recovery_time=0s")
+        echo(f"{name} is in Python, so it runs simulated: a failure can be replayed and stopped")
+    overrides = plan_loader.PlanOverrides(
+        results_dir=results_dir, set_options=("nemesis=[]", "time_limit=3s", "recovery_time=0s")
     )
-    say(f"trying {plan} for 3 s, without faults")
-    code = run.run([str(plan)], flags, json=False, report=None)
-    if code == EXIT_BROKEN and is_simulated:
-        plan.write_text(plan.read_text().replace(SIMULATED, "live"))
-        say(f"{name} cannot be simulated as it is. {plan} now says `driver: live`: trying again")
-        code = run.run([str(plan)], flags, json=False, report=None)
-    if code == EXIT_WRONG:
-        say(f"{name} is under test, and does not keep this promise even when nothing goes wrong.")
-        say(f"If it promises less, say so in {plan}: docs/reference/workloads.md has what there is")
-    elif code != EXIT_OK:
-        say(f"mend {system} (docs/reference/programs.md), and try again: {again}")
+    echo(f"trying {plan_path} for 3 s, without faults")
+    exit_code = run.run_plans([str(plan_path)], overrides, as_json=False, junit_path=None)
+    if exit_code == EXIT_ERROR and is_simulated:
+        plan_path.write_text(plan_path.read_text().replace(SIM_DRIVER_YAML, "live"))
+        echo(
+            f"{name} cannot be simulated as it is. {plan_path} now says `driver: live`: trying again"
+        )
+        exit_code = run.run_plans([str(plan_path)], overrides, as_json=False, junit_path=None)
+    if exit_code == EXIT_FAILED:
+        echo(f"{name} is under test, and does not keep this promise even when nothing goes wrong.")
+        echo(
+            f"If it promises less, say so in {plan_path}: docs/reference/workloads.md has what there is"
+        )
+    elif exit_code != EXIT_OK:
+        echo(f"mend {system_path} (docs/reference/programs.md), and try again: {retry_command}")
     else:
-        say(f"it works. Would the plan notice if {name} lied? One short run for each lie:")
-        mutate.briefly(str(plan), plan_loader.Flags(results=results))
-        say(f"(with more runs: {program()} doubt {plan})")
-        say(f"Now with faults: {program()} run {plan} --test-count 5")
-        say(f"(five times, since some mistakes need luck); by hand: {program()} shell {plan}")
-    return code
+        echo(f"it works. Would the plan notice if {name} lied? One short run for each lie:")
+        mutate.run_quick_mutation_test(
+            str(plan_path), plan_loader.PlanOverrides(results_dir=results_dir)
+        )
+        echo(f"(with more runs: {executable_name()} doubt {plan_path})")
+        echo(f"Now with faults: {executable_name()} run {plan_path} --test-count 5")
+        echo(
+            f"(five times, since some mistakes need luck); by hand: {executable_name()} shell {plan_path}"
+        )
+    return exit_code
 
 
-def _checked(command: Sequence[str], nodes: int) -> System:
+def _validate_command(command: Sequence[str], node_count: int) -> System:
     """The program as it was typed. Raises UserError: where it is not here, and where nothing tells
     a node its port, with what to type instead."""
-    first = command[0]
-    if shutil.which(first) is None and not Path(first).is_file():
-        cures = [need.cure for needs in PROGRAMS.values() for need in needs if need.name == first]
-        raise UserError(f"there is no program {first!r} here{f': {cures[0]}' if cures else ''}")
+    executable = command[0]
+    if shutil.which(executable) is None and not Path(executable).is_file():
+        hints = [
+            requirement.install_hint
+            for requirements in DATABASE_PROGRAMS.values()
+            for requirement in requirements
+            if requirement.name == executable
+        ]
+        raise UserError(
+            f"there is no program {executable!r} here{f': {hints[0]}' if hints else ''}"
+        )
     try:
-        return _system(_options(command), nodes)
+        return _build_probe_system(_options_from_command(command), node_count)
     except OptionErrors as error:
-        if all(one.code != OptionCode.MISSING_PORT_PLACEHOLDER for one in error.errors):
+        if all(
+            option_error.code != OptionCode.MISSING_PORT_PLACEHOLDER
+            for option_error in error.errors
+        ):
             raise
-        text = manual(command)
+        help_text = read_help_text(command)
         lines = [str(error)]
-        if option := takes_port(text):
+        if option := guess_port_option(help_text):
             lines += [
-                f"so, by its help: {_typed([program(), 'new', *command, *option.split(' ')])}"
+                f"so, by its help: {_format_command([executable_name(), 'new', *command, *option.split(' ')])}"
             ]
-        elif about := lines_about(text, "port", "listen", "addr", "bind"):
-            lines += ["its help says of it:", *about]
+        elif relevant := find_matching_lines(help_text, "port", "listen", "addr", "bind"):
+            lines += ["its help says of it:", *relevant]
         raise UserError("\n".join(lines)) from None
 
 
-def _options(command: Sequence[str]) -> dict[str, Any]:
+def _options_from_command(command: Sequence[str]) -> dict[str, Any]:
     """The command, and its ports: words in braces that mean nothing by themselves stand for more of
     them."""
-    words = re.findall(r"\{(?:public_)?(\w+)\}", " ".join(command))
-    more = [word for word in dict.fromkeys(words) if not KNOWN.fullmatch(word)]
-    return {"command": list(command), **({"ports": ["client", *more]} if more else {})}
+    placeholders = re.findall(r"\{(?:public_)?(\w+)\}", " ".join(command))
+    extra_ports = [
+        name for name in dict.fromkeys(placeholders) if not BUILTIN_PLACEHOLDER.fullmatch(name)
+    ]
+    return {
+        "command": list(command),
+        **({"ports": ["client", *extra_ports]} if extra_ports else {}),
+    }
 
 
-def _system(options: Mapping[str, Any], nodes: int) -> System:
+def _build_probe_system(options: Mapping[str, Any], node_count: int) -> System:
     """The program with a client that asks nothing."""
-    asks = {"http": {"read": {"get": "/"}}}
-    return components.build_system(SystemSpec("program", nodes, {**options, "client": asks}))
+    client = {"http": {"read": {"get": "/"}}}
+    return components.build_system(SystemSpec("program", node_count, {**options, "client": client}))
 
 
-def _look_around(command: Sequence[str], nodes: int) -> Seen:
+def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramProfile:
     """Start it, and find out what can be. Raises InfrastructureError, with what to do, where it
     does not start."""
-    best: Seen | None = None
-    why: InfrastructureError | None = None
-    end = time.monotonic() + PATIENCE
-    for number, options in enumerate(_ways_to_start(command, nodes)):
-        if number == 1:
-            say("that does not work: trying other ways to start them ...")
+    best: ProgramProfile | None = None
+    first_error: InfrastructureError | None = None
+    deadline = time.monotonic() + DETECTION_TIMEOUT_S
+    for attempt, options in enumerate(_candidate_options(command, node_count)):
+        if attempt == 1:
+            echo("that does not work: trying other ways to start them ...")
         try:
-            seen = _started(
-                {**options, "startup_timeout": WAIT} if "peer_format" in options else options, nodes
+            profile = _probe_with_non_root_fallback(
+                {**options, "startup_timeout": RETRY_STARTUP_TIMEOUT}
+                if "peer_format" in options
+                else options,
+                node_count,
             )
         except InfrastructureError as error:
-            why = why or error
+            first_error = first_error or error
         else:
-            if seen.found and not seen.apart:
+            if profile.protocol and not profile.unreplicated_nodes:
                 if "bootstrap_node" in options:
-                    say("it works if n1 starts first")
-                elif number:
-                    others = _others(options["command"])
-                    say(f"it works with {others}, each as {options['peer_format']}")
-                return seen
-            best = best if best and (best.found or not seen.found) else seen
-        if time.monotonic() > end:
+                    echo("it works if n1 starts first")
+                elif attempt:
+                    placeholders = _format_peer_placeholders(options["command"])
+                    echo(f"it works with {placeholders}, each as {options['peer_format']}")
+                return profile
+            best = best if best and (best.protocol or not profile.protocol) else profile
+        if time.monotonic() > deadline:
             break
     if best is None:
-        assert why is not None
-        raise why.with_context(
-            hint="\n".join(filter(None, [why.info.fields.get("hint"), *_advice(command, nodes)]))
+        assert first_error is not None
+        raise first_error.with_context(
+            hint="\n".join(
+                filter(
+                    None,
+                    [first_error.info.fields.get("hint"), *_startup_hints(command, node_count)],
+                )
+            )
         )
-    if best.found and best.apart:
-        text = f"{' and '.join(best.apart)} do not get what n1 was told: do they know one another?"
+    if best.protocol and best.unreplicated_nodes:
+        message = f"{' and '.join(best.unreplicated_nodes)} do not get what n1 was told: do they know one another?"
         raise InfrastructureError(
-            text, code=ErrorCode.NODES_NOT_REPLICATING, hint="\n".join(_advice(command, nodes))
+            message,
+            code=ErrorCode.NODES_NOT_REPLICATING,
+            hint="\n".join(_startup_hints(command, node_count)),
         )
     return best
 
 
-def _others(command: Sequence[str]) -> str:
+def _format_peer_placeholders(command: Sequence[str]) -> str:
     """The words that tell a node of the others."""
-    return " and ".join(dict.fromkeys(match[0] for match in PEERS.finditer(" ".join(command))))
+    return " and ".join(
+        dict.fromkeys(match[0] for match in PEER_PLACEHOLDER.finditer(" ".join(command)))
+    )
 
 
-def _ways_to_start(command: Sequence[str], nodes: int) -> Iterator[Mapping[str, Any]]:
+def _candidate_options(command: Sequence[str], node_count: int) -> Iterator[Mapping[str, Any]]:
     """As it was typed; then n1 first, if it is what others are told of; then with the other nodes
     written in other ways, as its help has them."""
-    options = _options(command)
+    options = _options_from_command(command)
     yield options
-    place = next((at for at, word in enumerate(command) if PEERS.search(word)), None)
-    if nodes == 1 or place is None:
+    peer_index = next((i for i, arg in enumerate(command) if PEER_PLACEHOLDER.search(arg)), None)
+    if node_count == 1 or peer_index is None:
         return
-    if any("{n1}" in word for word in command):
+    if any("{n1}" in arg for arg in command):
         yield {**options, "bootstrap_node": "n1"}
-    option = command[place].partition("=")[0]
-    option = option if option.startswith("-") else command[max(place - 1, 0)]
-    more = [port for port in options.get("ports", ()) if port != "client"]
-    all_of_them = [word.replace("{peers}", "{members}") for word in command]
-    for form in forms_of_peers(manual(command), option):
-        for port in more[:1] or ("peer", "client"):
-            for words in (all_of_them, command):
-                ports = dict.fromkeys(("client", *more, port))
-                member = form.replace("{port}", f"{{{port}}}")
-                yield {"command": list(words), "ports": list(ports), "peer_format": member}
+    option = command[peer_index].partition("=")[0]
+    option = option if option.startswith("-") else command[max(peer_index - 1, 0)]
+    extra_ports = [port for port in options.get("ports", ()) if port != "client"]
+    with_members = [arg.replace("{peers}", "{members}") for arg in command]
+    for template in candidate_peer_formats(read_help_text(command), option):
+        for port in extra_ports[:1] or ("peer", "client"):
+            for argv in (with_members, command):
+                ports = dict.fromkeys(("client", *extra_ports, port))
+                peer_format = template.replace("{port}", f"{{{port}}}")
+                yield {"command": list(argv), "ports": list(ports), "peer_format": peer_format}
 
 
-def _started(options: Mapping[str, Any], nodes: int) -> Seen:
+def _probe_with_non_root_fallback(options: Mapping[str, Any], node_count: int) -> ProgramProfile:
     """What nodes do that are started so; as `nobody`, if they refuse to run as root. Raises
     InfrastructureError."""
     try:
-        return _look(options, nodes)
+        return _probe_cluster(options, node_count)
     except InfrastructureError as error:
-        if os.geteuid() or not AS_ROOT.search(error.info.fields.get("log_tail", "")):
+        if os.geteuid() or not MENTIONS_ROOT.search(error.info.fields.get("log_tail", "")):
             raise
-    return _look({**options, "run_as_non_root": True}, nodes)
+    return _probe_cluster({**options, "run_as_non_root": True}, node_count)
 
 
-def _look(options: Mapping[str, Any], nodes: int) -> Seen:
-    system = _system(options, nodes)
-    setup = Setup(
-        spec=SystemSpec("program", nodes),
+def _probe_cluster(options: Mapping[str, Any], node_count: int) -> ProgramProfile:
+    system = _build_probe_system(options, node_count)
+    config = DriverConfig(
+        spec=SystemSpec("program", node_count),
         system=system,
-        nemesis=components.no_nemesis(),
+        nemesis=components.build_noop_nemesis(),
         seed=0,
-        concurrency=nodes,
-        pipeline=PIPELINE,
+        concurrency=node_count,
+        pipeline=THREADS_PER_CLIENT,
     )
-    troubles: list[ErrorInfo] = []
-    with Console(setup, lambda op: None, troubles.append) as console:
-        places = {node: console.place(node) for node in system.nodes}
-        for node, place in places.items():
-            found = console.call(protocol_detection.guess(place))
-            if found is None:
+    errors: list[ErrorInfo] = []
+    with BlockingCluster(config, lambda op: None, errors.append) as cluster:
+        addresses = {node: cluster.get_address(node) for node in system.nodes}
+        for node, address in addresses.items():
+            protocol = cluster.run_coroutine(protocol_detection.detect_protocol(address))
+            if protocol is None:
                 continue
-            others = {name: other for name, other in places.items() if name != node}
+            others = {name: other for name, other in addresses.items() if name != node}
             if others:
-                return Seen(
-                    options, *console.call(protocol_detection.elsewhere(found, place, others))
+                return ProgramProfile(
+                    options,
+                    *cluster.run_coroutine(
+                        protocol_detection.probe_replication(protocol, address, others)
+                    ),
                 )
-            return Seen(options, found, forgets=_forgets(console, found, node))
-        if troubles:
-            raise InfrastructureError.from_info(troubles[0])
-        return Seen(
-            options, greeting=console.call(protocol_detection.greeting(places[system.nodes[0]]))
+            return ProgramProfile(
+                options, protocol, loses_data=_loses_data_on_kill(cluster, protocol, node)
+            )
+        if errors:
+            raise InfrastructureError.from_info(errors[0])
+        return ProgramProfile(
+            options,
+            banner=cluster.run_coroutine(
+                protocol_detection.describe_response(addresses[system.nodes[0]])
+            ),
         )
 
 
-def _forgets(console: Console, found: protocol_detection.Found, node: NodeId) -> bool:
+def _loses_data_on_kill(
+    cluster: BlockingCluster, protocol: protocol_detection.DetectedProtocol, node: NodeId
+) -> bool:
     """Whether what a node had acknowledged is gone once it was killed."""
-    place = console.place(node)
-    if not console.call(protocol_detection.put(found, place)):
+    address = cluster.get_address(node)
+    if not cluster.run_coroutine(protocol_detection.try_write(protocol, address)):
         return False
-    console.act(Kill(node))
-    (back,) = console.act(Start(node))
-    return back.done and not console.call(protocol_detection.keeps(found, place))
+    cluster.apply_actions(KillNode(node))
+    (restart,) = cluster.apply_actions(StartNode(node))
+    return restart.applied and not cluster.run_coroutine(
+        protocol_detection.has_values_after_restart(protocol, address)
+    )
 
 
-def _advice(command: Sequence[str], nodes: int) -> Iterator[str]:
+def _startup_hints(command: Sequence[str], node_count: int) -> Iterator[str]:
     """What else to try for a program that does not start."""
-    yield from _known(Path(command[0]).name)
-    text = manual(command)
-    if re.search(r"daemon|background", " ".join([text, *command]), re.IGNORECASE):
+    yield from _adapter_hints(Path(command[0]).name)
+    help_text = read_help_text(command)
+    if re.search(r"daemon|background", " ".join([help_text, *command]), re.IGNORECASE):
         yield "it has to stay in the foreground: leave out what makes it a daemon"
-    if nodes > 1:
+    if node_count > 1:
         yield "if nodes are told of one primary, write {n1} instead of {peers}"
-    if nodes > 1 and (about := lines_about(text, "peers?", "cluster", "join", "members?")):
-        yield from ("its help says of other nodes:", *about)
-    yield f"does this work by hand, with the words in braces filled in? {_typed(command)}"
+    if node_count > 1 and (
+        relevant := find_matching_lines(help_text, "peers?", "cluster", "join", "members?")
+    ):
+        yield from ("its help says of other nodes:", *relevant)
+    yield f"does this work by hand, with the words in braces filled in? {_format_command(command)}"
 
 
-def _typed(words: Sequence[str]) -> str:
+def _format_command(argv: Sequence[str]) -> str:
     """A command as it is typed: shells leave words in braces alone."""
-    return " ".join(w if re.fullmatch(r"[\w{}@%+=:./-]+", w) else shlex.quote(w) for w in words)
+    return " ".join(
+        arg if re.fullmatch(r"[\w{}@%+=:./-]+", arg) else shlex.quote(arg) for arg in argv
+    )
 
 
-def _known(name: str) -> Iterator[str]:
+def _adapter_hints(executable: str) -> Iterator[str]:
     """That Weaklink has an adapter for this program."""
-    for system, needs in PROGRAMS.items():
-        if name in {need.name for need in needs} - {"java"}:
-            yield f"Weaklink has tests of its own for {name}: {program()} known {system}"
+    for system, requirements in DATABASE_PROGRAMS.items():
+        if executable in {requirement.name for requirement in requirements} - {"java"}:
+            yield f"Weaklink has tests of its own for {executable}: {executable_name()} known {system}"
             return
 
 
-def _how_to_ask(name: str, system: Path, seen: Seen) -> str:
+def _format_client_hint(name: str, system_path: Path, profile: ProgramProfile) -> str:
     """What to do where none of the usual ways worked."""
-    lines = [f"{name} starts, but none of the usual ways to write and read works.", seen.greeting]
-    lines += _known(name)
-    lines += [f"Say in {system} how a key is written and read (docs/reference/programs.md)"]
+    lines = [f"{name} starts, but none of the usual ways to write and read works.", profile.banner]
+    lines += _adapter_hints(name)
+    lines += [f"Say in {system_path} how a key is written and read (docs/reference/programs.md)"]
     return "\n".join(filter(None, lines))
 
 
-def _write_system(system: Path, name: str, seen: Seen) -> None:
-    options = {**seen.options, **(seen.found.options if seen.found else {})}
+def _write_system_file(system_path: Path, name: str, profile: ProgramProfile) -> None:
+    options = {**profile.options, **(profile.protocol.options if profile.protocol else {})}
     options.pop("startup_timeout", None)
     client = options.pop("client", None)
-    lines = [f"{key}: {_yaml(value)}" for key, value in options.items()]
-    if seen.found and client:
-        asks = [line for key, value in client.items() for line in _block(key, value)]
-        lines += ["client:", *asks]
-        say("\n".join([f"it speaks {seen.found.speaks}:", *asks]))
+    lines = [f"{key}: {_format_inline_yaml(value)}" for key, value in options.items()]
+    if profile.protocol and client:
+        client_lines = [
+            line for key, value in client.items() for line in _format_client_section(key, value)
+        ]
+        lines += ["client:", *client_lines]
+        echo("\n".join([f"it speaks {profile.protocol.description}:", *client_lines]))
     else:
-        lines.append(UNKNOWN_CLIENT)
-    system.write_text(SYSTEM.format(name=name, options="\n".join(lines)))
-    say(f"wrote {system}: how a node is started, and what clients ask it")
+        lines.append(CLIENT_TEMPLATE)
+    system_path.write_text(SYSTEM_TEMPLATE.format(name=name, options="\n".join(lines)))
+    echo(f"wrote {system_path}: how a node is started, and what clients ask it")
 
 
-def _block(key: str, value: Any) -> list[str]:
+def _format_client_section(key: str, value: Any) -> list[str]:
     """A part of the client, an operation a line."""
     if not isinstance(value, dict):
-        return [f"  {key}: {_yaml(value)}"]
-    return [f"  {key}:", *(f"    {name}: {_yaml(part)}" for name, part in value.items())]
+        return [f"  {key}: {_format_inline_yaml(value)}"]
+    return [
+        f"  {key}:",
+        *(f"    {name}: {_format_inline_yaml(operation)}" for name, operation in value.items()),
+    ]
 
 
-def _write_plan(
-    plan: Path, name: str, system: Path, nodes: int, seen: Seen | None, driver: str
+def _write_plan_file(
+    plan_path: Path,
+    name: str,
+    system_path: Path,
+    node_count: int,
+    profile: ProgramProfile | None,
+    driver: str,
 ) -> None:
-    workload = seen.found.workload if seen and seen.found else "register"
-    forgets = seen is not None and seen.forgets
-    faults = [KILL, PART] if nodes > 1 else [PAUSE if forgets else ALONE]
-    plan.parent.mkdir(exist_ok=True)
-    words = {
-        "run": f"{program()} run {plan}",
+    workload = profile.protocol.workload if profile and profile.protocol else "register"
+    loses_data = profile is not None and profile.loses_data
+    faults = (
+        [QUORUM_SAFE_KILL_YAML, PARTITION_YAML]
+        if node_count > 1
+        else [PAUSE_YAML if loses_data else SINGLE_NODE_KILL_YAML]
+    )
+    plan_path.parent.mkdir(exist_ok=True)
+    fields = {
+        "run": f"{executable_name()} run {plan_path}",
         "name": name,
-        "promise": PROMISES[workload],
-        "system": f"../{system}",
+        "promise": GUARANTEE_BY_WORKLOAD[workload],
+        "system": f"../{system_path}",
         "driver": driver,
         "workload": workload,
-        "nodes": nodes,
+        "nodes": node_count,
     }
-    text = PLAN.format(**words, nemesis="\n".join(faults))
-    plan.write_text(text + (LED if seen and seen.led else ""))
-    what = "killed and cut off" if nodes > 1 else "paused" if forgets else "killed"
-    say(f"wrote {plan}: {several(nodes, 'node')}, {what} again and again")
-    if forgets:
-        say(f"(only paused, since {name} forgets what it had acknowledged when it is killed.")
-        say("If it should remember, it lacks an option or has a bug: the plan has the line for it)")
+    text = PLAN_TEMPLATE.format(**fields, nemesis="\n".join(faults))
+    plan_path.write_text(text + (LEADER_THRESHOLDS_YAML if profile and profile.leader_only else ""))
+    fault_text = "killed and cut off" if node_count > 1 else "paused" if loses_data else "killed"
+    echo(f"wrote {plan_path}: {pluralize(node_count, 'node')}, {fault_text} again and again")
+    if loses_data:
+        echo(f"(only paused, since {name} forgets what it had acknowledged when it is killed.")
+        echo(
+            "If it should remember, it lacks an option or has a bug: the plan has the line for it)"
+        )
 
 
-def _yaml(value: Any) -> str:
+def _format_inline_yaml(value: Any) -> str:
     """On one line, as people write it."""
     text: str = yaml.dump(
-        value, Dumper=_Dumper, default_flow_style=True, sort_keys=False, width=1_000_000
+        value, Dumper=_InlineDumper, default_flow_style=True, sort_keys=False, width=1_000_000
     )
     return text.removesuffix("...\n").strip()
 
 
-class _Dumper(yaml.SafeDumper):
+class _InlineDumper(yaml.SafeDumper):
     """Keeps texts of several lines on one."""
 
 
-def _text(to: _Dumper, text: str) -> yaml.ScalarNode:
+def _represent_string(dumper: _InlineDumper, text: str) -> yaml.ScalarNode:
     style = '"' if "\n" in text else None
-    return to.represent_scalar("tag:yaml.org,2002:str", text, style=style)
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 
-_Dumper.add_representer(str, _text)
+_InlineDumper.add_representer(str, _represent_string)

@@ -7,79 +7,91 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.cli.commands.check import STALENESS, ZOOKEEPER, workloads as jepsen
-from weaklink.harness.cli.terminal import say
+from weaklink.harness.cli.commands.check import (
+    STALENESS_MODEL,
+    ZOOKEEPER_MODEL,
+    jepsen_workload_names as jepsen,
+)
+from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.contracts.system import is_own
-from weaklink.harness.history.formatting import clean
+from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 
-JUDGED = (ZOOKEEPER, STALENESS)  # what `check --model` knows beside the models
+SPECIAL_MODELS = (ZOOKEEPER_MODEL, STALENESS_MODEL)  # what `check --model` knows beside the models
 
 
-def list_all(folder: Path | None) -> None:
+def list_all(directory: Path | None) -> None:
     """Say which plans there are in a folder and below it, or wherever they are looked for by name,
     and all that a plan may name."""
-    for root in plan_loader.roots() if folder is None else [folder]:
-        places = [place for place in plan_loader.folders(root) if plan_loader.in_folder(place)]
-        for place in places or [root]:
-            _list_plans(place)
-    for what, names in _names():
-        say(f"{what}: {', '.join(names)}")
-    say("what each is and its options: docs/reference/")
+    for root in plan_loader.plan_search_roots() if directory is None else [directory]:
+        plan_dirs = [
+            plan_dir
+            for plan_dir in plan_loader.list_plan_directories(root)
+            if plan_loader.list_plans_in(plan_dir)
+        ]
+        for plan_dir in plan_dirs or [root]:
+            _list_plans(plan_dir)
+    for kind, names in _component_names():
+        echo(f"{kind}: {', '.join(names)}")
+    echo("what each is and its options: docs/reference/")
 
 
-def _list_plans(folder: Path) -> None:
-    say(f"plans in {folder}/:")
-    paths = plan_loader.in_folder(folder)
-    wide = max((len(path.stem) for path in paths), default=0)
+def _list_plans(directory: Path) -> None:
+    echo(f"plans in {directory}/:")
+    paths = plan_loader.list_plans_in(directory)
+    width = max((len(path.stem) for path in paths), default=0)
     for path in paths:
-        say(f"  {path.stem:<{wide}}  {_about(path)}")
+        echo(f"  {path.stem:<{width}}  {_describe_plan(path)}")
     if not paths:
-        say("  none")
+        echo("  none")
 
 
-def _about(path: Path) -> str:
+def _describe_plan(path: Path) -> str:
     try:
         plan = read_plan(path)
     except PlanError as error:
         return f"not right: {error.issues[0]}"
-    return f"{clean(plan.title) or plan.system.name}{_expectation(plan)}"
+    return f"{sanitize_line(plan.title) or plan.system.name}{_format_expectations(plan)}"
 
 
-def _expectation(plan: Plan) -> str:
+def _format_expectations(plan: Plan) -> str:
     """The verdicts that the plan expects other than valid."""
-    odd = [f"{name}: {word}" for name, word in plan.expect.items() if word != Verdict.VALID]
-    return f" (expects {', '.join(odd)})" if odd else ""
+    non_valid = [
+        f"{name}: {verdict}" for name, verdict in plan.expect.items() if verdict != Verdict.VALID
+    ]
+    return f" (expects {', '.join(non_valid)})" if non_valid else ""
 
 
-def _names() -> Iterable[tuple[str, list[str]]]:
+def _component_names() -> Iterable[tuple[str, list[str]]]:
     from weaklink import checker, nemesis, systems, workloads
     from weaklink.checker.models import MODELS
 
     yield "systems", list(systems.REGISTRY)
-    yield "databases (`weaklink doctor` says which are here)", list(systems.DATABASES)
+    yield "databases (`weaklink doctor` says which are here)", list(systems.EXTERNAL_SYSTEMS)
     yield "workloads", list(workloads.REGISTRY)
-    for system, own in workloads.OWN.items():
+    for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
         yield (
             f"workloads of {system}",
-            [name for name in own if own[name] is not workloads.REGISTRY.get(name)],
+            [name for name in factories if factories[name] is not workloads.REGISTRY.get(name)],
         )
     yield "faults", list(nemesis.REGISTRY)
     yield "checkers", ["linearizable", *checker.REGISTRY]
-    yield "models", [*MODELS, *JUDGED, *jepsen()]
+    yield "models", [*MODELS, *SPECIAL_MODELS, *jepsen()]
 
 
-def validate(names: Sequence[str], flags: plan_loader.Flags) -> None:
+def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -> None:
     """Print that the plans are right. Raises PlanError with all mistakes of all plans."""
-    for plan in plan_loader.load_all(names, flags):
-        expected = _expectation(plan) or " (expects every check valid)"
-        say(f"{plan.path}: right: {clean(plan.title) or plan.name}{expected}")
-        for word in plan.system.options.get("command", ())[:1]:
-            if shutil.which(str(word)) is None:
-                say(f"  note: a run needs the program {word}, which is not here")
-        parts = (plan.system, plan.workload, *plan.nemesis)
-        for name in filter(is_own, (*(part.name for part in parts), *plan.checkers)):
-            say(f"  note: {name} and its options are only looked at when it runs")
+    for plan in plan_loader.load_plans(names, overrides):
+        expected = _format_expectations(plan) or " (expects every check valid)"
+        echo(f"{plan.path}: right: {sanitize_line(plan.title) or plan.name}{expected}")
+        for executable in plan.system.options.get("command", ())[:1]:
+            if shutil.which(str(executable)) is None:
+                echo(f"  note: a run needs the program {executable}, which is not here")
+        components = (plan.system, plan.workload, *plan.nemesis)
+        for name in filter(
+            is_import_path, (*(component.name for component in components), *plan.checkers)
+        ):
+            echo(f"  note: {name} and its options are only looked at when it runs")

@@ -14,19 +14,24 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import fields, replace
 
-from weaklink.harness.base.durations import SECOND, typed
-from weaklink.harness.base.errors import PlanError, SourceLocation, ValidationIssue, nearest
-from weaklink.harness.base.exit_codes import worst_across
+from weaklink.harness.base.durations import SECOND, parse_duration_flag
+from weaklink.harness.base.errors import (
+    PlanError,
+    SourceLocation,
+    ValidationIssue,
+    suggest_spelling,
+)
+from weaklink.harness.base.exit_codes import combine_run_exit_codes
 from weaklink.harness.base.options import OptionCode, format_path, options_type
 from weaklink.harness.cli.commands import run
 from weaklink.harness.cli.legacy_results import convert_signatures, has_same_components
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.plan.schema import Named, Plan, Thresholds
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader
-from weaklink.harness.runner.repro_command import program
-from weaklink.workloads.maelstrom import MAELSTROM
+from weaklink.harness.runner.repro_command import executable_name
+from weaklink.workloads.maelstrom import MAELSTROM_WORKLOADS
 
-FAULTS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name, as plans have it
+FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name, as plans have it
     "partition": {"fault": "partition", "targets": ["one", "majority", "majorities-ring"]},
     "one-way": {"fault": "partition", "targets": "one-way"},
     "ring": {"fault": "partition", "targets": "majorities-ring"},
@@ -37,7 +42,7 @@ FAULTS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name, as plans
     "double": {"fault": "packet", "duplicate": 0.5, "clients": False},
 }
 # Flags by the field of the plan that they set, where it has another name.
-FIELDS = {
+FLAG_BY_PLAN_FIELD = {
     "workload.name": "workload",
     "workload.keys": "key-count",
     "workload.max_txn_length": "max-txn-length",
@@ -46,7 +51,7 @@ FIELDS = {
 }
 
 
-class Flags(Struct, frozen=True, kw_only=True):
+class MaelstromFlags(Struct, frozen=True, kw_only=True):
     """What was typed; None: not given. `args` go to the program."""
 
     workload: str = "lin-kv"
@@ -74,42 +79,50 @@ class Flags(Struct, frozen=True, kw_only=True):
     args: tuple[str, ...] = ()
 
 
-def carry_out(flags: Flags, *, json: bool) -> int:
+def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
     """Run the plan that the flags stand for; the exit code."""
-    plan = plan_of(flags)
+    plan = plan_from_flags(flags)
     # What draws takes long to import: meanwhile the nodes start.
     Thread(target=import_module, args=["matplotlib.figure"], daemon=True).start()
     convert_signatures(flags.results, partial(has_same_components, others=[plan]))
     outcomes = []
     try:
         for seed in range(flags.seed, flags.seed + flags.test_count):
-            again = command(replace(flags, seed=seed, test_count=1))
-            run_flags = plan_loader.Flags(results=flags.results)
-            outcomes.append(run.one(replace(plan, seed=seed), run_flags, json=json, command=again))
+            repro_command = format_maelstrom_command(replace(flags, seed=seed, test_count=1))
+            overrides = plan_loader.PlanOverrides(results_dir=flags.results)
+            outcomes.append(
+                run.run_and_print(
+                    replace(plan, seed=seed), overrides, as_json=as_json, command=repro_command
+                )
+            )
     finally:
-        run.finish(outcomes, flags.results, None)
-    return worst_across([outcome.exit for outcome in outcomes])
+        run.write_reports(outcomes, flags.results, None)
+    return combine_run_exit_codes([outcome.exit for outcome in outcomes])
 
 
-def plan_of(flags: Flags) -> Plan:
+def plan_from_flags(flags: MaelstromFlags) -> Plan:
     """The plan. Raises PlanError that names the flags that are wrong."""
-    mistakes: list[ValidationIssue] = []
+    issues: list[ValidationIssue] = []
 
-    def read(flag: str, make: Any, value: Any, default: Any) -> Any:
+    def parse_flag(flag: str, parse: Any, value: Any, default: Any) -> Any:
         try:
-            return make(value)
+            return parse(value)
         except (ValueError, KeyError) as error:
             location = SourceLocation(f"--{flag} {value}")
-            mistakes.append(ValidationIssue(location, "", error.args[0], OptionCode.INVALID_VALUE))
+            issues.append(ValidationIssue(location, "", error.args[0], OptionCode.INVALID_VALUE))
             return default
 
-    declared = options_type(MAELSTROM[flags.workload]) if flags.workload in MAELSTROM else None
-    known = declared.__struct_fields__ if declared else ()
+    options_class = (
+        options_type(MAELSTROM_WORKLOADS[flags.workload])
+        if flags.workload in MAELSTROM_WORKLOADS
+        else None
+    )
+    known_options = options_class.__struct_fields__ if options_class else ()
     faults = [name.strip() for name in flags.nemesis.split(",") if name.strip()]
     plan = Plan(
         name=f"maelstrom-{flags.workload}",
         title=f"{flags.workload}: {Path(flags.bin).name}",
-        system=Named(
+        system=ComponentSpec(
             "maelstrom",
             {
                 "bin": flags.bin,
@@ -118,7 +131,7 @@ def plan_of(flags: Flags) -> Plan:
                 "latency_dist": flags.latency_dist,
             },
         ),
-        workload=Named(
+        workload=ComponentSpec(
             flags.workload,
             {
                 option: value
@@ -128,70 +141,79 @@ def plan_of(flags: Flags) -> Plan:
                     ("max_writes_per_key", flags.max_writes_per_key),
                     ("level", flags.consistency_models),
                     ("topology", flags.topology),
-                    ("availability", _number_or_text(flags.availability)),
+                    ("availability", _parse_float_or_keep(flags.availability)),
                 )
-                if value is not None and option in known  # as there, others have no effect
+                if value is not None and option in known_options  # as there, others have no effect
             },
         ),
         driver=DriverMode.LIVE,
         nodes=flags.node_count,
-        concurrency=read("concurrency", lambda text: _clients(text, flags), flags.concurrency, 1),
+        concurrency=parse_flag(
+            "concurrency", lambda text: _parse_concurrency(text, flags), flags.concurrency, 1
+        ),
         rate=flags.rate,
-        time_limit=read("time-limit", typed, flags.time_limit, SECOND),
+        time_limit=parse_flag("time-limit", parse_duration_flag, flags.time_limit, SECOND),
         recovery_time=0,  # the workloads see to it
         nemesis=tuple(
-            read("nemesis", lambda name: _fault(name, flags.node_count), fault, None)
+            parse_flag("nemesis", lambda name: _parse_nemesis(name, flags.node_count), fault, None)
             for fault in faults
         ),
-        nemesis_interval=read("nemesis-interval", typed, flags.nemesis_interval, SECOND),
+        nemesis_interval=parse_flag(
+            "nemesis-interval", parse_duration_flag, flags.nemesis_interval, SECOND
+        ),
         thresholds=Thresholds(min_ok_ops=1, reads_per_node=0, min_ok_ops_during_faults=0),
     )
-    if not mistakes:
-        mistakes = [
-            ValidationIssue(SourceLocation(_flag(format_path(it.path))), "", it.message, it.code)
-            for it in build.validate(plan)
+    if not issues:
+        issues = [
+            ValidationIssue(
+                SourceLocation(_flag_for_field(format_path(option_error.path))),
+                "",
+                option_error.message,
+                option_error.code,
+            )
+            for option_error in build.find_plan_errors(plan)
         ]
-    if mistakes:
-        raise PlanError(mistakes)
+    if issues:
+        raise PlanError(issues)
     return plan
 
 
-def _number_or_text(text: str | None) -> float | str | None:
+def _parse_float_or_keep(text: str | None) -> float | str | None:
     try:
         return None if text is None else float(text)
     except ValueError:
         return text
 
 
-def _clients(text: str, flags: Flags) -> int:
+def _parse_concurrency(text: str, flags: MaelstromFlags) -> int:
     """As Jepsen has it: a number, or "4n", so many for each node."""
     if not (match := re.fullmatch(r"([1-9]\d{0,3})(n?)", text)):
         raise ValueError('expected a number, or one for each node, such as "2n"')
     return int(match[1]) * (flags.node_count if match[2] else 1)
 
 
-def _fault(name: str, nodes: int) -> Named:
-    if name not in FAULTS:
-        raise ValueError(f"unknown fault: {nearest(name, set(FAULTS))}")
-    options = dict(FAULTS[name])
-    if name == "partition" and nodes == 2:
+def _parse_nemesis(name: str, node_count: int) -> ComponentSpec:
+    if name not in FAULT_BY_NEMESIS:
+        raise ValueError(f"unknown fault: {suggest_spelling(name, set(FAULT_BY_NEMESIS))}")
+    options = dict(FAULT_BY_NEMESIS[name])
+    if name == "partition" and node_count == 2:
         options["targets"] = "one"  # two can be parted in this way alone
-    return Named(options.pop("fault"), options)
+    return ComponentSpec(options.pop("fault"), options)
 
 
-def _flag(field: str) -> str:
-    name = FIELDS.get(field, field.rpartition(".")[2].replace("_", "-"))
-    known = {field.name.replace("_", "-") for field in fields(Flags)}
-    return f"--{name}" if name in known else field
+def _flag_for_field(field: str) -> str:
+    name = FLAG_BY_PLAN_FIELD.get(field, field.rpartition(".")[2].replace("_", "-"))
+    known_flags = {field.name.replace("_", "-") for field in fields(MaelstromFlags)}
+    return f"--{name}" if name in known_flags else field
 
 
-def command(flags: Flags) -> str:
+def format_maelstrom_command(flags: MaelstromFlags) -> str:
     """What to type for these flags."""
-    words = [program(), "maelstrom", "test"]
-    for field in fields(Flags):
+    argv = [executable_name(), "maelstrom", "test"]
+    for field in fields(MaelstromFlags):
         value = getattr(flags, field.name)
         if field.name == "args" or (value == field.default and field.name != "seed"):
             continue
-        words.append(f"--{field.name.replace('_', '-')}")
-        words += [] if value is True else [str(value)]
-    return shlex.join([*words, *(["--", *flags.args] if flags.args else [])])
+        argv.append(f"--{field.name.replace('_', '-')}")
+        argv += [] if value is True else [str(value)]
+    return shlex.join([*argv, *(["--", *flags.args] if flags.args else [])])

@@ -13,38 +13,48 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN, EXIT_WRONG, worst_across
-from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
-from weaklink.harness.cli.progress import counted
-from weaklink.harness.cli.terminal import say, say_progress
+from weaklink.harness.base.exit_codes import (
+    EXIT_FAILED,
+    EXIT_OK,
+    EXIT_UNKNOWN,
+    combine_run_exit_codes,
+)
+from weaklink.harness.cli.execution import (
+    LOCAL_EXECUTOR,
+    ExecutorConfig,
+    as_run_result,
+    run_catching_errors,
+)
+from weaklink.harness.cli.progress import show_count_progress
+from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.history.formatting import several
-from weaklink.harness.mutation import LIES
-from weaklink.harness.mutation.allowed import why_legal
-from weaklink.harness.mutation.op_semantics import asking
-from weaklink.harness.plan.schema import Named, Plan
+from weaklink.harness.history.formatting import pluralize
+from weaklink.harness.mutation import MUTATIONS
+from weaklink.harness.mutation.op_semantics import find_custom_read_ops
+from weaklink.harness.mutation.permitted_anomalies import explain_why_permitted
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import build, components, plan_info, plan_loader as load
-from weaklink.harness.runner.isolation import patience
-from weaklink.harness.runner.plan_loader import Flags
-from weaklink.harness.runner.repro_command import run_command
+from weaklink.harness.runner.isolation import run_timeout
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
-TRIES = 3  # runs that show whether a change of the plan helps
-LONG = 120.0  # seconds that are worth a warning
-ENOUGH = 45.0  # seconds after which `briefly` begins no further run
-OFTEN = "1s"  # between its faults
+TRIAL_RUNS = 3  # runs that show whether a change of the plan helps
+SLOW_WARNING_S = 120.0  # seconds that are worth a warning
+QUICK_TEST_TIMEOUT_S = 45.0  # seconds after which `briefly` begins no further run
+QUICK_FAULT_INTERVAL = "1s"  # between its faults
 
 
-class Piece(Struct, frozen=True):
+class MutationTask(Struct, frozen=True):
     """A run of a plan in which this lie is told; none, where it has no name."""
 
     plan: Plan
-    lie: str = ""
+    mutation: str = ""
 
 
-class _Summary(NamedTuple):
+class _MutationSummary(NamedTuple):
     """How a plan responded to a mutation. `may_be_correct`: the plan need not detect it."""
 
     exit_code: int
@@ -52,234 +62,293 @@ class _Summary(NamedTuple):
     may_be_correct: bool = False
 
 
-class Heard(Struct, frozen=True):
+class MutationOutcome(Struct, frozen=True):
     """What became of a piece: the lie in words, empty where there was no occasion for it; and the
     run's outcome."""
 
-    told: str
+    effect: str
     run: RunResult
 
 
-class Change(Struct, frozen=True):
+class PlanSuggestion(Struct, frozen=True):
     """What may help a plan to notice: what to do, in words; the plan with it; and lines of YAML."""
 
-    text: str
-    make: Callable[[Plan], Plan]
-    lines: tuple[str, ...] = ()
+    description: str
+    apply: Callable[[Plan], Plan]
+    yaml_lines: tuple[str, ...] = ()
 
 
-def _workload(**options: Any) -> Change:
-    def make(plan: Plan) -> Plan:
-        load = plan.workload
-        return replace(plan, workload=Named(load.name, {**load.options, **options}))
+def _suggest_workload_options(**options: Any) -> PlanSuggestion:
+    def apply(plan: Plan) -> Plan:
+        workload = plan.workload
+        return replace(plan, workload=ComponentSpec(workload.name, {**workload.options, **options}))
 
-    text = ", ".join(f"{name}: {value}" for name, value in options.items())
-    return Change(f"write `{text}` under `workload`", make)
+    options_text = ", ".join(f"{name}: {value}" for name, value in options.items())
+    return PlanSuggestion(f"write `{options_text}` under `workload`", apply)
 
 
-def _killing(plan: Plan) -> Plan:
-    fault = Named("kill", {"targets": "all", "interval": "4s"})
+def _with_kill_all(plan: Plan) -> Plan:
+    fault = ComponentSpec("kill", {"targets": "all", "interval": "4s"})
     return replace(
         plan, nemesis=(fault,), thresholds=replace(plan.thresholds, min_ok_ops_during_faults=0)
     )
 
 
-READ_MORE = (_workload(read_ratio=0.5), _workload(read_ratio=0.8, keys=2))
-KILL = Change(
+MORE_READS = (
+    _suggest_workload_options(read_ratio=0.5),
+    _suggest_workload_options(read_ratio=0.8, keys=2),
+)
+KILL_ALL = PlanSuggestion(
     "add a plan in which all nodes go down at once",
-    _killing,
+    _with_kill_all,
     (
         "nemesis: [{fault: kill, targets: all, interval: 4s}]",
         "thresholds: {min_ok_ops_during_faults: 0}",
     ),
 )
-CHANGES: Mapping[str, Sequence[Change]] = {
-    "dropped": READ_MORE,
-    "old": READ_MORE,
-    "twice": READ_MORE,
-    "half": (_workload(max_txn_length=4),),
-    "forgotten": (KILL,),
+SUGGESTIONS_BY_MUTATION: Mapping[str, Sequence[PlanSuggestion]] = {
+    "dropped": MORE_READS,
+    "old": MORE_READS,
+    "twice": MORE_READS,
+    "half": (_suggest_workload_options(max_txn_length=4),),
+    "forgotten": (KILL_ALL,),
 }
 
 
-def doubt(names: Sequence[str], flags: Flags, *, seeds: int, hands: Hands) -> int:
-    """Tell each lie in `seeds` runs of each plan, and say which were noticed. The exit code is 1 if
+def run_mutation_tests(
+    names: Sequence[str],
+    overrides: PlanOverrides,
+    *,
+    runs_per_mutation: int,
+    executor: ExecutorConfig,
+) -> int:
+    """Tell each lie in `runs_per_mutation` runs of each plan, and say which were noticed. The exit code is 1 if
     one was missed that breaks a promise. Raises UserError."""
-    plans = load.load_runnable(names, flags)
-    return worst_across([_Doubt(plan, flags, hands).all(seeds) for plan in plans])
+    plans = load.load_runnable_plans(names, overrides)
+    return combine_run_exit_codes(
+        [_MutationTester(plan, overrides, executor).run_full(runs_per_mutation) for plan in plans]
+    )
 
 
-def briefly(name: str, flags: Flags) -> None:
+def run_quick_mutation_test(name: str, overrides: PlanOverrides) -> None:
     """Tell each lie in one short run, all in a minute, and say which were noticed."""
-    (plan,) = load.load_runnable([name], flags)
+    (plan,) = load.load_runnable_plans([name], overrides)
     faults = [
         fault
         if fault.options.keys() & {"at", "trigger"}
-        else Named(fault.name, {**fault.options, "interval": OFTEN})
+        else ComponentSpec(fault.name, {**fault.options, "interval": QUICK_FAULT_INTERVAL})
         for fault in plan.nemesis
     ]
     plan = replace(plan, nemesis=tuple(faults), time_limit=4 * SECOND, recovery_time=0)
-    _Doubt(plan, flags, HERE).once()
+    _MutationTester(plan, overrides, LOCAL_EXECUTOR).run_quick()
 
 
-class _Doubt:
+class _MutationTester:
     """What one plan notices."""
 
-    def __init__(self, plan: Plan, flags: Flags, hands: Hands) -> None:
-        if wrong := [name for name, verdict in plan.expect.items() if verdict != Verdict.VALID]:
-            what = f"it expects {wrong[0]} to be {plan.expect[wrong[0]]}, lies or not"
-            raise UserError(f"{plan.path or plan.name}: {what}")
-        self._plan, self._flags, self._hands = plan, flags, hands
-        load = components.build_workload(plan)
-        self._checks, self._does = load.checkers, load.asks or load.needs
-        self._acts = build.test(plan).setup.nemesis.needs
-        self._trouble = ""  # what went wrong where nobody lied
+    def __init__(self, plan: Plan, overrides: PlanOverrides, executor: ExecutorConfig) -> None:
+        if non_valid := [name for name, verdict in plan.expect.items() if verdict != Verdict.VALID]:
+            message = f"it expects {non_valid[0]} to be {plan.expect[non_valid[0]]}, lies or not"
+            raise UserError(f"{plan.path or plan.name}: {message}")
+        self._plan, self._overrides, self._executor = plan, overrides, executor
+        workload = components.build_workload(plan)
+        self._checkers, self._operations = (
+            workload.checkers,
+            workload.workload_operations or workload.required_operations,
+        )
+        self._actions = build.assemble_test(plan).driver_config.nemesis.required_actions
+        self._baseline_failure = ""  # what went wrong where nobody lied
 
-    def all(self, seeds: int) -> int:
+    def run_full(self, runs_per_mutation: int) -> int:
         """Every lie with so many seeds; the exit code."""
-        begun = time.monotonic()
-        say(f"{self._plan.name}: would it notice if the system lied, once in a run?")
-        plans = [replace(self._plan, seed=self._plan.seed + i) for i in range(seeds)]
-        sound = self._sound(plans)
-        if not sound:
-            what = f"it does not come out as expected even where nobody lies: {self._trouble}"
-            raise UserError(f"{what}\n{run_command(self._plan, self._flags)}")
-        if len(sound) < seeds:
-            left = several(seeds - len(sound), "seed")
-            say(f"  ({left} left out, which failed without a lie: {self._trouble})")
-        if (takes := (time.monotonic() - begun) * len(LIES)) > LONG:
-            shorter = f"; --seeds {TRIES} is quicker" if seeds > TRIES else ""
-            say_progress(f"this takes some {takes / 60:.0f} minutes{shorter}", err=True)
-        return worst_across([self._ask(lie, sound) for lie in LIES])
+        start = time.monotonic()
+        echo(f"{self._plan.name}: would it notice if the system lied, once in a run?")
+        plans = [replace(self._plan, seed=self._plan.seed + i) for i in range(runs_per_mutation)]
+        passing = self._passing_baselines(plans)
+        if not passing:
+            message = (
+                f"it does not come out as expected even where nobody lies: {self._baseline_failure}"
+            )
+            raise UserError(f"{message}\n{format_repro_command(self._plan, self._overrides)}")
+        if len(passing) < runs_per_mutation:
+            skipped = pluralize(runs_per_mutation - len(passing), "seed")
+            echo(f"  ({skipped} left out, which failed without a lie: {self._baseline_failure})")
+        if (estimate_s := (time.monotonic() - start) * len(MUTATIONS)) > SLOW_WARNING_S:
+            hint = f"; --seeds {TRIAL_RUNS} is quicker" if runs_per_mutation > TRIAL_RUNS else ""
+            echo_progress(f"this takes some {estimate_s / 60:.0f} minutes{hint}", err=True)
+        return combine_run_exit_codes(
+            [self._test_mutation(mutation, passing) for mutation in MUTATIONS]
+        )
 
-    def once(self) -> None:
+    def run_quick(self) -> None:
         """Every lie once, as long as there is time, and without faults where it takes none."""
-        begun = time.monotonic()
-        for lie, kind in LIES.items():
-            if time.monotonic() - begun > ENOUGH:
+        start = time.monotonic()
+        for mutation, mutation_type in MUTATIONS.items():
+            if time.monotonic() - start > QUICK_TEST_TIMEOUT_S:
                 return
-            takes_faults = not kind.fits(self._does, ()) and kind.fits(self._does, self._acts)
-            plan = self._plan if takes_faults else replace(self._plan, nemesis=())
-            if takes_faults and not self._sound([plan]):
-                _say(lie, f"not known: faults alone are too much for it: {self._trouble}")
+            needs_faults = not mutation_type.is_applicable(
+                self._operations, ()
+            ) and mutation_type.is_applicable(self._operations, self._actions)
+            plan = self._plan if needs_faults else replace(self._plan, nemesis=())
+            if needs_faults and not self._passing_baselines([plan]):
+                _print_mutation_line(
+                    mutation,
+                    f"not known: faults alone are too much for it: {self._baseline_failure}",
+                )
             else:
-                _say(lie, self._summary(lie, self._tell(lie, [plan])).text)
+                _print_mutation_line(
+                    mutation, self._summarize(mutation, self._run_mutation(mutation, [plan])).text
+                )
 
-    def _tell(self, lie: str, plans: Sequence[Plan]) -> list[Heard]:
+    def _run_mutation(self, mutation: str, plans: Sequence[Plan]) -> list[MutationOutcome]:
         """What became of a lie in runs of the plan; no run, where there can be no occasion."""
-        if not LIES[lie].fits(self._does, self._acts):
+        if not MUTATIONS[mutation].is_applicable(self._operations, self._actions):
             return []
-        return self._runs([Piece(plan, lie) for plan in plans])
+        return self._run_tasks([MutationTask(plan, mutation) for plan in plans])
 
-    def _ask(self, lie: str, plans: Sequence[Plan]) -> int:
+    def _test_mutation(self, mutation: str, plans: Sequence[Plan]) -> int:
         """Tell a lie in these runs, say what came of it, and what would help; the exit code."""
-        heard = self._tell(lie, plans[:TRIES])
-        if any(one.told for one in heard):
-            heard += self._tell(lie, plans[TRIES:])
-        code, text, may_be_correct = self._summary(lie, heard)
-        noticed = sum(one.run.exit == EXIT_WRONG for one in heard if one.told)
-        is_weak = 2 * noticed <= len(heard) and not may_be_correct
-        helps = self._what_helps(lie, plans[:TRIES]) if is_weak else ()
-        if helps and not any(one.told for one in heard):
-            text = f"MISSED: {LIES[lie].lacks}"
-        _say(lie, text)
-        for line in helps:
-            say(f"    {line}")
-        if not helps and code == EXIT_WRONG:
-            example = next(one.told for one in heard if one.told)
-            say(f"    such as: {example}")
-        return EXIT_WRONG if helps and not noticed else code
+        outcomes = self._run_mutation(mutation, plans[:TRIAL_RUNS])
+        if any(outcome.effect for outcome in outcomes):
+            outcomes += self._run_mutation(mutation, plans[TRIAL_RUNS:])
+        exit_code, text, may_be_correct = self._summarize(mutation, outcomes)
+        detected = sum(outcome.run.exit == EXIT_FAILED for outcome in outcomes if outcome.effect)
+        is_weak = 2 * detected <= len(outcomes) and not may_be_correct
+        suggestion = self._find_suggestion(mutation, plans[:TRIAL_RUNS]) if is_weak else ()
+        if suggestion and not any(outcome.effect for outcome in outcomes):
+            text = f"MISSED: {MUTATIONS[mutation].inapplicable_reason}"
+        _print_mutation_line(mutation, text)
+        for line in suggestion:
+            echo(f"    {line}")
+        if not suggestion and exit_code == EXIT_FAILED:
+            example = next(outcome.effect for outcome in outcomes if outcome.effect)
+            echo(f"    such as: {example}")
+        return EXIT_FAILED if suggestion and not detected else exit_code
 
-    def _summary(self, lie: str, heard: Sequence[Heard]) -> _Summary:
+    def _summarize(self, mutation: str, outcomes: Sequence[MutationOutcome]) -> _MutationSummary:
         """Summarize whether the plan detected a mutation."""
-        told = [one.run for one in heard if one.told]
-        exits = Counter(run.exit for run in told)
-        if not told:
-            return _Summary(EXIT_OK, f"{'no occasion' if heard else 'not here'}: {LIES[lie].lacks}")
-        if noticed := exits[EXIT_WRONG]:
-            by = Counter(name for run in told for name, it in run.results.items() if it.exit == 1)
-            rest = len(heard) - len(told)
-            rarely = f" (no occasion in {several(rest, 'run')})" if rest else ""
-            check = by.most_common(1)[0][0]
-            return _Summary(EXIT_OK, f"noticed{_share(noticed, told)}, by `{check}`{rarely}")
-        if why := why_legal(self._checks, self._plan.workload.options, lie):
-            return _Summary(EXIT_OK, f"allowed: {why}", may_be_correct=True)
-        if exits[EXIT_OK] and lie == "twice" and not self._checks:  # but promises of one's own
-            return _Summary(
+        mutated = [outcome.run for outcome in outcomes if outcome.effect]
+        exit_codes = Counter(run.exit for run in mutated)
+        if not mutated:
+            return _MutationSummary(
+                EXIT_OK,
+                f"{'no occasion' if outcomes else 'not here'}: {MUTATIONS[mutation].inapplicable_reason}",
+            )
+        if detected := exit_codes[EXIT_FAILED]:
+            detectors = Counter(
+                name
+                for run in mutated
+                for name, result in run.results.items()
+                if result.exit_code == 1
+            )
+            unmutated = len(outcomes) - len(mutated)
+            suffix = f" (no occasion in {pluralize(unmutated, 'run')})" if unmutated else ""
+            check = detectors.most_common(1)[0][0]
+            return _MutationSummary(
+                EXIT_OK, f"noticed{_format_fraction(detected, mutated)}, by `{check}`{suffix}"
+            )
+        if reason := explain_why_permitted(self._checkers, self._plan.workload.options, mutation):
+            return _MutationSummary(EXIT_OK, f"allowed: {reason}", may_be_correct=True)
+        # but promises of one's own
+        if exit_codes[EXIT_OK] and mutation == "twice" and not self._checkers:
+            return _MutationSummary(
                 EXIT_OK,
                 "not noticed, which is right if the system knows a request again",
                 may_be_correct=True,
             )
-        if exits[EXIT_OK]:
-            return _Summary(EXIT_WRONG, f"MISSED{_share(exits[EXIT_OK], told)}")
-        return _Summary(EXIT_UNKNOWN, f"not known: {_why(told[0])}")
+        if exit_codes[EXIT_OK]:
+            return _MutationSummary(
+                EXIT_FAILED, f"MISSED{_format_fraction(exit_codes[EXIT_OK], mutated)}"
+            )
+        return _MutationSummary(EXIT_UNKNOWN, f"not known: {_unknown_reason(mutated[0])}")
 
-    def _what_helps(self, lie: str, plans: Sequence[Plan]) -> Sequence[str]:
+    def _find_suggestion(self, mutation: str, plans: Sequence[Plan]) -> Sequence[str]:
         """What to change so that most of these runs notice, line by line; none where nothing that
         is tried helps."""
-        for change in CHANGES[lie]:
-            better = [change.make(plan) for plan in plans]
-            if not build.is_runnable(better[0]) or not (sound := self._sound(better)):
+        for suggestion in SUGGESTIONS_BY_MUTATION[mutation]:
+            changed_plans = [suggestion.apply(plan) for plan in plans]
+            if not build.is_runnable(changed_plans[0]) or not (
+                passing := self._passing_baselines(changed_plans)
+            ):
                 continue
-            heard = self._runs([Piece(plan, lie) for plan in sound])
-            noticed = sum(one.run.exit == EXIT_WRONG for one in heard if one.told)
-            if 2 * noticed > len(plans):
-                text = f"{change.text}: then {noticed} of {len(heard)} are noticed"
-                return text, *(f"  {line}" for line in change.lines)
+            outcomes = self._run_tasks([MutationTask(plan, mutation) for plan in passing])
+            detected = sum(
+                outcome.run.exit == EXIT_FAILED for outcome in outcomes if outcome.effect
+            )
+            if 2 * detected > len(plans):
+                text = f"{suggestion.description}: then {detected} of {len(outcomes)} are noticed"
+                return text, *(f"  {line}" for line in suggestion.yaml_lines)
         return ()
 
-    def _sound(self, plans: Sequence[Plan]) -> list[Plan]:
+    def _passing_baselines(self, plans: Sequence[Plan]) -> list[Plan]:
         """The plans that come out as they expect where nobody lies."""
-        heard = self._runs([Piece(plan) for plan in plans])
-        self._trouble = next((one.run.headline for one in heard if one.run.failure), "")
-        return [plan for plan, one in zip(plans, heard, strict=True) if one.run.exit == EXIT_OK]
+        outcomes = self._run_tasks([MutationTask(plan) for plan in plans])
+        self._baseline_failure = next(
+            (outcome.run.headline for outcome in outcomes if outcome.run.failure), ""
+        )
+        return [
+            plan
+            for plan, outcome in zip(plans, outcomes, strict=True)
+            if outcome.run.exit == EXIT_OK
+        ]
 
-    def _runs(self, work: Sequence[Piece]) -> list[Heard]:
+    def _run_tasks(self, tasks: Sequence[MutationTask]) -> list[MutationOutcome]:
         """What became of each piece."""
-        if not work:
+        if not tasks:
             return []
-        done: dict[int, Heard] = {}
-        jobs = min(len(work), self._hands.at_a_time([self._plan]))
-        carried_out = self._hands.carry_out(partial(_do, self._flags), work, jobs, _patience)
-        with counted(work[0].lie or "no lie", "runs done") as shown:
-            for place, piece, came in carried_out:
-                if isinstance(came, InfrastructureError):
-                    came = Heard("", outcome_of(came, piece.plan, ""))
-                done[place] = came
-                shown.update(len(done), len(work))
-        return [done[place] for place in range(len(work))]
+        outcomes: dict[int, MutationOutcome] = {}
+        jobs = min(len(tasks), self._executor.parallelism([self._plan]))
+        completed = self._executor.imap_unordered(
+            partial(_execute_task, self._overrides), tasks, jobs, _task_timeout
+        )
+        with show_count_progress(tasks[0].mutation or "no lie", "runs done") as progress:
+            for index, task, result in completed:
+                if isinstance(result, InfrastructureError):
+                    result = MutationOutcome("", as_run_result(result, task.plan, ""))
+                outcomes[index] = result
+                progress.update(len(outcomes), len(tasks))
+        return [outcomes[index] for index in range(len(tasks))]
 
 
-def _do(flags: Flags, piece: Piece) -> Heard:
+def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutcome:
     """Run a piece, and keep nothing of it."""
-    plan, lie = piece.plan, None
-    if piece.lie:
-        system = plan_info.system_of(plan)
-        known = system.client_settings.read_operations if isinstance(system, ExternalSystem) else ()
-        own = asking(plan.workload.options.get("operations", {}))
-        lie = LIES[piece.lie](plan, own.union(known))
-    command = run_command(plan, flags)
-    run = attempt(
-        plan, RunOptions(results=flags.results, command=command, retention=Retention.NONE, hook=lie)
+    plan, hook = task.plan, None
+    if task.mutation:
+        system = plan_info.build_plan_system(plan)
+        builtin_reads = (
+            system.client_settings.read_operations if isinstance(system, ExternalSystem) else ()
+        )
+        custom_reads = find_custom_read_ops(plan.workload.options.get("operations", {}))
+        hook = MUTATIONS[task.mutation](plan, custom_reads.union(builtin_reads))
+    command = format_repro_command(plan, overrides)
+    run = run_catching_errors(
+        plan,
+        RunOptions(
+            results_dir=overrides.results_dir, command=command, retention=Retention.NONE, hook=hook
+        ),
     )
-    return Heard(lie.effect if lie else "", replace(run, situations=frozenset()))
+    return MutationOutcome(hook.effect if hook else "", replace(run, situations=frozenset()))
 
 
-def _patience(piece: Piece) -> float:
-    return patience(piece.plan)
+def _task_timeout(task: MutationTask) -> float:
+    return run_timeout(task.plan)
 
 
-def _share(some: int, told: Sequence[RunResult]) -> str:
+def _format_fraction(count: int, mutated_runs: Sequence[RunResult]) -> str:
     """How many of the runs in which a lie was told; nothing of a single one."""
-    return f" {some} of {len(told)}" if len(told) > 1 else ""
+    return f" {count} of {len(mutated_runs)}" if len(mutated_runs) > 1 else ""
 
 
-def _why(run: RunResult) -> str:
+def _unknown_reason(run: RunResult) -> str:
     """Why nobody knows what came of a run."""
-    causes = [it.cause for it in run.results.values() if it.exit == EXIT_UNKNOWN and it.cause]
-    return str(next(filter(None, (*causes, run.error, *run.notes)), "nobody knows why"))
+    messages = [
+        result.cause
+        for result in run.results.values()
+        if result.exit_code == EXIT_UNKNOWN and result.cause
+    ]
+    return str(next(filter(None, (*messages, run.error, *run.notes)), "nobody knows why"))
 
 
-def _say(lie: str, text: str) -> None:
-    width = max(len(it.words) for it in LIES.values())
-    say(f"  {LIES[lie].words:<{width}}  {text}")
+def _print_mutation_line(mutation: str, text: str) -> None:
+    width = max(len(kind.description) for kind in MUTATIONS.values())
+    echo(f"  {MUTATIONS[mutation].description:<{width}}  {text}")

@@ -6,95 +6,112 @@ from pathlib import Path
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_OK, worst_within
+from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli import summary as paragraph
-from weaklink.harness.cli.commands.run import plain, write_index
-from weaklink.harness.cli.terminal import say, say_json
+from weaklink.harness.cli.commands.run import serialize_run, write_index
+from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.history.formatting import clean
-from weaklink.harness.report.html.anomaly_index import ANOMALIES, DRAWN
+from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
-from weaklink.harness.runner.repro_command import replay_command
+from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.store.ownership import check_report_files
-from weaklink.harness.store.run_directory import StoredRun, ask_inside
-from weaklink.harness.store.run_result import headline
+from weaklink.harness.store.run_directory import StoredRun, ensure_inside
+from weaklink.harness.store.run_result import format_headline
 
 
-def redraw(name: str) -> int:
+def regenerate_report(name: str) -> int:
     """Draw a run's report and pictures again, also one that was cut short; its exit code is 0 once
     it is drawn, whatever the verdicts are."""
     from weaklink.harness import report
 
-    folder = plan_loader.run_folder(name)
-    _ask_to_write(folder)
-    again = recheck_run(folder)
-    stored = again.run.results
-    plan = again.run.plan
-    error, told = saved_error_and_notes(again.run)
-    notes = report.draw(
-        folder,
+    run_dir = plan_loader.find_run_directory(name)
+    _ensure_report_writable(run_dir)
+    rechecked = recheck_run(run_dir)
+    saved_results = rechecked.run.results
+    plan = rechecked.run.plan
+    error, saved_notes = saved_error_and_notes(rechecked.run)
+    notes = report.write_report(
+        run_dir,
         plan,
-        again.run.history,
-        again.results,
-        system=describe_system(plan, _driver_of(again.run)),
-        judged=again.judged,
-        duration=float(stored.get("duration_s", again.run.history.end / 1e9)),
-        warning="; ".join(again.notes),
-        told=told,
+        rechecked.run.history,
+        rechecked.results,
+        system=describe_system(plan, _saved_driver_kind(rechecked.run)),
+        outcomes=rechecked.outcomes,
+        duration_s=float(saved_results.get("duration_s", rechecked.run.history.end_time / 1e9)),
+        warning="; ".join(rechecked.notes),
+        run_notes=saved_notes,
         error=error,
-        command=replay_command(folder),  # not what is kept: who made the folder would choose it
+        # not what is kept: who made the folder would choose it
+        command=format_replay_command(run_dir),
     )
-    for note in dict.fromkeys((*again.notes, *map(str, notes))):
-        say(f"note: {note}")
-    if plan_loader.is_in_results(folder):
-        write_index(folder.resolve().parent.parent)
-    say(f"{folder / 'report.html'}")
+    for note in dict.fromkeys((*rechecked.notes, *map(str, notes))):
+        echo(f"note: {note}")
+    if plan_loader.is_in_results_directory(run_dir):
+        write_index(run_dir.resolve().parent.parent)
+    echo(f"{run_dir / 'report.html'}")
     return 0
 
 
-def _ask_to_write(folder: Path) -> None:
+def _ensure_report_writable(run_dir: Path) -> None:
     """Raise UserError if the report cannot be written, would be written outside the directory, or
     would replace a file of the user."""
-    drawn = [path for path in folder.iterdir() if path.suffix in DRAWN or path.name == ANOMALIES]
-    ask_inside(folder, *drawn)
-    check_report_files(folder)
-    page = folder / "report.html"
+    report_files = [
+        path
+        for path in run_dir.iterdir()
+        if path.suffix in OUTPUT_SUFFIXES or path.name == ANOMALIES_DIR
+    ]
+    ensure_inside(run_dir, *report_files)
+    check_report_files(run_dir)
+    page = run_dir / "report.html"
     is_new = not page.exists()
     try:
         page.open("a").close()
         if is_new:
             page.unlink()
     except OSError as error:
-        what = error.strerror or str(error)
-        raise UserError(f"{folder}: the report cannot be written: {what}") from error
+        reason = error.strerror or str(error)
+        raise UserError(f"{run_dir}: the report cannot be written: {reason}") from error
 
 
-def check_run(name: str, time_limit: Nanos, *, json: bool) -> int:
+def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
     """Judge a kept run by its own plan, print each check's verdict, and return the exit code."""
-    folder = plan_loader.run_folder(name)
-    again = recheck_run(folder, time_limit)
-    if not again.judged:
-        raise UserError(f"{folder}: {'; '.join(again.notes)}; judge it with --model")
-    code = worst_within([judgement.exit for judgement in again.judged.values()])
-    if json:
-        say_json(plain(again.run.plan, _driver_of(again.run), folder, again.judged, code))
-        return code
-    if code == EXIT_OK and is_quiet():
-        return code
-    summary = paragraph.verdicts(system_name(again.run.plan), again.judged, code)
-    said = clean(headline(again.judged))
-    say(f"{folder}: {said}\n  {summary}" if said else f"{folder}: {summary}")
-    for text in paragraph.reasons(again.judged):
-        say(f"  {text}")
-    for note in again.notes:
-        say(f"  note: {note}")
-    return code
+    run_dir = plan_loader.find_run_directory(name)
+    rechecked = recheck_run(run_dir, time_limit)
+    if not rechecked.outcomes:
+        raise UserError(f"{run_dir}: {'; '.join(rechecked.notes)}; judge it with --model")
+    exit_code = combine_check_exit_codes(
+        [outcome.exit_code for outcome in rechecked.outcomes.values()]
+    )
+    if as_json:
+        echo_json(
+            serialize_run(
+                rechecked.run.plan,
+                _saved_driver_kind(rechecked.run),
+                run_dir,
+                rechecked.outcomes,
+                exit_code,
+            )
+        )
+        return exit_code
+    if exit_code == EXIT_OK and is_quiet():
+        return exit_code
+    summary = paragraph.format_verdicts(
+        system_name(rechecked.run.plan), rechecked.outcomes, exit_code
+    )
+    title = sanitize_line(format_headline(rechecked.outcomes))
+    echo(f"{run_dir}: {title}\n  {summary}" if title else f"{run_dir}: {summary}")
+    for text in paragraph.format_reasons(rechecked.outcomes):
+        echo(f"  {text}")
+    for note in rechecked.notes:
+        echo(f"  note: {note}")
+    return exit_code
 
 
-def _driver_of(run: StoredRun) -> DriverKind:
+def _saved_driver_kind(run: StoredRun) -> DriverKind:
     """Return the driver in a saved run's results, or the likely one if the run did not finish."""
     saved = run.results.get("driver")
     return DriverKind(saved) if saved in list(DriverKind) else guess_driver_kind(run.plan)

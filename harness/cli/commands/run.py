@@ -11,243 +11,289 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import Nanos, typed
-from weaklink.harness.base.errors import UserError, nearest
-from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_WRONG, worst_across, worst_within
+from weaklink.harness.base.durations import Nanos, parse_duration_flag
+from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.base.exit_codes import (
+    EXIT_FAILED,
+    EXIT_OK,
+    combine_check_exit_codes,
+    combine_run_exit_codes,
+)
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.execution import HERE, Hands, attempt, outcome_of
+from weaklink.harness.cli.execution import (
+    LOCAL_EXECUTOR,
+    ExecutorConfig,
+    as_run_result,
+    run_catching_errors,
+)
 from weaklink.harness.cli.legacy_results import convert_signatures, has_same_components
-from weaklink.harness.cli.progress import counted, progress
-from weaklink.harness.cli.terminal import say, say_json
+from weaklink.harness.cli.progress import show_count_progress, show_run_progress
+from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.system import everyone
-from weaklink.harness.history.comparison import comparable_events
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.history.comparison import normalize_events
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_saved_plan
 from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
-from weaklink.harness.runner.isolation import patience, with_rights
-from weaklink.harness.runner.plan_info import driver_kind, system_of
-from weaklink.harness.runner.plan_loader import Flags
-from weaklink.harness.runner.repro_command import program, replay_command, run_command
+from weaklink.harness.runner.isolation import run_in_user_namespace, run_timeout
+from weaklink.harness.runner.plan_info import build_plan_system, driver_kind
+from weaklink.harness.runner.plan_loader import PlanOverrides
+from weaklink.harness.runner.repro_command import (
+    executable_name,
+    format_replay_command,
+    format_repro_command,
+)
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.run_directory import HISTORY, contents
-from weaklink.harness.store.run_result import Judged, RunResult
+from weaklink.harness.store.run_directory import HISTORY_FILE, safe_read_bytes
+from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
 
-def run(
+def run_plans(
     names: Sequence[str],
-    flags: Flags,
+    overrides: PlanOverrides,
     *,
-    json: bool,
-    report: Path | None,
-    hands: Hands = HERE,
+    as_json: bool,
+    junit_path: Path | None,
+    executor: ExecutorConfig = LOCAL_EXECUTOR,
 ) -> int:
     """Run every plan `test_count` times, with seeds from the plan's own upwards; the exit code.
 
     Of many runs of one plan only those that fail are drawn: drawing takes longer than a simulated
     run, and `weaklink report` draws any of them later.
-    `report` is the file of the JUnit XML. What is done when the user stops it is still reported.
+    `junit_path` is the file of the JUnit XML. What is done when the user stops it is still reported.
     """
     outcomes: list[RunResult] = []
-    built = plan_loader.build_all(names, flags)
-    plans = [it.plan for it in built]
-    if report is not None:
-        junit.write(report, [])  # what cannot be written is said now, not when all is over
-    convert_signatures(flags.results, partial(has_same_components, others=plans))
+    built = plan_loader.build_plans(names, overrides)
+    plans = [entry.plan for entry in built]
+    if junit_path is not None:
+        # what cannot be written is said now, not when all is over
+        junit.write_junit_xml(junit_path, [])
+    convert_signatures(overrides.results_dir, partial(has_same_components, others=plans))
     # The first run of each plan uses the components that were built to validate it.
     runs: list[Plan | BuiltPlan] = [
-        replace(it.plan, seed=it.plan.seed + n) if n else it
-        for it in built
-        for n in range(it.plan.test_count)
+        replace(entry.plan, seed=entry.plan.seed + n) if n else entry
+        for entry in built
+        for n in range(entry.plan.test_count)
     ]
-    runs = list(hands.share(runs))
-    work = [as_plan(it) for it in runs]
-    if not work:
-        say("no run is in this share of the work", err=True)
-    jobs = min(len(work), hands.at_a_time(plans))
+    runs = list(executor.select_shard(runs))
+    shard_plans = [as_plan(entry) for entry in runs]
+    if not shard_plans:
+        echo("no run is in this share of the work", err=True)
+    jobs = min(len(shard_plans), executor.parallelism(plans))
     try:
-        if jobs > 1 or hands.cluster:
-            ended: dict[int, RunResult] = {}
-            with counted("all", "runs done") as shown:
-                do = partial(_quietly, flags)
+        if jobs > 1 or executor.dask_scheduler:
+            finished: dict[int, RunResult] = {}
+            with show_count_progress("all", "runs done") as counter:
+                execute = partial(_run_silently, overrides)
                 try:
-                    for place, plan, outcome in hands.carry_out(do, work, jobs, patience):
-                        ended[place] = outcome_of(outcome, plan, run_command(plan, flags))
-                        while len(outcomes) in ended:  # they are said in their order
-                            shown.pause()
-                            _say(ended[len(outcomes)], work[len(outcomes)], json=json)
-                            outcomes.append(ended[len(outcomes)])
-                        shown.update(len(ended), len(work))
+                    for index, plan, outcome in executor.imap_unordered(
+                        execute, shard_plans, jobs, run_timeout
+                    ):
+                        finished[index] = as_run_result(
+                            outcome, plan, format_repro_command(plan, overrides)
+                        )
+                        while len(outcomes) in finished:  # they are said in their order
+                            counter.pause()
+                            _print_outcome(
+                                finished[len(outcomes)], shard_plans[len(outcomes)], as_json=as_json
+                            )
+                            outcomes.append(finished[len(outcomes)])
+                        counter.update(len(finished), len(shard_plans))
                 finally:  # where it was stopped, some have ended before their turn
-                    for place in sorted(ended)[len(outcomes) :]:
-                        _say(ended[place], work[place], json=json)
-                        outcomes.append(ended[place])
+                    for index in sorted(finished)[len(outcomes) :]:
+                        _print_outcome(finished[index], shard_plans[index], as_json=as_json)
+                        outcomes.append(finished[index])
         else:
-            outcomes.extend(one(it, flags, json=json) for it in runs)
+            outcomes.extend(run_and_print(entry, overrides, as_json=as_json) for entry in runs)
     finally:
-        finish(outcomes, flags.results, report)
-    if not json and len(outcomes) > 1:
-        unseen = summary.never_seen(*(outcome.reached for outcome in outcomes))
-        summary.say_all(outcomes, [*_failures(outcomes), *unseen])
-    return worst_across([outcome.exit for outcome in outcomes])
+        write_reports(outcomes, overrides.results_dir, junit_path)
+    if not as_json and len(outcomes) > 1:
+        coverage_lines = summary.format_uncovered_assertions(
+            *(outcome.reached for outcome in outcomes)
+        )
+        summary.print_totals(outcomes, [*_format_failed_runs(outcomes), *coverage_lines])
+    return combine_run_exit_codes([outcome.exit for outcome in outcomes])
 
 
-def one(
-    runnable: Plan | BuiltPlan, flags: Flags, *, json: bool, command: str | None = None
+def run_and_print(
+    runnable: Plan | BuiltPlan,
+    overrides: PlanOverrides,
+    *,
+    as_json: bool,
+    command: str | None = None,
 ) -> RunResult:
     """Run a plan once and print its outcome."""
-    outcome = with_rights(partial(_showing, flags, command), runnable)
-    _say(outcome, as_plan(runnable), json=json)
+    outcome = run_in_user_namespace(partial(_run_with_progress, overrides, command), runnable)
+    _print_outcome(outcome, as_plan(runnable), as_json=as_json)
     return outcome
 
 
-def _showing(flags: Flags, command: str | None, runnable: Plan | BuiltPlan) -> RunResult:
+def _run_with_progress(
+    overrides: PlanOverrides, command: str | None, runnable: Plan | BuiltPlan
+) -> RunResult:
     """Run a plan once, and show how it goes."""
     plan = as_plan(runnable)
-    with progress(plan, f"{plan.name} (seed {plan.seed})") as shown:
-        return _quietly(flags, runnable, command, shown.update)
+    with show_run_progress(plan, f"{plan.name} (seed {plan.seed})") as progress_display:
+        return _run_silently(overrides, runnable, command, progress_display.update)
 
 
-def _quietly(
-    flags: Flags,
+def _run_silently(
+    overrides: PlanOverrides,
     runnable: Plan | BuiltPlan,
     command: str | None = None,
     on_status: Callable[..., None] | None = None,
 ) -> RunResult:
     """Run a plan once, and print nothing."""
     plan = as_plan(runnable)
-    return attempt(
+    return run_catching_errors(
         runnable,
         RunOptions(
-            results=flags.results,
-            command=command or run_command(plan, flags),
+            results_dir=overrides.results_dir,
+            command=command or format_repro_command(plan, overrides),
             retention=Retention.ALL if plan.test_count == 1 else Retention.HISTORIES,
             on_status=on_status,
         ),
     )
 
 
-def _say(outcome: RunResult, plan: Plan, *, json: bool) -> None:
-    if json:
+def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool) -> None:
+    if as_json:
         error = {"error": asdict(outcome.error)} if outcome.error else {}
-        say_json(plain(plan, outcome.driver, outcome.folder, outcome.results, outcome.exit) | error)
+        echo_json(
+            serialize_run(plan, outcome.driver, outcome.folder, outcome.results, outcome.exit)
+            | error
+        )
     else:
-        summary.say_run(outcome, plan)
+        summary.print_run_summary(outcome, plan)
 
 
-def finish(
+def write_reports(
     outcomes: Sequence[RunResult],
-    results: Path,
-    report: Path | None,
-    excused: Collection[int] = (),
+    results_dir: Path,
+    junit_path: Path | None,
+    tolerated_exit_codes: Collection[int] = (),
 ) -> None:
-    """Write the JUnit file, in which runs of `excused` exit codes do not fail, and
+    """Write the JUnit file, in which runs of `tolerated_exit_codes` exit codes do not fail, and
     results/index.html."""
-    if report is not None:
-        junit.write(report, outcomes, excused)
+    if junit_path is not None:
+        junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes)
     if outcomes:
-        write_index(results)
+        write_index(results_dir)
 
 
-def write_index(results: Path) -> None:
+def write_index(results_dir: Path) -> None:
     """Write results/index.html; a page that cannot be drawn is no reason to fail."""
     from weaklink.harness import report
 
     try:
-        report.index(results, program())
+        report.write_results_index(results_dir, executable_name())
     except Exception as error:
-        say(f"{results}/index.html could not be written: {error}", err=True)
+        echo(f"{results_dir}/index.html could not be written: {error}", err=True)
 
 
-def replay(name: str, results: Path | None, node: str = "", at: str = "0s") -> int:
+def replay_run(
+    name: str, results_dir: Path | None, debug_node: str = "", debug_time: str = "0s"
+) -> int:
     """Run a kept run again, once, from its plan.yaml. In the simulator the history must be the
-    same, byte for byte; where it is not, the exit code is at least 1. Where a `node` is given,
+    same, byte for byte; where it is not, the exit code is at least 1. Where a `debug_node` is given,
     somebody looks at its program at this moment of the run."""
-    folder = plan_loader.run_folder(name, results or Path("results"))
-    plan = load_saved_plan(folder / "plan.yaml", ["test_count=1"]).plan
-    if node:
-        plan = replace(plan, debug=_to_debug(plan, node, at))
-    flags = Flags(results=results or plan_loader.results_of(folder))
-    convert_signatures(flags.results, partial(has_same_components, others=[plan]))
-    command = replay_command(folder, plan)
-    outcome = one(plan, flags, json=False, command=command)
-    finish([outcome], flags.results, None)
-    same = _compare(folder, outcome) if plan.driver.deterministic else EXIT_OK
-    return worst_within([outcome.exit, same])
+    run_dir = plan_loader.find_run_directory(name, results_dir or Path("results"))
+    plan = load_saved_plan(run_dir / "plan.yaml", ["test_count=1"]).plan
+    if debug_node:
+        plan = replace(plan, debug=_parse_breakpoint(plan, debug_node, debug_time))
+    overrides = PlanOverrides(
+        results_dir=results_dir or plan_loader.find_results_directory(run_dir)
+    )
+    convert_signatures(overrides.results_dir, partial(has_same_components, others=[plan]))
+    command = format_replay_command(run_dir, plan)
+    outcome = run_and_print(plan, overrides, as_json=False, command=command)
+    write_reports([outcome], overrides.results_dir, None)
+    comparison_code = _compare_histories(run_dir, outcome) if plan.driver.deterministic else EXIT_OK
+    return combine_check_exit_codes([outcome.exit, comparison_code])
 
 
-def _to_debug(plan: Plan, node: str, at: str) -> tuple[str, Nanos]:
+def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos]:
     """Which node is stopped, and when. Raises UserError where that cannot be done."""
     if not plan.driver.deterministic:
         raise UserError("--debug: this run is live, and only simulated ones can be stopped")
     if not driver_kind(plan).capabilities.supports_debugger:
         raise UserError(f"--debug: {plan.system.name} has no processes: only programs are stopped")
-    nodes = everyone(system_of(plan))
+    nodes = all_node_ids(build_plan_system(plan))
     if node not in nodes:
-        raise UserError(f"--debug: no node is called {node!r}; {nearest(node, list(nodes))}")
+        raise UserError(
+            f"--debug: no node is called {node!r}; {suggest_spelling(node, list(nodes))}"
+        )
     if not sys.stdin.isatty():
         raise UserError("--debug: this is no terminal, so nobody could look")
     try:
-        return node, typed(at)
+        return node, parse_duration_flag(time_text)
     except ValueError as error:
         raise UserError(f"--at: {error}") from None
 
 
-def _compare(folder: Path, outcome: RunResult) -> int:
+def _compare_histories(run_dir: Path, outcome: RunResult) -> int:
     """Say whether the replayed history is the recorded one; 0 if it is, or cannot be known."""
-    old = folder / HISTORY
-    if outcome.folder is None or not old.is_file():
-        say(f"{folder} keeps no {HISTORY}: nothing to compare with")
+    recorded_path = run_dir / HISTORY_FILE
+    if outcome.folder is None or not recorded_path.is_file():
+        echo(f"{run_dir} keeps no {HISTORY_FILE}: nothing to compare with")
         return EXIT_OK
-    recorded, again = contents(old), contents(outcome.folder / HISTORY)
-    if recorded == again:
-        lines = recorded.count(b"\n")
-        say(f"the same history, byte for byte ({lines:,} lines)")
-        return EXIT_OK
-    old_events, new_events = comparable_events(recorded), comparable_events(again)
-    if old_events == new_events:
-        say(f"the same history ({len(old_events):,} lines), except for how events are described")
-        return EXIT_OK
-    where = _first_difference(old_events, new_events)
-    say(
-        f"NOT the same history: it differs from line {where} on "
-        f"({old}, {outcome.folder / HISTORY}). Is this the code that recorded it?"
+    recorded, replayed = (
+        safe_read_bytes(recorded_path),
+        safe_read_bytes(outcome.folder / HISTORY_FILE),
     )
-    return EXIT_WRONG
+    if recorded == replayed:
+        line_count = recorded.count(b"\n")
+        echo(f"the same history, byte for byte ({line_count:,} lines)")
+        return EXIT_OK
+    old_events, new_events = normalize_events(recorded), normalize_events(replayed)
+    if old_events == new_events:
+        echo(f"the same history ({len(old_events):,} lines), except for how events are described")
+        return EXIT_OK
+    line_number = _first_difference(old_events, new_events)
+    echo(
+        f"NOT the same history: it differs from line {line_number} on "
+        f"({recorded_path}, {outcome.folder / HISTORY_FILE}). Is this the code that recorded it?"
+    )
+    return EXIT_FAILED
 
 
-def _first_difference(a: Sequence[bytes], b: Sequence[bytes]) -> int:
-    pairs = enumerate(zip(a, b, strict=False), 1)
-    return next((i for i, (x, y) in pairs if x != y), min(len(a), len(b)) + 1)
+def _first_difference(old: Sequence[bytes], new: Sequence[bytes]) -> int:
+    pairs = enumerate(zip(old, new, strict=False), 1)
+    return next((i for i, (x, y) in pairs if x != y), min(len(old), len(new)) + 1)
 
 
-def _failures(outcomes: Sequence[RunResult]) -> list[str]:
+def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:
     """A line for each run that did not come out as expected, with the command again."""
     failed = [outcome for outcome in outcomes if outcome.exit]
     return [
-        f"{summary.count([run.exit])}: {run.plan}, seed {run.seed}: {run.command}" for run in failed
+        f"{summary.format_exit_counts([run.exit])}: {run.plan}, seed {run.seed}: {run.command}"
+        for run in failed
     ]
 
 
-def plain(
-    plan: Plan, driver: DriverKind, folder: Path | None, results: Mapping[str, Judged], code: int
+def serialize_run(
+    plan: Plan,
+    driver: DriverKind,
+    run_dir: Path | None,
+    results: Mapping[str, CheckOutcome],
+    exit_code: int,
 ) -> dict[str, Any]:
     """A run as `--json` prints it: each check's verdict, what was expected, and the cause."""
     return {
         "plan": plan.name,
         "seed": plan.seed,
         "driver": driver,
-        "folder": str(folder) if folder else None,
+        "folder": str(run_dir) if run_dir else None,
         "results": {
             name: {
-                "verdict": one.verdict,
-                "expected": one.expected,
-                "cause": one.cause,
-                "findings": one.findings,
+                "verdict": check.verdict,
+                "expected": check.expected,
+                "cause": check.cause,
+                "findings": check.findings,
             }
-            for name, one in results.items()
+            for name, check in results.items()
         },
-        "exit": code,
+        "exit": exit_code,
     }

@@ -13,277 +13,330 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import ErrorInfo, UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE
 from weaklink.harness.base.log import redacting
-from weaklink.harness.cli.terminal import Terminal
-from weaklink.harness.contracts.driver import Setup, SystemSpec
-from weaklink.harness.contracts.nemesis import COUNTS, CUT, ROLES, Kill, View
+from weaklink.harness.cli.terminal import ShellTerminal
+from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
+from weaklink.harness.contracts.nemesis import (
+    COUNT_TARGETS,
+    CUT,
+    ROLE_TARGETS,
+    ClusterView,
+    KillNode,
+)
 from weaklink.harness.contracts.system import System
-from weaklink.harness.drivers.live.blocking_cluster import PIPELINE, Console
-from weaklink.harness.drivers.live.hosts.namespaces import why_not_as_local
+from weaklink.harness.drivers.live.blocking_cluster import THREADS_PER_CLIENT, BlockingCluster
+from weaklink.harness.drivers.live.hosts.namespaces import loopback_nat_unavailable_reason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.redaction import Secrets
-from weaklink.harness.plan.schema import HOSTS
-from weaklink.harness.plan.ssh_target import remote
-from weaklink.harness.runner import components, plan_loader, shell_dialects
-from weaklink.harness.runner.repro_command import program
-from weaklink.harness.shell import fault, parser, session_log
-from weaklink.harness.shell.command_set import CONNECT, ENDED, Dialect, Request
-from weaklink.harness.shell.session_log import Journal, Seat
-from weaklink.nemesis.target import nodes_of
+from weaklink.harness.plan.redaction import SecretRedactor
+from weaklink.harness.plan.schema import LOCAL_HOST_KINDS
+from weaklink.harness.plan.ssh_target import parse_ssh_target
+from weaklink.harness.runner import components, plan_loader, shell_commands
+from weaklink.harness.runner.repro_command import executable_name
+from weaklink.harness.shell import fault_commands, parser, session_log
+from weaklink.harness.shell.command_set import (
+    CONNECT,
+    ENDED_SESSION_STATES,
+    CommandSet,
+    ShellRequest,
+)
+from weaklink.harness.shell.session_log import ShellClientState, ShellSessionLog
+from weaklink.nemesis.target import resolve_nodes
 
-MOST_NODES = 9
-PROGRAMS = {  # systems that are nothing without a program, and what to type
+MAX_NODES = 9
+USAGE_BY_SYSTEM = {  # systems that are nothing without a program, and what to type
     "program": "PLAN.yaml, as docs/your-store.md has it",
     "maelstrom": "maelstrom --set system.bin=./node",
 }
 
 
-def shell(what: str, *, nodes: int | None, sets: Sequence[str], hosts: str | None) -> int:
+def run_shell(
+    system_or_plan: str, *, node_count: int | None, set_options: Sequence[str], hosts: str | None
+) -> int:
     """Start a cluster of a system, or of that in a plan, and do what is typed, until the end of the
     input; the exit code: 254 where a command was not right and nobody sits at a terminal to mend
     it."""
-    asked = (
-        _of_plan(what, nodes, sets, hosts) if _is_plan(what) else _named(what, nodes, sets, hosts)
+    target = (
+        _target_from_plan(system_or_plan, node_count, set_options, hosts)
+        if _is_plan_path(system_or_plan)
+        else _target_from_name(system_or_plan, node_count, set_options, hosts)
     )
-    if not 1 <= asked.spec.nodes <= MOST_NODES:
-        raise UserError(f"nodes: a shell has 1 to {MOST_NODES}, not {asked.spec.nodes}")
-    dialect = shell_dialects.shell_dialect(asked.spec.name)
-    spec = replace(asked.spec, options={**dialect.options, **asked.spec.options})
-    system = dialect.prepare(components.build_system(spec))
-    terminal = Terminal(parser.every_word(dialect))
-    uncut = (
-        "" if asked.hosts != "local" or system.capabilities.supports_relays else why_not_as_local()
+    if not 1 <= target.spec.nodes <= MAX_NODES:
+        raise UserError(f"nodes: a shell has 1 to {MAX_NODES}, not {target.spec.nodes}")
+    command_set = shell_commands.select_command_set(target.spec.name)
+    spec = replace(target.spec, options={**command_set.options, **target.spec.options})
+    system = command_set.prepare(components.build_system(spec))
+    terminal = ShellTerminal(parser.command_names(command_set))
+    no_partition_reason = (
+        ""
+        if target.hosts != "local" or system.capabilities.supports_relays
+        else loopback_nat_unavailable_reason()
     )
-    table = Shell(asked.name, dialect, system, terminal, uncut)
-    setup = Setup(
+    shell = InteractiveShell(target.name, command_set, system, terminal, no_partition_reason)
+    config = DriverConfig(
         spec=spec,
         system=system,
-        nemesis=components.no_nemesis(frozenset() if uncut else frozenset({CUT})),
+        nemesis=components.build_noop_nemesis(
+            frozenset() if no_partition_reason else frozenset({CUT})
+        ),
         seed=time.time_ns(),
         concurrency=spec.nodes,
-        pipeline=PIPELINE,
-        hosts=asked.hosts,
-        options=asked.options,
+        pipeline=THREADS_PER_CLIENT,
+        hosts=target.hosts,
+        options=target.driver_options,
     )
-    with redacting(asked.redact), Console(setup, table.observed, table.trouble) as console:
-        return table.run(console)
+    with (
+        redacting(target.redact),
+        BlockingCluster(config, shell.on_event, shell.on_node_error) as cluster,
+    ):
+        return shell.run(cluster)
 
 
-class _Asked(Struct, frozen=True):
-    """What is to be started, and where; `options` are the driver's."""
+class _ShellTarget(Struct, frozen=True):
+    """What is to be started, and where; `driver_options` are the driver's."""
 
     name: str
     spec: SystemSpec
     hosts: str | tuple[str, ...] = "local"
-    options: Mapping[str, Any] = {}
+    driver_options: Mapping[str, Any] = {}
     redact: Callable[[str], str] = str
 
 
-def _is_plan(what: str) -> bool:
-    return what.endswith(plan_loader.SUFFIXES) or "/" in what
+def _is_plan_path(name: str) -> bool:
+    return name.endswith(plan_loader.PLAN_SUFFIXES) or "/" in name
 
 
-def _of_plan(path: str, nodes: int | None, sets: Sequence[str], hosts: str | None) -> _Asked:
+def _target_from_plan(
+    path: str, node_count: int | None, set_options: Sequence[str], hosts: str | None
+) -> _ShellTarget:
     """The system of a plan, as a run of it would have it."""
-    count = () if nodes is None else (f"nodes={nodes}",)
-    plans = plan_loader.load_runnable([path], plan_loader.Flags(sets=(*sets, *count), hosts=hosts))
+    nodes_override = () if node_count is None else (f"nodes={node_count}",)
+    plans = plan_loader.load_runnable_plans(
+        [path], plan_loader.PlanOverrides(set_options=(*set_options, *nodes_override), hosts=hosts)
+    )
     if len(plans) != 1:
         raise UserError(f"{path}: a shell takes one plan, and here are {len(plans)}")
     (plan,) = plans
-    return _Asked(
+    return _ShellTarget(
         plan.name,
         components.system_spec(plan, components.build_workload(plan)),
         plan.hosts,
         plan.driver_options,
-        Secrets(plan).hidden,
+        SecretRedactor(plan).redact,
     )
 
 
-def _named(name: str, nodes: int | None, sets: Sequence[str], hosts: str | None) -> _Asked:
+def _target_from_name(
+    name: str, node_count: int | None, set_options: Sequence[str], hosts: str | None
+) -> _ShellTarget:
     """A system by its name."""
-    options = plan_loader.options_from_flags(sets, "system", name)
-    if name in PROGRAMS and not options:
-        raise UserError(f"{name}: which program? {program()} shell {PROGRAMS[name]}")
-    spec = SystemSpec(name, 3 if nodes is None else nodes, options)
-    if hosts is None or hosts in HOSTS:
-        return _Asked(name, spec, hosts or "local")
-    return _Asked(name, spec, tuple(str(remote(part.strip())) for part in hosts.split(",")))
+    options = plan_loader.options_from_flags(set_options, "system", name)
+    if name in USAGE_BY_SYSTEM and not options:
+        raise UserError(f"{name}: which program? {executable_name()} shell {USAGE_BY_SYSTEM[name]}")
+    spec = SystemSpec(name, 3 if node_count is None else node_count, options)
+    if hosts is None or hosts in LOCAL_HOST_KINDS:
+        return _ShellTarget(name, spec, hosts or "local")
+    return _ShellTarget(
+        name, spec, tuple(str(parse_ssh_target(host.strip())) for host in hosts.split(","))
+    )
 
 
-class Shell:
+class InteractiveShell:
     """Carries out what is typed, one command after another. A client sits before each node."""
 
     def __init__(
-        self, name: str, dialect: Dialect, system: System, terminal: Terminal, uncut: str
+        self,
+        name: str,
+        command_set: CommandSet,
+        system: System,
+        terminal: ShellTerminal,
+        no_partition_reason: str,
     ) -> None:
         self._name = name
-        self._dialect = dialect
-        self._uncut = uncut  # why no link can be cut
+        self._command_set = command_set
+        self._no_partition_reason = no_partition_reason  # why no link can be cut
         self._system = system
         self._terminal = terminal
-        self._journal = Journal(dialect)
-        self._seats = [Seat(node, node) for node in system.nodes]
-        self._here = 0
-        self._parted = ""
+        self._log = ShellSessionLog(command_set)
+        self._clients = [ShellClientState(node, node) for node in system.nodes]
+        self._current = 0
+        self._partition = ""
         self._quiet = True
-        self._ended: set[Any] = set()  # sessions
-        self._targets = [*(role for role in ROLES if role in system.roles), *COUNTS]
-        self._console: Console
+        self._ended_sessions: set[Any] = set()  # sessions
+        self._targets = [*(role for role in ROLE_TARGETS if role in system.roles), *COUNT_TARGETS]
+        self._cluster: BlockingCluster
 
-    def run(self, console: Console) -> int:
+    def run(self, cluster: BlockingCluster) -> int:
         """Read commands and carry them out until the input ends; returns the exit code."""
-        self._console = console
-        self._open()
-        wrong = False
+        self._cluster = cluster
+        self._start_sessions()
+        had_error = False
         while (
-            line := self._terminal.read(session_log.prompt(self._seats[self._here]))
+            line := self._terminal.read_line(
+                session_log.format_prompt(self._clients[self._current])
+            )
         ) is not None:
             try:
-                typed = " ".join(line.split())
-                parsed = parser.parse(line, self._dialect, self._system.nodes, self._targets)
-                if isinstance(parsed, parser.Quit):
+                text = " ".join(line.split())
+                command = parser.parse_command(
+                    line, self._command_set, self._system.nodes, self._targets
+                )
+                if isinstance(command, parser.QuitCommand):
                     break
-                if parsed is not None and (answer := self._do(parsed, typed)):
-                    self._terminal.say(answer)
+                if command is not None and (output := self._execute(command, text)):
+                    self._terminal.write_line(output)
             except UserError as error:
-                wrong = True
-                self._terminal.say(str(error))
-        return EXIT_USAGE if wrong and not self._terminal.is_interactive else EXIT_OK
+                had_error = True
+                self._terminal.write_line(str(error))
+        return EXIT_USAGE if had_error and not self._terminal.is_interactive else EXIT_OK
 
-    def observed(self, op: Op) -> None:
+    def on_event(self, op: Op) -> None:
         """An event has come; called while a line may be being typed."""
-        for place, seat_ in enumerate(self._seats):
-            if seat_.session and seat_.session == op.session:
-                self._sit(place, op)
+        for index, client in enumerate(self._clients):
+            if client.session and client.session == op.session:
+                self._update_client(index, op)
         if self._quiet:
             return
-        event = self._dialect.event(op)
+        event = self._command_set.format_event(op)
         node = "" if op.node is UNSET else str(op.node)
-        self._journal.happened(
-            self._console.now(), "", event, node, self._dialect.place(op.position)
+        self._log.record_event(
+            self._cluster.now(), "", event, node, self._command_set.format_position(op.position)
         )
-        self._terminal.say(f"* {event}")
+        self._terminal.write_line(f"* {event}")
 
-    def trouble(self, error: ErrorInfo) -> None:
+    def on_node_error(self, error: ErrorInfo) -> None:
         """Tell the user that a node has ended by itself."""
-        self._terminal.say(f"* {error}")
+        self._terminal.write_line(f"* {error}")
 
-    def _open(self) -> None:
+    def _start_sessions(self) -> None:
         """Wait until somebody leads, and open a session at each node."""
-        leading = {"leader", "head"} & self._system.roles
-        self._console.wait_for(lambda view: all(view.with_role(role) for role in leading))
+        leader_roles = {"leader", "head"} & self._system.roles
+        self._cluster.wait_until(
+            lambda view: all(view.nodes_with_role(role) for role in leader_roles)
+        )
         sessions = ""
-        if self._dialect.has_sessions:
+        if self._command_set.has_sessions:
             sessions = "have a session at each node and "
-            for place, seat_ in enumerate(self._seats):
-                self._ask(place, Request(CONNECT, seat_.home))
+            for index, client in enumerate(self._clients):
+                self._send_request(index, ShellRequest(CONNECT, client.home_node))
         self._quiet = False
-        self._terminal.say(
-            f"{self._name} is up. You {sessions}talk to {self._seats[0].home}; "
+        self._terminal.write_line(
+            f"{self._name} is up. You {sessions}talk to {self._clients[0].home_node}; "
             "`help` says what to do."
         )
-        self._terminal.say(self._nodes())
+        self._terminal.write_line(self._format_node_table())
 
-    def _do(self, parsed: parser.Command, typed: str) -> str:
+    def _execute(self, command: parser.ShellCommand, text: str) -> str:
         """Carry out a command; returns what to print."""
-        if isinstance(parsed, parser.Ask):
-            node = self._seats[self._here].node
-            invoked, done = self._ask(self._here, parsed.request)
-            view = self._console.view()
-            why = session_log.silence(node, view, self._parted)
-            if done.code == "not-leader":
-                why = session_log.refusal(view, has_roles=bool(self._system.roles))
-            return self._journal.answered(typed, invoked, done, node, why)
-        if isinstance(parsed, parser.Use):
-            return self._use(parsed.node)
-        if isinstance(parsed, parser.Strike | parser.Part | parser.Heal):
-            began = self._console.now()
-            report = self._break(parsed)
-            self._journal.happened(began, typed, report)
+        if isinstance(command, parser.RequestCommand):
+            node = self._clients[self._current].node
+            invocation, completion = self._send_request(self._current, command.request)
+            view = self._cluster.view()
+            reason = session_log.explain_no_response(node, view, self._partition)
+            if completion.code == "not-leader":
+                reason = session_log.suggest_leader(view, has_roles=bool(self._system.roles))
+            return self._log.record_operation(text, invocation, completion, node, reason)
+        if isinstance(command, parser.UseCommand):
+            return self._switch_node(command.node)
+        if isinstance(
+            command, parser.NodeFaultCommand | parser.PartitionCommand | parser.HealCommand
+        ):
+            start = self._cluster.now()
+            report = self._apply_fault(command)
+            self._log.record_event(start, text, report)
             return report
-        if isinstance(parsed, parser.Wait):
-            time.sleep(parsed.seconds)
+        if isinstance(command, parser.WaitCommand):
+            time.sleep(command.seconds)
             return ""
-        if isinstance(parsed, parser.Past):
-            return self._journal.table()
-        if isinstance(parsed, parser.Help):
-            return parser.help_text(parsed.usages)
-        return self._nodes()
+        if isinstance(command, parser.HistoryCommand):
+            return self._log.format_history()
+        if isinstance(command, parser.HelpCommand):
+            return parser.format_help(command.usages)
+        return self._format_node_table()
 
-    def _ask(self, place: int, asked: Request) -> tuple[Op, Op]:
-        node = UNSET if self._dialect.has_sessions else self._seats[place].home
-        invoked, done = self._console.ask(place, asked.f, asked.value, asked.key, node)
-        if self._dialect.has_sessions:
-            self._sit(place, done)
-        return invoked, done
+    def _send_request(self, index: int, request: ShellRequest) -> tuple[Op, Op]:
+        node = UNSET if self._command_set.has_sessions else self._clients[index].home_node
+        invocation, completion = self._cluster.invoke(
+            index, request.f, request.value, request.key, node
+        )
+        if self._command_set.has_sessions:
+            self._update_client(index, completion)
+        return invocation, completion
 
-    def _sit(self, place: int, op: Op) -> None:
+    def _update_client(self, index: int, op: Op) -> None:
         """Update a seat after its client's answer or event; a session may end before the answer
         that ends it is handled here."""
-        if op.f == "session" and op.value in ENDED:
-            self._ended.add(op.session)
-        self._seats[place] = self._seats[place].after(op, self._ended)
+        if op.f == "session" and op.value in ENDED_SESSION_STATES:
+            self._ended_sessions.add(op.session)
+        self._clients[index] = self._clients[index].updated_by(op, self._ended_sessions)
 
-    def _use(self, node: NodeId) -> str:
+    def _switch_node(self, node: NodeId) -> str:
         """Sit down before a node; the client that does so before it comes back to it."""
-        self._here = self._system.nodes.index(node)
-        view = self._console.view()
-        if not self._dialect.has_sessions:
+        self._current = self._system.nodes.index(node)
+        view = self._cluster.view()
+        if not self._command_set.has_sessions:
             return f"you talk to {node}" + ("" if node in view.up else ", which is down")
-        if self._seats[self._here].node != node and node in view.up:
-            self._ask(self._here, Request(CONNECT, node))
-        now = self._seats[self._here]
-        description = session_log.describe(now, self._dialect)
-        if now.node != node:
-            down = "is down" if node not in view.up else "did not take the session"
-            description += f" ({node} {down}: perhaps it is behind what this session has seen)"
+        if self._clients[self._current].node != node and node in view.up:
+            self._send_request(self._current, ShellRequest(CONNECT, node))
+        client = self._clients[self._current]
+        description = session_log.describe_client(client, self._command_set)
+        if client.node != node:
+            reason = "is down" if node not in view.up else "did not take the session"
+            description += f" ({node} {reason}: perhaps it is behind what this session has seen)"
         return description
 
-    def _break(self, parsed: parser.Strike | parser.Part | parser.Heal) -> str:
-        view = self._console.view()
-        if isinstance(parsed, parser.Heal):
-            self._parted = ""
-            return fault.healed(*self._console.act(fault.mend()))
-        if isinstance(parsed, parser.Strike):
-            hit = fault.strikes(parsed, view, self._resolve(view))
-            outcomes = self._console.act(*(act for _, act in hit))
+    def _apply_fault(
+        self, command: parser.NodeFaultCommand | parser.PartitionCommand | parser.HealCommand
+    ) -> str:
+        view = self._cluster.view()
+        if isinstance(command, parser.HealCommand):
+            self._partition = ""
+            return fault_commands.format_heal_result(
+                *self._cluster.apply_actions(fault_commands.build_heal_action())
+            )
+        if isinstance(command, parser.NodeFaultCommand):
+            node_actions = fault_commands.build_node_actions(
+                command, view, self._target_resolver(view)
+            )
+            outcomes = self._cluster.apply_actions(*(action for _, action in node_actions))
             reports = [
-                fault.outcome_text(node, parsed.word, outcome)
-                for (node, _), outcome in zip(hit, outcomes, strict=True)
+                fault_commands.format_action_result(node, command.verb, outcome)
+                for (node, _), outcome in zip(node_actions, outcomes, strict=True)
             ]
-            for node, act in hit:
-                if isinstance(act, Kill):
-                    reports += self._lost(node)
-            return "\n".join(reports) or fault.nothing(parsed)
-        if self._uncut:
-            return f"partition: nodes of {self._name} cannot be cut off here: {self._uncut}"
-        sides = fault.sides(parsed.groups, view, self._resolve(view))
+            for node, action in node_actions:
+                if isinstance(action, KillNode):
+                    reports += self._fail_over_clients(node)
+            return "\n".join(reports) or fault_commands.explain_no_targets(command)
+        if self._no_partition_reason:
+            return f"partition: nodes of {self._name} cannot be cut off here: {self._no_partition_reason}"
+        sides = fault_commands.resolve_partition(command.groups, view, self._target_resolver(view))
         if len(sides) < 2:
             return "partition: nothing to do: there are no two sides"
-        self._console.act(fault.mend())  # one partition at a time
-        (outcome,) = self._console.act(fault.cut(sides))
-        self._parted = fault.shape(sides) if outcome.done else ""
-        return f"{self._parted or outcome.why}: clients still reach every node"
+        self._cluster.apply_actions(fault_commands.build_heal_action())  # one partition at a time
+        (outcome,) = self._cluster.apply_actions(fault_commands.build_partition_action(sides))
+        self._partition = fault_commands.format_partition(sides) if outcome.applied else ""
+        return f"{self._partition or outcome.reason}: clients still reach every node"
 
-    def _resolve(self, view: View) -> fault.Resolve:
-        return lambda target: nodes_of(target, view, Random())
+    def _target_resolver(self, view: ClusterView) -> fault_commands.TargetResolver:
+        return lambda target: resolve_nodes(target, view, Random())
 
-    def _lost(self, node: NodeId) -> list[str]:
+    def _fail_over_clients(self, node: NodeId) -> list[str]:
         """A node has gone and its connections with it: its clients go to another, as they would
         where a connection breaks. What is to be said of it."""
-        left = [n for n in self._system.nodes if n in self._console.view().up]
-        if not self._dialect.has_sessions:
-            if not left or self._seats[self._here].home != node:
+        up_nodes = [n for n in self._system.nodes if n in self._cluster.view().up]
+        if not self._command_set.has_sessions:
+            if not up_nodes or self._clients[self._current].home_node != node:
                 return []
-            return [self._use(left[0])]
-        for place, seat_ in enumerate(self._seats):
-            if seat_.node == node and left:
-                self._console.send(place, CONNECT, left[place % len(left)])
+            return [self._switch_node(up_nodes[0])]
+        for index, client in enumerate(self._clients):
+            if client.node == node and up_nodes:
+                self._cluster.invoke_nowait(index, CONNECT, up_nodes[index % len(up_nodes)])
         return []
 
-    def _nodes(self) -> str:
-        dumps = self._console.dumps() if self._system.reports_state else {}
-        applied = {n: self._dialect.applied(dumps[n]) for n in self._system.nodes if n in dumps}
-        return session_log.table(
-            self._console.view(), self._seats, applied, self._dialect, self._parted
+    def _format_node_table(self) -> str:
+        states = self._cluster.fetch_node_states() if self._system.reports_state else {}
+        applied = {
+            n: self._command_set.applied_state(states[n]) for n in self._system.nodes if n in states
+        }
+        return session_log.format_node_table(
+            self._cluster.view(), self._clients, applied, self._command_set, self._partition
         )

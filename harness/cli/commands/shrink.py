@@ -15,324 +15,387 @@ from msgspec import Struct
 from msgspec.json import decode
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, Nanos, show
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_WRONG
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
 from weaklink.harness.cli import summary
-from weaklink.harness.cli.execution import attempt, outcome_of
+from weaklink.harness.cli.execution import as_run_result, run_catching_errors
 from weaklink.harness.cli.legacy_results import (
     convert_signatures,
     has_same_components,
-    results_with_findings,
+    load_results_with_findings,
 )
-from weaklink.harness.cli.terminal import say, say_progress
-from weaklink.harness.contracts.checker import Result, Verdict
+from weaklink.harness.cli.terminal import echo, echo_progress
+from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.fuzz.shrinker import (
-    Failed,
-    explicit,
-    failed,
-    removed,
-    shrunk,
-    with_fewer_choices,
+    FailingRun,
+    describe_removals,
+    extract_applied_faults,
+    make_failing_run,
+    shrink_run,
+    shrink_schedule_choices,
 )
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.formatting import several
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.report.failure_report import Shrinking, tell_shrinking
+from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.runner import build, plan_info, plan_loader
-from weaklink.harness.runner.isolation import patience
-from weaklink.harness.runner.process_pool import carry_out
-from weaklink.harness.runner.repro_command import run_command
-from weaklink.harness.runner.run import check_all, run_plan
+from weaklink.harness.runner.isolation import run_timeout
+from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.runner.repro_command import format_repro_command
+from weaklink.harness.runner.run import run_checkers, run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
-    CHOICES,
-    SHRUNK,
+    CHOICES_FILE,
+    SHRUNK_PLAN_FILE,
     StoredRun,
-    contents,
-    delete,
+    delete_run_directory,
     load_results,
     load_run,
-    point,
-    write_whole,
+    safe_read_bytes,
+    update_symlink,
+    write_atomic,
 )
-from weaklink.harness.store.run_result import Judged, RunResult, expected, failure_signatures
-from weaklink.harness.store.signature import Signature
+from weaklink.harness.store.run_result import (
+    CheckOutcome,
+    RunResult,
+    failure_signatures,
+    get_expected_verdict,
+)
+from weaklink.harness.store.signature import FailureSignature
 
-LONGEST, TIMES = 10.0, 20  # seconds for one simulated run, or so many times what the first took
-AGAIN = 5  # runs of the smallest plan of a live run
-SCHEDULE = 0.4  # of the budget, for the schedule of simulated programs once their plan is small
+# seconds for one simulated run, or so many times what the first took
+MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR = (10.0, 20)
+CONFIRMATION_RUNS = 5  # runs of the smallest plan of a live run
+# of the budget, for the schedule of simulated programs once their plan is small
+SCHEDULE_TIME_FRACTION = 0.4
 
 
-class _TookLong(BaseException):
+class _TrialTimeout(BaseException):
     """No error of a run's own: whoever catches all errors must not catch this."""
 
 
 @contextmanager
-def _within(limit: float) -> Iterator[None]:
+def _alarm_timeout(timeout_s: float) -> Iterator[None]:
     """Raises _TookLong after so many seconds: a client may ask for ever where it has one node."""
 
-    def ring(*_: object) -> NoReturn:
-        raise _TookLong
+    def on_alarm(*_: object) -> NoReturn:
+        raise _TrialTimeout
 
-    before = signal.signal(signal.SIGALRM, ring)
-    left = signal.setitimer(signal.ITIMER_REAL, limit, 1.0)  # again, where somebody caught it
+    old_handler = signal.signal(signal.SIGALRM, on_alarm)
+    # again, where somebody caught it
+    old_timer = signal.setitimer(signal.ITIMER_REAL, timeout_s, 1.0)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
-        signal.setitimer(signal.ITIMER_REAL, *left)  # of whoever called this, such as a test
+        signal.signal(signal.SIGALRM, old_handler)
+        signal.setitimer(signal.ITIMER_REAL, *old_timer)  # of whoever called this, such as a test
 
 
-class Smaller(Struct, frozen=True):
-    """The smallest plan that was found, whether that `is_smallest` or time was over, what came of
-    its run, how many runs have `shown` what it was to show, and a sentence on how much smaller it
+class ShrinkResult(Struct, frozen=True):
+    """The smallest plan that was found, whether that `is_minimal` or time was over, what came of
+    its run, how many runs have `reproductions` what it was to show, and a sentence on how much smaller it
     is."""
 
     plan: Plan
-    is_smallest: bool
+    is_minimal: bool
     outcome: RunResult
-    shown: int
-    gain: str
+    reproductions: int
+    summary: str
 
 
-def shrink(name: str, *, budget: str, results: Path) -> int:
-    """Write the smallest plan that was found within `budget` into the run's folder, run it, and
+def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
+    """Write the smallest plan that was found within `max_time` into the run's folder, run it, and
     return its exit code. Raises UserError for a run that shows nothing."""
-    limit = plan_loader.duration_of("--budget", budget)
-    folder = plan_loader.run_folder(name, results)
-    say_progress(f"{folder}: making its plan smaller for {show(limit)}")
-    small = smaller(folder, limit, results)
-    if small is None:
-        say(f"nothing smaller was found in {show(limit)}: the plan stays as it is")
-        return int(load_results(folder).get("exit", EXIT_WRONG))
-    summary.say_run(small.outcome, small.plan)
-    say(small.gain)
-    return small.outcome.exit
+    time_limit = plan_loader.parse_duration_option("--budget", max_time)
+    run_dir = plan_loader.find_run_directory(name, results_dir)
+    echo_progress(f"{run_dir}: making its plan smaller for {format_duration(time_limit)}")
+    result = shrink_saved_run(run_dir, time_limit, results_dir)
+    if result is None:
+        echo(f"nothing smaller was found in {format_duration(time_limit)}: the plan stays as it is")
+        return int(load_results(run_dir).get("exit", EXIT_FAILED))
+    summary.print_run_summary(result.outcome, result.plan)
+    echo(result.summary)
+    return result.outcome.exit
 
 
-def smaller(folder: Path, limit: Nanos, results: Path) -> Smaller | None:
-    """The smallest plan for what a run showed, found within `limit` and written into its folder:
+def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> ShrinkResult | None:
+    """The smallest plan for what a run showed, found within `time_limit` and written into its folder:
     also where this is stopped, with a note of it on KeyboardInterrupt. Its run has no more faults
     than the first, and no more operations. None where there is no such plan."""
-    begun, seconds = time.monotonic(), limit / SECOND
-    stored = load_run(folder)
-    plan = build.load_saved_plan(folder / "plan.yaml").plan
-    convert_signatures(results, partial(has_same_components, others=[plan]))
-    looked, wrong = _shown(folder, plan, results_with_findings(folder, plan))
-    took = stored.results.get("duration_s", 0.0)
+    start, search_time_s = time.monotonic(), time_limit / SECOND
+    stored = load_run(run_dir)
+    plan = build.load_saved_plan(run_dir / "plan.yaml").plan
+    convert_signatures(results_dir, partial(has_same_components, others=[plan]))
+    target_plan, signature = _select_target_failure(
+        run_dir, plan, load_results_with_findings(run_dir, plan)
+    )
+    run_duration_s = stored.results.get("duration_s", 0.0)
     if not plan.driver.deterministic:  # some time is for the runs of the smallest plan
-        seconds -= min(seconds / 2, AGAIN * took)
+        search_time_s -= min(search_time_s / 2, CONFIRMATION_RUNS * run_duration_s)
     has_schedule = plan_info.driver_kind(plan).capabilities.controls_schedule
-    first = _first(looked, stored, wrong)
-    tries = _Tries(wrong, first, longest=max(LONGEST, TIMES * took))
-    path, flags = folder / SHRUNK, plan_loader.Flags(results=results)
+    original = _load_original_failure(target_plan, stored, signature)
+    trials = _TrialRunner(
+        signature,
+        original,
+        timeout_s=max(MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR * run_duration_s),
+    )
+    path, overrides = run_dir / SHRUNK_PLAN_FILE, plan_loader.PlanOverrides(results_dir=results_dir)
 
-    def spent(share: float = 1 - SCHEDULE * has_schedule) -> float:
-        return (time.monotonic() - begun) / max(seconds * share, 1e-9)
+    def fraction_spent(budget_fraction: float = 1 - SCHEDULE_TIME_FRACTION * has_schedule) -> float:
+        return (time.monotonic() - start) / max(search_time_s * budget_fraction, 1e-9)
 
-    def kept(best: Plan) -> tuple[Plan, str]:
-        small = replace(best, name=plan.name, path=path, expect=plan.expect)
-        again = run_command(small, flags)
-        write_whole(path, dump_plan(small, again).encode())
-        return small, again
+    def save_plan(best: Plan) -> tuple[Plan, str]:
+        shrunk_plan = replace(best, name=plan.name, path=path, expect=plan.expect)
+        repro_command = format_repro_command(shrunk_plan, overrides)
+        write_atomic(path, dump_plan(shrunk_plan, repro_command).encode())
+        return shrunk_plan, repro_command
 
     try:
-        best = shrunk(first, tries, spent).plan
-        is_smallest = spent() < 1
+        best = shrink_run(original, trials, fraction_spent).plan
+        is_minimal = fraction_spent() < 1
         if has_schedule:
-            best = with_fewer_choices(best, _choices(best), tries, lambda: spent(1) < 1)
-    except KeyboardInterrupt as stopped:
-        if tries.best is not first:
-            kept(tries.best.plan)
-            stopped.add_note(f"the smallest plan so far: {path}")
+            best = shrink_schedule_choices(
+                best, _record_schedule_choices(best), trials, lambda: fraction_spent(1) < 1
+            )
+    except KeyboardInterrupt as interrupt:
+        if trials.best is not original:
+            save_plan(trials.best.plan)
+            interrupt.add_note(f"the smallest plan so far: {path}")
         raise
-    if best == looked:
+    if best == target_plan:
         return None
-    is_smallest = is_smallest and spent(1) < 1
-    small, again = kept(best)
-    outcome, shown = _ran(small, again, results, tries)
-    faults = _faults(small, outcome)
-    if faults > first.faults or outcome.ops > first.ops:  # live, no two runs are alike
-        _discard(path, outcome, results)
+    is_minimal = is_minimal and fraction_spent(1) < 1
+    shrunk_plan, repro_command = save_plan(best)
+    outcome, reproductions = _confirm_shrunk_plan(shrunk_plan, repro_command, results_dir, trials)
+    fault_count = _count_faults(shrunk_plan, outcome)
+    # live, no two runs are alike
+    if fault_count > original.fault_count or outcome.ops > original.op_count:
+        _discard_shrunk_plan(path, outcome, results_dir)
         return None
-    choices = small.driver_options.get("schedule_choices")
-    gain = f"from {_size(first.faults, first.ops)} to {_size(faults, outcome.ops)}"
-    gain += f", by {several(tries.count, 'run')}"
-    if (faults, outcome.ops) == (first.faults, first.ops) and choices is None:
-        gain = f"nothing smaller was found in {several(tries.count, 'run')}"
-    if not is_smallest:
-        gain += ", before time ran out"
+    choices = shrunk_plan.driver_options.get("schedule_choices")
+    summary_text = f"from {_format_size(original.fault_count, original.op_count)} to {_format_size(fault_count, outcome.ops)}"
+    summary_text += f", by {pluralize(trials.run_count, 'run')}"
+    if (fault_count, outcome.ops) == (original.fault_count, original.op_count) and choices is None:
+        summary_text = f"nothing smaller was found in {pluralize(trials.run_count, 'run')}"
+    if not is_minimal:
+        summary_text += ", before time ran out"
     if choices is not None:
-        made = len(decode(contents(folder / CHOICES))) if (folder / CHOICES).exists() else 0
-        gain += f"; {len(choices) or 'none'} of {made:,} random delays and switches remain"
-    if not small.driver.deterministic:  # another time it may come out otherwise
-        gain += f"; fails in {shown} of {AGAIN} runs"
-    elif not shown and outcome.exit != EXIT_BROKEN:
-        why = "something outlives a run, or depends on the order of a set"
-        gain += f"; in a new process it DOES NOT fail: {why}"
-    if shown and outcome.folder:
-        timed = replace(plan, nemesis=explicit(plan, stored.history))
-        told = Shrinking(gain, removed(timed, small), folder.resolve().name, outcome.folder.name)
+        original_choices = (
+            len(decode(safe_read_bytes(run_dir / CHOICES_FILE)))
+            if (run_dir / CHOICES_FILE).exists()
+            else 0
+        )
+        summary_text += (
+            f"; {len(choices) or 'none'} of {original_choices:,} random delays and switches remain"
+        )
+    if not shrunk_plan.driver.deterministic:  # another time it may come out otherwise
+        summary_text += f"; fails in {reproductions} of {CONFIRMATION_RUNS} runs"
+    elif not reproductions and outcome.exit != EXIT_ERROR:
+        reason = "something outlives a run, or depends on the order of a set"
+        summary_text += f"; in a new process it DOES NOT fail: {reason}"
+    if reproductions and outcome.folder:
+        explicit_plan = replace(plan, nemesis=extract_applied_faults(plan, stored.history))
+        note = ShrinkSummary(
+            summary_text,
+            describe_removals(explicit_plan, shrunk_plan),
+            run_dir.resolve().name,
+            outcome.folder.name,
+        )
         with suppress(OSError, UserError):  # the smallest plan is kept all the same
-            tell_shrinking(outcome.folder, told)
-            tell_shrinking(folder, told)
-    return Smaller(small, is_smallest, outcome, shown, f"{gain}: {path}")
+            save_shrink_summary(outcome.folder, note)
+            save_shrink_summary(run_dir, note)
+    return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary_text}: {path}")
 
 
-def _first(plan: Plan, stored: StoredRun, wrong: Signature) -> Failed:
+def _load_original_failure(
+    plan: Plan, stored: StoredRun, signature: FailureSignature
+) -> FailingRun:
     """The run that was kept. Its files do not say which operations prove the failure, so that check
     is made again."""
-    every = build.test(replace(plan, stop_on="")).checkers
-    checkers = {name: one for name, one in every.items() if name == wrong.check}
-    checked = check_all(checkers, stored.history)
-    return _failed(plan, stored.history, checked, stored.results.get("figures", {}), wrong)
-
-
-def _failed(
-    plan: Plan,
-    history: History,
-    checked: Mapping[str, Result],
-    figures: Mapping[str, Any],
-    wrong: Signature,
-) -> Failed:
-    result = checked.get(wrong.check)
-    stopped = figures.get("simulated_end") if wrong.check == "invariants" else None
-    return failed(plan, history, result, stopped)
-
-
-def _shown(folder: Path, plan: Plan, judged: Mapping[str, Judged]) -> tuple[Plan, Signature]:
-    """What a run showed that its plan does not expect, and the plan; where there is nothing else,
-    what it does expect, and the plan without that. Raises UserError for
-    a run that showed nothing."""
-    invalid = {name: one for name, one in judged.items() if one.verdict == Verdict.INVALID}
-    for looked in (plan, replace(plan, expect={})):
-        if wrong := _wrongs(invalid, looked.expect):
-            return looked, wrong[0]
-    raise UserError(f"{folder}: no check of this run is invalid: there is nothing to look for")
-
-
-def _wrongs(results: Mapping[str, Judged], expect: Mapping[str, str]) -> tuple[Signature, ...]:
-    """What went wrong for a plan that expects this."""
-    return failure_signatures(
-        {name: replace(one, expected=expected(name, expect)) for name, one in results.items()}
+    all_checkers = build.assemble_test(replace(plan, stop_on="")).checkers
+    checkers = {name: checker for name, checker in all_checkers.items() if name == signature.check}
+    results = run_checkers(checkers, stored.history)
+    return _make_failing_run(
+        plan, stored.history, results, stored.results.get("figures", {}), signature
     )
 
 
-def _ran(small: Plan, again: str, results: Path, tries: _Tries) -> tuple[RunResult, int]:
+def _make_failing_run(
+    plan: Plan,
+    history: History,
+    results: Mapping[str, CheckResult],
+    metrics: Mapping[str, Any],
+    signature: FailureSignature,
+) -> FailingRun:
+    result = results.get(signature.check)
+    stop_time = metrics.get("simulated_end") if signature.check == "invariants" else None
+    return make_failing_run(plan, history, result, stop_time)
+
+
+def _select_target_failure(
+    run_dir: Path, plan: Plan, outcomes: Mapping[str, CheckOutcome]
+) -> tuple[Plan, FailureSignature]:
+    """What a run showed that its plan does not expect, and the plan; where there is nothing else,
+    what it does expect, and the plan without that. Raises UserError for
+    a run that showed nothing."""
+    invalid = {
+        name: outcome for name, outcome in outcomes.items() if outcome.verdict == Verdict.INVALID
+    }
+    for target_plan in (plan, replace(plan, expect={})):
+        if signatures := _unexpected_signatures(invalid, target_plan.expect):
+            return target_plan, signatures[0]
+    raise UserError(f"{run_dir}: no check of this run is invalid: there is nothing to look for")
+
+
+def _unexpected_signatures(
+    results: Mapping[str, CheckOutcome], expect: Mapping[str, str]
+) -> tuple[FailureSignature, ...]:
+    """What went wrong for a plan that expects this."""
+    return failure_signatures(
+        {
+            name: replace(outcome, expected=get_expected_verdict(name, expect))
+            for name, outcome in results.items()
+        }
+    )
+
+
+def _confirm_shrunk_plan(
+    plan: Plan, repro_command: str, results_dir: Path, trials: _TrialRunner
+) -> tuple[RunResult, int]:
     """What came of the smallest plan's run, and in how many it was shown: live, where another run
     may come out otherwise, in a few; then the first that shows it stands for all. The first run is
     in a process of its own, where nothing is left of others."""
-    do = partial(attempt, options=RunOptions(results=results, command=again))
-    ((_, _, came),) = carry_out(do, [small], 1, patience)
-    outcome = outcome_of(came, small, again)
-    shown = int(tries.is_shown(outcome))
-    for _ in range(0 if small.driver.deterministic else AGAIN - 1):
-        if shown:
-            shown += tries.once(small) is not None
+    execute = partial(
+        run_catching_errors, options=RunOptions(results_dir=results_dir, command=repro_command)
+    )
+    ((_, _, result),) = imap_unordered(execute, [plan], 1, run_timeout)
+    outcome = as_run_result(result, plan, repro_command)
+    reproductions = int(trials.reproduces_failure(outcome))
+    for _ in range(0 if plan.driver.deterministic else CONFIRMATION_RUNS - 1):
+        if reproductions:
+            reproductions += trials.run_once(plan) is not None
         else:
             if outcome.folder:
-                delete(outcome.folder)
-            outcome = do(small)
-            shown = int(tries.is_shown(outcome))
-    return outcome, shown
+                delete_run_directory(outcome.folder)
+            outcome = execute(plan)
+            reproductions = int(trials.reproduces_failure(outcome))
+    return outcome, reproductions
 
 
-def _discard(path: Path, outcome: RunResult, results: Path) -> None:
+def _discard_shrunk_plan(path: Path, outcome: RunResult, results_dir: Path) -> None:
     """Delete a plan that is not smaller after all, and its run. `latest` is the first run again."""
     path.unlink()
     if outcome.folder:
-        delete(outcome.folder)
+        delete_run_directory(outcome.folder)
         if RUN_DIRECTORY_NAME.fullmatch(path.parent.name):  # not a copy with another name
             with suppress(OSError):
-                point(results / "latest", os.path.relpath(path.parent, results))
+                update_symlink(results_dir / "latest", os.path.relpath(path.parent, results_dir))
 
 
-def _choices(plan: Plan) -> dict[str, int]:
+def _record_schedule_choices(plan: Plan) -> dict[str, int]:
     """Those that are made in the run of simulated programs."""
-    test = build.test(plan)
-    with ScratchDirectory() as folder:
-        steps = Interpreter(test.generator, plan.concurrency, lambda op: None)
-        test.driver.drive(replace(test.setup, folder=folder), steps, lambda status: None)
-        return decode((folder / CHOICES).read_bytes(), type=dict[str, int])
+    test = build.assemble_test(plan)
+    with ScratchDirectory() as scratch_dir:
+        interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
+        test.driver.drive(
+            replace(test.driver_config, directory=scratch_dir), interpreter, lambda status: None
+        )
+        return decode((scratch_dir / CHOICES_FILE).read_bytes(), type=dict[str, int])
 
 
-def _faults(plan: Plan, outcome: RunResult) -> int:
+def _count_faults(plan: Plan, outcome: RunResult) -> int:
     """How many faults a run had: one entry of its plan may strike again and again."""
     try:
         history = load_run(outcome.folder).history if outcome.folder else None
     except UserError:
         history = None
-    return len(explicit(plan, history) if history else plan.nemesis)
+    return len(extract_applied_faults(plan, history) if history else plan.nemesis)
 
 
-def _size(faults: int, ops: int) -> str:
-    return f"{several(faults, 'fault')} and {several(ops, 'operation')}"
+def _format_size(fault_count: int, op_count: int) -> str:
+    return f"{pluralize(fault_count, 'fault')} and {pluralize(op_count, 'operation')}"
 
 
-class _Tries:
+class _TrialRunner:
     """Runs plans, and says whether they show what is `wrong` in the `first` run. The `best` is the
     smallest run that did. A simulated run takes `longest` s at most. One with more faults or more
     operations than the first is no gain: without some faults, clients get more done."""
 
-    def __init__(self, wrong: Signature, first: Failed, *, longest: float) -> None:
-        self._wrong, self._longest = wrong, longest
-        self._first = self.best = first
-        self.count = 0
+    def __init__(
+        self, signature: FailureSignature, original: FailingRun, *, timeout_s: float
+    ) -> None:
+        self._signature, self._timeout_s = signature, timeout_s
+        self._original = self.best = original
+        self.run_count = 0
 
-    def __call__(self, plan: Plan) -> Failed | None:
+    def __call__(self, plan: Plan) -> FailingRun | None:
         """The plan's run, if it shows the failure. Live, two of three runs have to: one may be
         luck."""
-        run = self._hastily(plan) if self._is_early() else self.once(plan)
+        run = (
+            self._run_skipping_recovery(plan)
+            if self._fails_before_recovery()
+            else self.run_once(plan)
+        )
         if run and not plan.driver.deterministic:
-            run = self.once(plan) or self.once(plan)
-        if run is None or run.faults > self._first.faults or run.ops > self._first.ops:
+            run = self.run_once(plan) or self.run_once(plan)
+        if (
+            run is None
+            or run.fault_count > self._original.fault_count
+            or run.op_count > self._original.op_count
+        ):
             return None
         self.best = min(run, self.best, key=lambda run: run.size)
         return run
 
-    def _is_early(self) -> bool:
+    def _fails_before_recovery(self) -> bool:
         """Whether simulated cores show the failure before their recovery begins."""
         best = self.best
-        is_early = best.until is not None and best.until <= best.plan.time_limit
+        is_early = best.failure_time is not None and best.failure_time <= best.plan.time_limit
         return is_early and plan_info.driver_kind(best.plan) is DriverKind.SIM
 
-    def _hastily(self, plan: Plan) -> Failed | None:
+    def _run_skipping_recovery(self, plan: Plan) -> FailingRun | None:
         """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant
         stops it before that, it is the whole run."""
-        run = self.once(
+        run = self.run_once(
             replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
         )
-        if run and self._wrong.check == "invariants" and (run.until or 0) < plan.time_limit:
+        if (
+            run
+            and self._signature.check == "invariants"
+            and (run.failure_time or 0) < plan.time_limit
+        ):
             return replace(run, plan=plan)
-        return run and self.once(plan)
+        return run and self.run_once(plan)
 
-    def once(self, plan: Plan) -> Failed | None:
+    def run_once(self, plan: Plan) -> FailingRun | None:
         """Run the plan once; no file of the run is kept."""
-        self.count += 1
-        seen: list[tuple[History, Mapping[str, Result]]] = []
+        self.run_count += 1
+        captured: list[tuple[History, Mapping[str, CheckResult]]] = []
         try:
             is_live = not plan.driver.deterministic
-            with ScratchDirectory() if is_live else _within(self._longest) as folder:
+            with ScratchDirectory() if is_live else _alarm_timeout(self._timeout_s) as scratch_dir:
                 outcome = run_plan(
                     plan,
                     RunOptions(
-                        results=folder,
+                        results_dir=scratch_dir,
                         retention=Retention.NONE,
-                        on_checked=lambda history, checked: seen.append((history, checked)),
+                        on_checked=lambda history, results: captured.append((history, results)),
                     ),
                 )
-        except (Exception, SystemExit, _TookLong):
+        except (Exception, SystemExit, _TrialTimeout):
             return None  # the system cannot do with it, or it is no plan
-        if not self.is_shown(outcome):
+        if not self.reproduces_failure(outcome):
             return None
-        return _failed(plan, *seen[0], outcome.figures, self._wrong)
+        return _make_failing_run(plan, *captured[0], outcome.figures, self._signature)
 
-    def is_shown(self, outcome: RunResult) -> bool:
+    def reproduces_failure(self, outcome: RunResult) -> bool:
         """Whether the same went wrong, also where the plan itself expects it."""
-        return self._wrong in _wrongs(outcome.results, self._first.plan.expect)
+        return self._signature in _unexpected_signatures(
+            outcome.results, self._original.plan.expect
+        )

@@ -34,270 +34,295 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.hash_seed import FIXED
-from weaklink.harness.cli.executors.remote_task import Errand, Files, read, write
-from weaklink.harness.cli.terminal import say
-from weaklink.harness.drivers.live.hosts import upload
-from weaklink.harness.drivers.live.hosts.bootstrap import cache, unpack
+from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
+from weaklink.harness.cli.executors.remote_task import (
+    FileContents,
+    RemoteTask,
+    read_files,
+    write_files,
+)
+from weaklink.harness.cli.terminal import echo
+from weaklink.harness.drivers.live.hosts import ssh_upload
+from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory, unpack_archive
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
-from weaklink.harness.runner.process_pool import FOREVER, STOPPING, worker_lost_error
-from weaklink.harness.runner.repro_command import program
+from weaklink.harness.runner.process_pool import NO_TIMEOUT_S, SHUTDOWN_TIMEOUT_S, worker_lost_error
+from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.runner.system_config import effective_traits
-from weaklink.harness.store.run_directory import ask_inside, new_folder
+from weaklink.harness.store.run_directory import create_unique_directory, ensure_inside
 from weaklink.harness.store.run_result import RunResult
 
 T = TypeVar("T")
 R = TypeVar("R")
 
-REACHED = 5.0  # seconds in which the scheduler has to answer
-LOOK = 5.0  # seconds between looks at who is there
-GLANCE = 1.0  # seconds between a worker's looks at whether its work is still wanted
-CANCELLED = "cancelled"  # Dask's word for a task that goes on, though nobody wants it any more
-ALIKE = ("python", "msgspec", "numpy", "numba")  # what histories and verdicts come from
-AWAY = "from weaklink.harness.cli.executors.remote_task import main; main()"
+CONNECT_TIMEOUT_S = 5.0  # seconds in which the scheduler has to answer
+WORKER_POLL_INTERVAL_S = 5.0  # seconds between looks at who is there
+CANCEL_POLL_INTERVAL_S = 1.0  # seconds between a worker's looks at whether its work is still wanted
+# Dask's word for a task that goes on, though nobody wants it any more
+CANCELLED_STATE = "cancelled"
+# what histories and verdicts come from
+VERSION_SENSITIVE_PACKAGES = ("python", "msgspec", "numpy", "numba")
+SUBPROCESS_CODE = "from weaklink.harness.cli.executors.remote_task import main; main()"
 
-for name in (__name__, unpack.__module__):  # which workers cannot import
+for name in (__name__, unpack_archive.__module__):  # which workers cannot import
     cloudpickle.register_pickle_by_value(sys.modules[name])
 
 
-def carry_out(
+def imap_unordered(
     address: str,
-    do: Callable[[T], R],
-    work: Iterable[T],
+    fn: Callable[[T], R],
+    items: Iterable[T],
     jobs: int,
-    patience: Callable[[T], float] = lambda piece: FOREVER,
+    timeout_s: Callable[[T], float] = lambda item: NO_TIMEOUT_S,
 ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
     """As `crew.carry_out`, by the workers of the Dask scheduler at this address: `jobs` at a time,
-    for 0 as many as keep them busy. `do` finds the files of a piece's `folder`, and what it writes
+    for 0 as many as keep them busy. `fn` finds the files of a piece's `folder`, and what it writes
     below the user's folder comes back. Raises InfrastructureError where the cluster is of no
     use."""
     try:
-        client = Client(address, timeout=REACHED)
+        client = Client(address, timeout=CONNECT_TIMEOUT_S)
     except (OSError, ValueError) as error:
         raise InfrastructureError(
             f"no Dask scheduler answers at {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
         ) from None
     with client:
         try:
-            _ask_alike(client)
-            crew = f"weaklink-{uuid4().hex}"
-            client.register_plugin(_Crew(upload.whole()), crew)
+            _check_worker_versions(client)
+            plugin_name = f"weaklink-{uuid4().hex}"
+            client.register_plugin(
+                _SubprocessPoolPlugin(ssh_upload.build_full_archive()), plugin_name
+            )
             try:
-                yield from _shared_out(client, crew, do, work, jobs, patience)
+                yield from _distribute_tasks(client, plugin_name, fn, items, jobs, timeout_s)
             finally:
-                client.unregister_worker_plugin(crew)
+                client.unregister_worker_plugin(plugin_name)
         except (OSError, CancelledError) as error:  # the scheduler was lost, or a disk is full
             raise InfrastructureError(
                 f"--cluster {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
             ) from error
 
 
-def _shared_out(
+def _distribute_tasks(
     client: Client,
-    crew: str,
-    do: Callable[[T], R],
-    work: Iterable[T],
+    plugin_name: str,
+    fn: Callable[[T], R],
+    items: Iterable[T],
     jobs: int,
-    patience: Callable[[T], float],
+    timeout_s: Callable[[T], float],
 ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
     running: dict[Future, tuple[int, T]] = {}
-    waiting, known = enumerate(work), set[str]()
+    pending, known_workers = enumerate(items), set[str]()
     try:
         while True:
             threads = client.nthreads()
-            if not threads.keys() <= known:
-                _ask_alike(client)
-            known = {*threads}
-            most = jobs or 2 * sum(threads.values()) or 1
-            for place, piece in islice(waiting, max(0, most - len(running))):
+            if not threads.keys() <= known_workers:
+                _check_worker_versions(client)
+            known_workers = {*threads}
+            max_in_flight = jobs or 2 * sum(threads.values()) or 1
+            for index, item in islice(pending, max(0, max_in_flight - len(running))):
                 future = client.submit(
-                    lambda *given: get_worker().plugins[crew].carry_out(*given),
-                    _packed(do, piece),
-                    patience(piece),
+                    lambda *args: get_worker().plugins[plugin_name].run_task(*args),
+                    _pickle_task(fn, item),
+                    timeout_s(item),
                     pure=False,
                 )
-                running[future] = place, piece
+                running[future] = index, item
             if not running:
                 return
             with suppress(TimeoutError):
-                wait([*running], LOOK, "FIRST_COMPLETED")
+                wait([*running], WORKER_POLL_INTERVAL_S, "FIRST_COMPLETED")
             for future in [future for future in running if future.done()]:
-                yield *running.pop(future), _came(future)
+                yield *running.pop(future), _collect_result(future)
     finally:
         client.cancel([*running])
 
 
-def _ask_alike(client: Client) -> None:
+def _check_worker_versions(client: Client) -> None:
     """Raise InfrastructureError for a worker that would do the work otherwise than this machine, or
     not at all; say so where there is no worker yet."""
-    needed = [line for line in requires("weaklink") or () if "extra ==" not in line]
-    libraries = [re.split(r"[^\w.-]", line)[0] for line in needed]
+    requirements = [line for line in requires("weaklink") or () if "extra ==" not in line]
+    libraries = [re.split(r"[^\w.-]", line)[0] for line in requirements]
     versions = client.get_versions(packages=libraries)
-    here = {name: versions["client"]["packages"][name] for name in ("python", *libraries)}
+    local_versions = {name: versions["client"]["packages"][name] for name in ("python", *libraries)}
     if not versions["workers"]:
-        say("the cluster has no workers yet: waiting for one", err=True)
+        echo("the cluster has no workers yet: waiting for one", err=True)
     for address, worker in versions["workers"].items():
-        if wrong := unlike(here, worker["packages"]):
+        if mismatches := find_version_mismatches(local_versions, worker["packages"]):
             raise InfrastructureError(
-                f"the worker at {address} needs {', '.join(wrong)}",
+                f"the worker at {address} needs {', '.join(mismatches)}",
                 code=ErrorCode.DASK_WORKER_INCOMPATIBLE,
                 host=address,
             )
 
 
-def unlike(here: Mapping[str, str | None], there: Mapping[str, str | None]) -> list[str]:
+def find_version_mismatches(
+    local_versions: Mapping[str, str | None], worker_versions: Mapping[str, str | None]
+) -> list[str]:
     """The libraries that a worker lacks, or has in another version where that matters."""
-    wrong = []
-    for name, version in here.items():
-        mine, others = (".".join((one or "none").split(".")[:2]) for one in (version, there[name]))
-        if mine != others and (name in ALIKE or others == "none"):
-            wrong.append(f"{name} {mine} (it has {others})")
-    return wrong
+    mismatches = []
+    for name, version in local_versions.items():
+        local, remote = (
+            ".".join((text or "none").split(".")[:2]) for text in (version, worker_versions[name])
+        )
+        if local != remote and (name in VERSION_SENSITIVE_PACKAGES or remote == "none"):
+            mismatches.append(f"{name} {local} (it has {remote})")
+    return mismatches
 
 
-def _packed(do: Callable[[Any], Any], piece: Any) -> bytes:
-    folder = getattr(piece, "folder", None)
+def _pickle_task(fn: Callable[[Any], Any], item: Any) -> bytes:
+    run_dir = getattr(item, "run_dir", None)
     out = BytesIO()
-    errand = Errand(do, piece, os.getcwd(), program(), read(folder) if folder else {})
-    first = _Pickler(BytesIO())
-    first.dump(errand)
-    _Pickler(out).dump(replace(errand, own=first.folders) if folder or first.programs else errand)
+    task = RemoteTask(
+        fn, item, os.getcwd(), executable_name(), read_files(run_dir) if run_dir else {}
+    )
+    scanner = _RelativePathPickler(BytesIO())
+    scanner.dump(task)
+    _RelativePathPickler(out).dump(
+        replace(task, excluded_dirs=scanner.directories)
+        if run_dir or scanner.runs_project_files
+        else task
+    )
     return out.getvalue()
 
 
-class _Pickler(pickle.Pickler):
+class _RelativePathPickler(pickle.Pickler):
     """Writes folders as they are seen from the user's, which is elsewhere on a worker; of a plan's
-    file only the name is needed there. It notes these `folders`, and plans of `programs`."""
+    file only the name is needed there. It notes these `directories`, and plans of `runs_project_files`."""
 
     def __init__(self, out: BytesIO) -> None:
         super().__init__(out)
-        self.folders: set[str] = set()
-        self.programs = False
+        self.directories: set[str] = set()
+        self.runs_project_files = False
 
     def reducer_override(self, value: Any) -> Any:
         """How a value is written, if not as always."""
-        self.programs |= isinstance(value, Plan) and effective_traits(value).runs_project_files
+        self.runs_project_files |= (
+            isinstance(value, Plan) and effective_traits(value).runs_project_files
+        )
         if isinstance(value, Path) and not value.is_file():
-            self.folders.add(os.path.relpath(value))
+            self.directories.add(os.path.relpath(value))
             return Path, (os.path.relpath(value),)
         return NotImplemented
 
 
-def _came(future: Future) -> Any:
+def _collect_result(future: Future) -> Any:
     """What came of a piece of work, whose files are put where they belong; an InfrastructureError
     where its process or several workers were lost. Raises what it raised."""
     try:
-        came = future.result()
+        payload = future.result()
     except KilledWorker:
         return InfrastructureError(
             "worker after worker was lost while at it", code=ErrorCode.WORKER_CRASHED
         )
-    if isinstance(came, InfrastructureError):
-        return came
-    is_done, answer = pickle.loads(came)
-    if not is_done:
-        raise answer
-    return _at_home(*answer)
+    if isinstance(payload, InfrastructureError):
+        return payload
+    succeeded, value = pickle.loads(payload)
+    if not succeeded:
+        raise value
+    return _store_remote_files(*value)
 
 
-def _at_home(answer: Any, files: Files) -> Any:
+def _store_remote_files(result: Any, files: FileContents) -> Any:
     """An answer once its files are here. Runs that began in the same ms on two machines have
     folders of one name: the later one takes the next."""
-    outcome = getattr(answer, "outcome", answer)  # a smaller plan comes with that of its run
+    outcome = getattr(result, "outcome", result)  # a smaller plan comes with that of its run
     if isinstance(outcome, RunResult) and outcome.folder:
-        there = outcome.folder
-        ask_inside(there.parents[1], there.parent)
-        here = new_folder(there.parent, datetime.fromisoformat(outcome.started))
+        remote_dir = outcome.folder
+        ensure_inside(remote_dir.parents[1], remote_dir.parent)
+        local_dir = create_unique_directory(
+            remote_dir.parent, datetime.fromisoformat(outcome.started)
+        )
         files = {
-            name.replace(there.name, here.name): content.replace(there.name, here.name)
+            name.replace(remote_dir.name, local_dir.name): content.replace(
+                remote_dir.name, local_dir.name
+            )
             if isinstance(content, str)
             else content
             for name, content in files.items()
         }
-        moved = replace(outcome, folder=plan_loader.near(here))
-        answer = moved if answer is outcome else replace(answer, outcome=moved)
-    write(files)
-    return answer
+        moved = replace(outcome, folder=plan_loader.relative_to_cwd(local_dir))
+        result = moved if result is outcome else replace(result, outcome=moved)
+    write_files(files)
+    return result
 
 
-class _Crew(WorkerPlugin):  # type: ignore[misc]
+class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
     """On a worker: processes that have our code, and do one piece of work after another."""
 
-    def __init__(self, code: upload.Archive) -> None:
-        self._name, self._code = code.name, code.data()
+    def __init__(self, archive: ssh_upload.CodeArchive) -> None:
+        self._archive_name, self._archive_data = archive.name, archive.to_zip_bytes()
 
     def setup(self, worker: Any) -> None:
         """Unpack the code, which is kept for the next time."""
-        self._folder, token = os.path.join(cache(), self._name), uuid4().hex
-        with open(f"{self._folder}.{token}.zip", "wb") as file:
-            file.write(self._code)
-        unpack(self._folder, token)
-        self._temporary = mkdtemp(prefix="weaklink-", dir=worker.local_directory)
-        self._all: list[Any] = []
-        self._free: list[Any] = []
-        self._is_wanted = True
+        self._code_dir, token = os.path.join(cache_directory(), self._archive_name), uuid4().hex
+        with open(f"{self._code_dir}.{token}.zip", "wb") as file:
+            file.write(self._archive_data)
+        unpack_archive(self._code_dir, token)
+        self._temp_dir = mkdtemp(prefix="weaklink-", dir=worker.local_directory)
+        self._processes: list[Any] = []
+        self._idle: list[Any] = []
+        self._is_active = True
 
     async def teardown(self, worker: Any) -> None:
         """Have all of them heal, reap and end."""
-        self._is_wanted = False
-        for process in self._all:
+        self._is_active = False
+        for process in self._processes:
             process.stdin.close()
-        for process in self._all:
-            await asyncio.to_thread(_stop, process)
-        rmtree(self._temporary, ignore_errors=True)  # where a process was killed, it left something
+        for process in self._processes:
+            await asyncio.to_thread(_stop_subprocess, process)
+        rmtree(self._temp_dir, ignore_errors=True)  # where a process was killed, it left something
 
-    def carry_out(self, errand: bytes, patience: float) -> bytes | InfrastructureError:
+    def run_task(self, payload: bytes, timeout_s: float) -> bytes | InfrastructureError:
         """What the next free process answers; an error where it was lost. It is stopped where
         whoever asked is gone, be it by kill -9."""
         worker = get_worker()
         task = worker.state.tasks[worker.get_current_task()]
-        while self._is_wanted and task.state != CANCELLED:
-            is_new = not self._free
-            process, pipe = self._begin() if is_new else self._free.pop()
-            is_late = False
+        while self._is_active and task.state != CANCELLED_STATE:
+            is_new = not self._idle
+            process, pipe = self._start_subprocess() if is_new else self._idle.pop()
+            timed_out = False
             try:
-                pipe.send_bytes(errand)
-                until = monotonic() + patience
-                while not (pipe.poll(min(patience, GLANCE)) or is_late):
-                    if task.state == CANCELLED:
-                        _stop(process)
+                pipe.send_bytes(payload)
+                deadline = monotonic() + timeout_s
+                while not (pipe.poll(min(timeout_s, CANCEL_POLL_INTERVAL_S)) or timed_out):
+                    if task.state == CANCELLED_STATE:
+                        _stop_subprocess(process)
                         break
-                    is_late = monotonic() > until
-                if is_late:
+                    timed_out = monotonic() > deadline
+                if timed_out:
                     process.kill()
-                answer: bytes = pipe.recv_bytes()
+                response: bytes = pipe.recv_bytes()
             except (EOFError, OSError):
-                if (code := process.wait()) or is_new:  # else it was idle for too long
-                    return worker_lost_error(code, timed_out=is_late)
+                if (exit_status := process.wait()) or is_new:  # else it was idle for too long
+                    return worker_lost_error(exit_status, timed_out=timed_out)
             else:
-                self._free.append((process, pipe))
-                return answer
+                self._idle.append((process, pipe))
+                return response
         return InfrastructureError("the run was cancelled", code=ErrorCode.RUN_CLOSED)
 
-    def _begin(self) -> Any:
-        ours, theirs = Pipe()
-        paths = self._folder, os.environ.get("PYTHONPATH", "")
-        with theirs:
+    def _start_subprocess(self) -> Any:
+        parent_end, child_end = Pipe()
+        paths = self._code_dir, os.environ.get("PYTHONPATH", "")
+        with child_end:
             process = subprocess.Popen(
-                [sys.executable, "-P", "-c", AWAY, str(theirs.fileno())],
+                [sys.executable, "-P", "-c", SUBPROCESS_CODE, str(child_end.fileno())],
                 stdin=subprocess.PIPE,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[child_end.fileno()],
                 env={
                     **os.environ,
-                    **FIXED,
+                    **FIXED_HASH_SEED_ENV,
                     "PYTHONPATH": os.pathsep.join(filter(None, paths)),
-                    "TMPDIR": self._temporary,
+                    "TMPDIR": self._temp_dir,
                 },
             )
-        self._all.append(process)
-        return process, ours
+        self._processes.append(process)
+        return process, parent_end
 
 
-def _stop(process: Any) -> None:
+def _stop_subprocess(process: Any) -> None:
     """Have a process heal, reap and end."""
     process.stdin.close()
     try:
-        process.wait(STOPPING)
+        process.wait(SHUTDOWN_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         process.kill()

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
-from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.history.node_state import NodeId
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.literal_braces import restore_braces
-from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     NodeAddress,
@@ -22,89 +22,99 @@ from weaklink.harness.contracts.external_system import (
     SupportsMembership,
     SupportsVersion,
 )
-from weaklink.harness.contracts.nemesis import Load, Run, Save
-from weaklink.harness.contracts.system import everyone
+from weaklink.harness.contracts.nemesis import Backup, RestoreBackup, StartCommand
+from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import CommandResult, Host
-from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.history.node_state import NodeId
 
-ASK_LIMIT = 1.0  # seconds for a node to say its version
+VERSION_TIMEOUT_S = 1.0  # seconds for a node to say its version
 
-Laid = tuple[NodeAddress, NodeAddresses, str]  # where a node is, where it sees all, and its folder
-Command = Callable[
-    [NodeAddress, NodeAddresses, str, str], Sequence[str]
-]  # the last is the backup's file
+# where a node is, where it sees all, and its folder
+NodeLayout = tuple[NodeAddress, NodeAddresses, str]
+# the last is the backup's file
+BackupCommandBuilder = Callable[[NodeAddress, NodeAddresses, str, str], Sequence[str]]
 
 
-class Operator:
+class ClusterOperator:
     """The operator of one run. `laid` says where nodes are."""
 
     def __init__(
         self,
-        setup: Setup,
-        database: ExternalSystem,
-        laid: Callable[[Member], Laid],
+        config: DriverConfig,
+        system: ExternalSystem,
+        get_layout: Callable[[ClusterMember], NodeLayout],
         adapter_failures: AdapterFailures,
     ) -> None:
-        self._setup, self._database, self._laid = setup, database, laid
+        self._config, self._system, self._get_layout = config, system, get_layout
         self._adapter_failures = adapter_failures
-        self._changed: dict[NodeId, ExternalSystem] = {}
+        self._reconfigured: dict[NodeId, ExternalSystem] = {}
         self._backup = b""
-        self._running: dict[str, tuple[list[str], asyncio.Task[CommandResult]]] = {}  # by tag
+        # by tag
+        self._running_commands: dict[str, tuple[list[str], asyncio.Task[CommandResult]]] = {}
 
-    def database(self, node: NodeId) -> ExternalSystem:
+    def get_system(self, node: NodeId) -> ExternalSystem:
         """By what a node is started: the plan's own database, or that which it was changed to."""
-        return self._changed.get(node, self._database)
+        return self._reconfigured.get(node, self._system)
 
-    def made(self, member: Member, to: Mapping[str, Any]) -> ExternalSystem:
+    def build_reconfigured_system(
+        self, member: ClusterMember, overrides: Mapping[str, Any]
+    ) -> ExternalSystem:
         """The database whose service has these options, too. Raises InfrastructureError where it
         would start the node as before."""
-        now = self._setup.changed(member.name, to) if to else self._database
-        assert isinstance(now, ExternalSystem)
-        old, new = self._database.service_of(member.name), now.service_of(member.name)
-        if isinstance(old, SupportsMembership) and isinstance(new, SupportsMembership):
-            new.replaced_nodes = old.replaced_nodes
-        if now.launch(*self._laid(member)) == self.database(member.name).launch(
-            *self._laid(member)
+        new_system = self._config.reconfigure(member.name, overrides) if overrides else self._system
+        assert isinstance(new_system, ExternalSystem)
+        old_service, new_service = (
+            self._system.service_of(member.name),
+            new_system.service_of(member.name),
+        )
+        if isinstance(old_service, SupportsMembership) and isinstance(
+            new_service, SupportsMembership
+        ):
+            new_service.replaced_nodes = old_service.replaced_nodes
+        if new_system.launch(*self._get_layout(member)) == self.get_system(member.name).launch(
+            *self._get_layout(member)
         ):
             raise InfrastructureError(
                 f"{member.name} would be started as before",
                 code=ErrorCode.UPGRADE_UNAVAILABLE,
                 node=member.name,
             )
-        return now
+        return new_system
 
-    async def change(self, member: Member, to: ExternalSystem) -> dict[str, str]:
+    async def reconfigure(self, member: ClusterMember, system: ExternalSystem) -> dict[str, str]:
         """Have a node be started by this from now on; the proof is its version until then."""
-        self._changed[member.name] = to
-        return await self.version(member, "was")
+        self._reconfigured[member.name] = system
+        return await self.fetch_version(member, "was")
 
-    async def version(self, member: Member, when: str) -> dict[str, str]:
+    async def fetch_version(self, member: ClusterMember, evidence_key: str) -> dict[str, str]:
         """What a node that was changed says of its version, under this name; nothing where it does
         not."""
         version, name = "", member.name
-        service = self._database.service_of(name)
-        is_running = member.running is not None and not member.paused
-        if name in self._changed and is_running and isinstance(service, SupportsVersion):
+        service = self._system.service_of(name)
+        is_running = member.process is not None and not member.paused
+        if name in self._reconfigured and is_running and isinstance(service, SupportsVersion):
             with self._adapter_failures.catch("version", name):
-                async with asyncio.timeout(ASK_LIMIT):
-                    version = await service.version(self._laid(member)[0])
-        return {when: version} if version else {}
+                async with asyncio.timeout(VERSION_TIMEOUT_S):
+                    version = await service.version(self._get_layout(member)[0])
+        return {evidence_key: version} if version else {}
 
-    async def back_up(self, action: Save | Load, member: Member) -> dict[str, int]:
+    async def back_up_or_restore(
+        self, action: Backup | RestoreBackup, member: ClusterMember
+    ) -> dict[str, int]:
         """Have a node take a backup, which is kept for all; or make its data of that. It keeps its
         own data where that fails. Raises InfrastructureError."""
-        call, part = member.host.call, self._database.service_of(member.name)
-        assert isinstance(part, SupportsBackup)  # Checked with the plan.
-        folder, before = f"{member.folder}/backup", f"{member.data}.old"
-        file = f"{folder}/all"
-        if isinstance(action, Save):
-            await call(host_files.remove, folder)
-            await call(host_files.make, folder)
-            await self._run(member, part, part.backup, file)
-            self._backup = await call(host_files.read, file)
+        call, service = member.host.call, self._system.service_of(member.name)
+        assert isinstance(service, SupportsBackup)  # Checked with the plan.
+        backup_dir, old_data_dir = f"{member.directory}/backup", f"{member.data_dir}.old"
+        backup_path = f"{backup_dir}/all"
+        if isinstance(action, Backup):
+            await call(host_files.remove_directory, backup_dir)
+            await call(host_files.make_directory, backup_dir)
+            await self._run_backup_tool(member, service, service.backup, backup_path)
+            self._backup = await call(host_files.read_file, backup_path)
             if not self._backup:
                 raise InfrastructureError(
                     f"{member.name}: there is nothing in its backup",
@@ -112,53 +122,72 @@ class Operator:
                     node=member.name,
                 )
             return {"bytes": len(self._backup)}
-        await call(host_files.write_inside, member.folder, file, self._backup)
-        await call(host_files.move, member.data, before)
+        await call(host_files.write_inside, member.directory, backup_path, self._backup)
+        await call(host_files.move_contents, member.data_dir, old_data_dir)
         try:
-            await self._run(member, part, part.restore, file)
+            await self._run_backup_tool(member, service, service.restore, backup_path)
         except InfrastructureError:
-            await call(host_files.move, before, member.data)
+            await call(host_files.move_contents, old_data_dir, member.data_dir)
             raise
         finally:
-            await call(host_files.remove, before)
+            await call(host_files.remove_directory, old_data_dir)
         return {"restored": 1}
 
-    def begin(
-        self, run: Run, host: Host, words: Mapping[str, str], over: Callable[[], None]
+    def start_command(
+        self,
+        action: StartCommand,
+        host: Host,
+        placeholders: Mapping[str, str],
+        on_exit: Callable[[], None],
     ) -> None:
-        """Have a command with these words run on a host; `over` is called when it has ended."""
-        command = [re.sub(r"\{(\w+)\}", lambda it: words.get(it[1], it[0]), w) for w in run.command]
-        command = [restore_braces(word) for word in command]
-        task = asyncio.create_task(host.run(command, limit=run.limit / SECOND))
-        task.add_done_callback(lambda _: over())
-        self._running[run.tag] = command, task
+        """Have a command with these words run on a host; `on_exit` is called when it has ended."""
+        command = [
+            re.sub(r"\{(\w+)\}", lambda match: placeholders.get(match[1], match[0]), arg)
+            for arg in action.command
+        ]
+        command = [restore_braces(arg) for arg in command]
+        task = asyncio.create_task(host.run(command, timeout_s=action.timeout / SECOND))
+        task.add_done_callback(lambda _: on_exit())
+        self._running_commands[action.tag] = command, task
 
-    async def finish(self, tag: str) -> dict[str, int]:
+    async def wait_for_command(self, tag: str) -> dict[str, int]:
         """Wait for the end of a command. Raises InfrastructureError where that is not 0."""
-        command, task = self._running.pop(tag)
-        ran = await task
-        if ran.code:
+        command, task = self._running_commands.pop(tag)
+        result = await task
+        if result.exit_code:
             raise InfrastructureError(
-                f"`{shlex.join(command)}` ended with code {ran.code}: {ran.text}",
+                f"`{shlex.join(command)}` ended with code {result.exit_code}: {result.text}",
                 code=ErrorCode.COMMAND_FAILED,
                 program=command[0],
-                exit_status=ran.code,
-                output=ran.text,
+                exit_status=result.exit_code,
+                output=result.text,
             )
         return {"exit": 0}
 
-    async def _run(self, member: Member, part: ExternalSystem, make: Command, file: str) -> None:
+    async def _run_backup_tool(
+        self,
+        member: ClusterMember,
+        service: ExternalSystem,
+        build_command: BackupCommandBuilder,
+        backup_path: str,
+    ) -> None:
         """Run a command on a node's host. Raises InfrastructureError where it fails."""
-        me, places, folder = self._laid(member)
-        own = {name: places[name] for name in everyone(part)}
-        command = check_return_type(make(me, own, folder, file), part, make.__name__, list, tuple)
-        ran = await member.host.run(command, limit=part.node_settings.startup_timeout_s)
-        if ran.code:
+        address, addresses, directory = self._get_layout(member)
+        service_addresses = {name: addresses[name] for name in all_node_ids(service)}
+        command = check_return_type(
+            build_command(address, service_addresses, directory, backup_path),
+            service,
+            build_command.__name__,
+            list,
+            tuple,
+        )
+        result = await member.host.run(command, timeout_s=service.node_settings.startup_timeout_s)
+        if result.exit_code:
             raise InfrastructureError(
-                f"{member.name}: {shlex.join(command)}: {ran.text}",
+                f"{member.name}: {shlex.join(command)}: {result.text}",
                 code=ErrorCode.COMMAND_FAILED,
                 node=member.name,
                 program=command[0],
-                exit_status=ran.code,
-                output=ran.text,
+                exit_status=result.exit_code,
+                output=result.text,
             )

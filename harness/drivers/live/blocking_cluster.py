@@ -16,24 +16,25 @@ from msgspec import UNSET, UnsetType
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.contracts.driver import Invoke, Setup
+from weaklink.harness.contracts.driver import DriverConfig, InvokeCommand
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.nemesis import CLIENTS, Action, Outcome, View
-from weaklink.harness.drivers.live.child_runtime import fresh_loop, run_folder
-from weaklink.harness.drivers.live.environment import Stage
+from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, ClusterView
+from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
+from weaklink.harness.drivers.live.environment import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, invoke
 
 T = TypeVar("T")
 
-PIPELINE = 2  # so that a client goes on after an info; its second thread is for what nobody awaits
-LOOK_LIMIT = 1.0  # seconds for a node to say what it holds
-LEADER_LIMIT = 10.0  # seconds for a cluster to agree on a leader
+# so that a client goes on after an info; its second thread is for what nobody awaits
+THREADS_PER_CLIENT = 2
+DUMP_TIMEOUT_S = 1.0  # seconds for a node to say what it holds
+LEADER_TIMEOUT_S = 10.0  # seconds for a cluster to agree on a leader
 
 
-class Console:
+class BlockingCluster:
     """A context manager: all processes are up inside it, and none is left after it. Its methods
     may be called from the thread that made it, and wait. `setup.pipeline` must be PIPELINE.
 
@@ -42,89 +43,102 @@ class Console:
     """
 
     def __init__(
-        self, setup: Setup, observed: Callable[[Op], None], trouble: Callable[[ErrorInfo], None]
+        self,
+        config: DriverConfig,
+        on_observation: Callable[[Op], None],
+        on_error: Callable[[ErrorInfo], None],
     ) -> None:
-        assert setup.pipeline == PIPELINE
-        self._setup = setup
-        self._observed = observed
-        self._trouble = trouble
-        self._waiting: dict[Any, asyncio.Future[Op]] = {}
+        assert config.pipeline == THREADS_PER_CLIENT
+        self._config = config
+        self._on_observation = on_observation
+        self._on_error = on_error
+        self._pending_ops: dict[Any, asyncio.Future[Op]] = {}
         self._ready: concurrent.futures.Future[None] = concurrent.futures.Future()
-        self._thread = threading.Thread(target=self._run, name="console")
+        self._thread = threading.Thread(target=self._run_loop_thread, name="console")
 
-    def __enter__(self) -> Console:
+    def __enter__(self) -> BlockingCluster:
         """Start everything; raises InfrastructureError where a node does not become ready."""
         self._thread.start()
         try:
             self._ready.result()
         except BaseException:
-            self._end()
+            self._stop_thread()
             raise
         return self
 
     def __exit__(
         self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
     ) -> None:
-        self._end()
+        self._stop_thread()
 
     # --- what one may ask
 
-    def ask(
-        self, place: int, f: str, value: Any, key: Any = UNSET, node: NodeId | UnsetType = UNSET
+    def invoke(
+        self,
+        client_index: int,
+        f: str,
+        value: Any,
+        key: Any = UNSET,
+        node: NodeId | UnsetType = UNSET,
     ) -> tuple[Op, Op]:
         """Have a client do this, at `node` if it is given: the invocation and its completion."""
-        op = invoke(f, value, process=PIPELINE * place, key=key, node=node, time=self.now())
-        return op, self.call(self._invoke(op, PIPELINE * place))
+        op = invoke(
+            f, value, process=THREADS_PER_CLIENT * client_index, key=key, node=node, time=self.now()
+        )
+        return op, self.run_coroutine(self._invoke(op, THREADS_PER_CLIENT * client_index))
 
-    def send(self, place: int, f: str, value: Any) -> None:
+    def invoke_nowait(self, client_index: int, f: str, value: Any) -> None:
         """Have a client begin an operation, without waiting for its end."""
-        thread = PIPELINE * place + 1
+        thread = THREADS_PER_CLIENT * client_index + 1
         op = invoke(f, value, process=thread, time=self.now())
-        self._loop.call_soon_threadsafe(self._stage.clients.invoke, Invoke(thread, op))
+        self._loop.call_soon_threadsafe(self._environment.clients.invoke, InvokeCommand(thread, op))
 
-    def act(self, *actions: Action) -> list[Outcome]:
+    def apply_actions(self, *actions: Action) -> list[ActionResult]:
         """Carry out actions on the cluster at the same time; returns their outcomes."""
-        return self.call(self._stage.carry_out(*actions))
+        return self.run_coroutine(self._environment.apply_actions(*actions))
 
-    def place(self, node: NodeId) -> NodeAddress:
+    def get_address(self, node: NodeId) -> NodeAddress:
         """Where clients reach a node of a database."""
-        assert isinstance(self._stage.cluster, ExternalCluster)
-        return self._stage.cluster.network.routes[CLIENTS][node]
+        assert isinstance(self._environment.cluster, ExternalCluster)
+        return self._environment.cluster.network.routes[CLIENTS][node]
 
-    def view(self) -> View:
+    def view(self) -> ClusterView:
         """The cluster now."""
-        return self.call(self._view())
+        return self.run_coroutine(self._get_view())
 
-    def dumps(self) -> dict[NodeId, Dump]:
+    def fetch_node_states(self) -> dict[NodeId, NodeState]:
         """The dump of each running node that answers within LOOK_LIMIT."""
-        return self.call(self._dumps())
+        return self.run_coroutine(self._fetch_node_states())
 
     def now(self) -> Nanos:
         """Nanoseconds since the cluster's start."""
-        return self._stage.clock.now()
+        return self._environment.clock.now()
 
-    def wait_for(self, is_so: Callable[[View], bool]) -> None:
+    def wait_until(self, predicate: Callable[[ClusterView], bool]) -> None:
         """Wait until the cluster is so; raises InfrastructureError when LEADER_LIMIT is over."""
-        end = time.monotonic() + LEADER_LIMIT
-        while not is_so(self.view()):
-            if time.monotonic() > end:
+        deadline = time.monotonic() + LEADER_TIMEOUT_S
+        while not predicate(self.view()):
+            if time.monotonic() > deadline:
                 raise InfrastructureError(
-                    f"the nodes are up, but nobody leads after {LEADER_LIMIT:.0f} s",
+                    f"the nodes are up, but nobody leads after {LEADER_TIMEOUT_S:.0f} s",
                     code=ErrorCode.NO_LEADER,
                 )
             time.sleep(0.01)
 
     # --- the other thread
 
-    def _run(self) -> None:
+    def _run_loop_thread(self) -> None:
         try:
-            with run_folder(self._setup.folder) as folder, fresh_loop() as loop:
-                unshare.isolate_ipc(folder)
+            with (
+                ensure_run_directory(self._config.directory) as directory,
+                temporary_event_loop() as loop,
+            ):
+                unshare.isolate_ipc(directory)
                 self._loop = loop
-                self._task = loop.create_task(self._main(folder))
+                self._task = loop.create_task(self._run_cluster(directory))
                 with contextlib.suppress(asyncio.CancelledError):
                     loop.run_until_complete(self._task)
         except BaseException as error:
@@ -132,25 +146,30 @@ class Console:
                 raise
             self._ready.set_exception(error)
 
-    async def _main(self, folder: Any) -> None:
+    async def _run_cluster(self, directory: Any) -> None:
         """Run the cluster from the first process to the last."""
         loop = asyncio.get_running_loop()
-        self._broken: asyncio.Future[None] = loop.create_future()
-        loop.set_exception_handler(self._break)
-        self._stage = stage = Stage(self._setup, folder, self._completed, self._observed)
+        self._loop_error: asyncio.Future[None] = loop.create_future()
+        loop.set_exception_handler(self._on_loop_exception)
+        self._environment = environment = LiveEnvironment(
+            self._config, directory, self._on_completion, self._on_observation
+        )
         try:
-            await stage.open()
-            stage.clock.origin = stage.cluster.origin
+            await environment.open()
+            environment.clock.origin = environment.cluster.origin
             self._ready.set_result(None)
             while True:
                 await asyncio.sleep(0.1)
-                for troubles in (stage.cluster.node_failures, stage.cluster.infrastructure_errors):
-                    while troubles:
-                        self._trouble(troubles.pop(0))
+                for errors in (
+                    environment.cluster.node_failures,
+                    environment.cluster.infrastructure_errors,
+                ):
+                    while errors:
+                        self._on_error(errors.pop(0))
         finally:
-            await stage.close()
+            await environment.close()
 
-    def _end(self) -> None:
+    def _stop_thread(self) -> None:
         """Once: what is being cleaned up is not to be interrupted."""
         while self._thread.is_alive():
             try:
@@ -160,50 +179,54 @@ class Console:
             except KeyboardInterrupt:
                 continue
 
-    def call(self, what: Coroutine[Any, Any, T]) -> T:
+    def run_coroutine(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """The result of something that is done in the loop, where the nodes can be reached; raises
         what has broken there instead."""
-        return asyncio.run_coroutine_threadsafe(self._or_broken(what), self._loop).result()
+        return asyncio.run_coroutine_threadsafe(self._await_or_fail(coroutine), self._loop).result()
 
-    async def _or_broken(self, what: Coroutine[Any, Any, T]) -> T:
-        task = asyncio.ensure_future(what)
-        ends: list[asyncio.Future[Any]] = [task, self._broken, self._stage.cluster.failed]
-        await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
-        for end in ends[1:]:
-            if end.done():
+    async def _await_or_fail(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        task = asyncio.ensure_future(coroutine)
+        futures: list[asyncio.Future[Any]] = [
+            task,
+            self._loop_error,
+            self._environment.cluster.failed,
+        ]
+        await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
+        for future in futures[1:]:
+            if future.done():
                 task.cancel()
-                end.result()
+                future.result()
         return await task
 
-    def _break(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """A client's core has raised: a bug of ours."""
         error = context.get("exception") or RuntimeError(context["message"])
-        if not self._broken.done():
-            self._broken.set_exception(error)
+        if not self._loop_error.done():
+            self._loop_error.set_exception(error)
 
-    async def _view(self) -> View:
-        return self._stage.cluster.view()
+    async def _get_view(self) -> ClusterView:
+        return self._environment.cluster.view()
 
     async def _invoke(self, op: Op, thread: int) -> Op:
-        done: asyncio.Future[Op] = asyncio.get_running_loop().create_future()
-        self._waiting[op.process] = done
-        self._stage.clients.invoke(Invoke(thread, op))
-        return await done
+        completion: asyncio.Future[Op] = asyncio.get_running_loop().create_future()
+        self._pending_ops[op.process] = completion
+        self._environment.clients.invoke(InvokeCommand(thread, op))
+        return await completion
 
-    def _completed(self, op: Op) -> None:
-        waiting = self._waiting.pop(op.process, None)
-        if waiting is not None and not waiting.done():
-            waiting.set_result(op)
+    def _on_completion(self, op: Op) -> None:
+        future = self._pending_ops.pop(op.process, None)
+        if future is not None and not future.done():
+            future.set_result(op)
 
-    async def _dumps(self) -> dict[NodeId, Dump]:
-        view = self._stage.cluster.view()
-        dumps: dict[NodeId, Dump] = {}
+    async def _fetch_node_states(self) -> dict[NodeId, NodeState]:
+        view = self._environment.cluster.view()
+        states: dict[NodeId, NodeState] = {}
 
-        async def look(node: NodeId) -> None:
+        async def fetch_state(node: NodeId) -> None:
             with contextlib.suppress(InfrastructureError):
-                dump = await self._stage.cluster.dump(node, LOOK_LIMIT)
-                if dump is not None:
-                    dumps[node] = dump
+                state = await self._environment.cluster.fetch_node_state(node, DUMP_TIMEOUT_S)
+                if state is not None:
+                    states[node] = state
 
-        await asyncio.gather(*(look(node) for node in sorted(view.up - view.paused)))
-        return dumps
+        await asyncio.gather(*(fetch_state(node) for node in sorted(view.up - view.paused)))
+        return states

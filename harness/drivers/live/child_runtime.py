@@ -20,40 +20,44 @@ except ImportError:  # in a simulated world, where asyncio itself has to do
     from asyncio import new_event_loop  # type: ignore[assignment]
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.control_channel import Channel
+from weaklink.harness.drivers.live.control_channel import ControlChannel
 
 
-def run(serve: Callable[[], tuple[Channel, Awaitable[None] | None]], fd: int) -> None:
-    """Run until killed or until the control pipe `fd` closes. `serve`, called inside the loop,
+def run_child_process(
+    create_server: Callable[[], tuple[ControlChannel, Awaitable[None] | None]], control_fd: int
+) -> None:
+    """Run until killed or until the control pipe `control_fd` closes. `create_server`, called inside the loop,
     gives this end's channel, and what to do besides answering it."""
     gc.set_threshold(20_000, 20, 20)
     loop = new_event_loop()
-    loop.set_exception_handler(_broken)
+    loop.set_exception_handler(_on_loop_exception)
     with contextlib.suppress(KeyboardInterrupt):
-        loop.run_until_complete(_serve(serve, fd))
+        loop.run_until_complete(_serve_control_channel(create_server, control_fd))
 
 
-async def _serve(serve: Callable[[], tuple[Channel, Awaitable[None] | None]], fd: int) -> None:
-    channel, work = serve()
+async def _serve_control_channel(
+    create_server: Callable[[], tuple[ControlChannel, Awaitable[None] | None]], control_fd: int
+) -> None:
+    channel, main_task = create_server()
     loop = asyncio.get_running_loop()
-    await loop.create_unix_connection(lambda: channel, sock=socket.socket(fileno=fd))
-    await (work if work is not None else asyncio.Event().wait())
+    await loop.create_unix_connection(lambda: channel, sock=socket.socket(fileno=control_fd))
+    await (main_task if main_task is not None else asyncio.Event().wait())
 
 
-def leave() -> None:
+def exit_process() -> None:
     """The controller is gone, or has let this process go."""
     os._exit(0)
 
 
-def finished(task: asyncio.Task[None]) -> None:
+def exit_if_task_failed(task: asyncio.Task[None]) -> None:
     """Ends the process where a task of it has failed."""
     if not task.cancelled() and task.exception() is not None:
-        fail("a task has failed", task.exception())
+        exit_with_error("a task has failed", task.exception())
 
 
-def fail(what: str, error: BaseException | None) -> None:
+def exit_with_error(message: str, error: BaseException | None) -> None:
     """A core or this process has a bug: say so and end, rather than limp on."""
-    sys.stderr.write(f"{what}\n")
+    sys.stderr.write(f"{message}\n")
     if isinstance(error, InfrastructureError):
         sys.stderr.write(f"{error}\n")
     elif error is not None:
@@ -62,24 +66,24 @@ def fail(what: str, error: BaseException | None) -> None:
     os._exit(1)
 
 
-def _broken(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    fail(context["message"], context.get("exception"))
+def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    exit_with_error(context["message"], context.get("exception"))
 
 
 @contextlib.contextmanager
-def fresh_loop() -> Iterator[asyncio.AbstractEventLoop]:
+def temporary_event_loop() -> Iterator[asyncio.AbstractEventLoop]:
     """An event loop that is closed afterwards, with what tasks and connections are left in it."""
     loop: asyncio.AbstractEventLoop = new_event_loop()
     try:
         yield loop
     finally:
-        loop.run_until_complete(_settle())
+        loop.run_until_complete(_cancel_remaining_tasks())
         loop.close()
 
 
-async def to_its_end(work: Coroutine[Any, Any, None]) -> None:
+async def await_shielded(coroutine: Coroutine[Any, Any, None]) -> None:
     """Wait for this work to end, even when the caller is cancelled meanwhile."""
-    task = asyncio.ensure_future(work)
+    task = asyncio.ensure_future(coroutine)
     cancelled = False
     while not task.done():
         try:
@@ -91,7 +95,7 @@ async def to_its_end(work: Coroutine[Any, Any, None]) -> None:
         raise asyncio.CancelledError
 
 
-async def _settle() -> None:
+async def _cancel_remaining_tasks() -> None:
     """End what tasks are left, and let closed connections go."""
     tasks = asyncio.all_tasks() - {asyncio.current_task()}
     for task in tasks:
@@ -101,14 +105,14 @@ async def _settle() -> None:
 
 
 @contextlib.contextmanager
-def run_folder(folder: Path | None) -> Iterator[Path]:
+def ensure_run_directory(directory: Path | None) -> Iterator[Path]:
     """The run's folder, or one that is gone afterwards."""
-    if folder is not None:
-        folder.mkdir(parents=True, exist_ok=True)
-        yield folder
+    if directory is not None:
+        directory.mkdir(parents=True, exist_ok=True)
+        yield directory
         return
     # Imported here because nodes do not need it, and it is slow to import.
-    from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+    from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 
     with ScratchDirectory() as path:
         yield path

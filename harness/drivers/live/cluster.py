@@ -1,7 +1,7 @@
 """The base class of live clusters: their state, and the faults that all of them support.
 
 There is one subclass for each kind of system: `StateMachineCluster`, `ExternalCluster` and
-`StdioCluster`. Each controls its processes through a `Supervisor` and its own `Launcher`.
+`StdioCluster`. Each controls its processes through a `NodeSupervisor` and its own `Launcher`.
 """
 
 from __future__ import annotations
@@ -17,36 +17,36 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.base.notes import RunNote
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import (
-    DAMAGED,
-    FULL,
-    ClockFault,
-    Cut,
-    DiskFault,
+    DISK_CORRUPTED,
+    DISK_FULL,
+    ActionResult,
+    ClockAction,
+    ClusterView,
+    DiskAction,
+    DropLinks,
+    ExternalSystemAction,
     FillDisk,
-    OfPrograms,
-    Outcome,
-    Shape,
-    View,
+    ShapeLinks,
 )
-from weaklink.harness.contracts.state_machine import unlike
-from weaklink.harness.contracts.system import everyone
-from weaklink.harness.drivers.live import node_faults
-from weaklink.harness.drivers.live.hosts.host import Hosts
-from weaklink.harness.drivers.live.hosts.local import Reaper
+from weaklink.harness.contracts.state_machine import find_diverged_nodes
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.drivers.live import clock_disk_faults
+from weaklink.harness.drivers.live.backend_selection import select_hosts
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.hosts.local import RunReaper
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
-from weaklink.harness.drivers.live.infrastructure import select_hosts
-from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.network.fabric import Fabric
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.supervisor import HandshakeLauncher, Supervisor
-from weaklink.harness.drivers.live.trigger_poller import look_out
-from weaklink.harness.faults.injection import Ills, Members, Roles
-from weaklink.harness.faults.triggers import OF_PROGRAMS, Awaited
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.drivers.live.supervisor import HandshakeLauncher, NodeSupervisor
+from weaklink.harness.drivers.live.trigger_poller import poll_triggers
+from weaklink.harness.faults.injection import MembershipTracker, NodeFaults, RoleTracker
+from weaklink.harness.faults.triggers import PROGRAM_VERBS, TriggerSet
+from weaklink.harness.history.node_state import NodeId, NodeState
 
 RESPONSE_TIMEOUT_S = 10.0  # For a running node to report its state or its clock.
 DUMP_RETRIES = 3
@@ -54,66 +54,68 @@ DUMP_RETRY_DELAY_S = 0.3
 EXIT_POLLS = 100  # How often to check, every 10 ms, whether a full disk has made a node exit.
 
 
-class Cluster(ABC):
+class LiveCluster(ABC):
     """All processes of a live run except the controller. The creator must call `close`.
 
     Attributes:
         origin: The monotonic clock at the start of the run.
-        stood: How long the controller has been suspended since then.
-        tags: The tags of the active link faults.
+        stalled_time: How long the controller has been suspended since then.
+        link_fault_tags: The tags of the active link faults.
         node_failures: Failures that are attributed to the nodes.
         infrastructure_errors: Failures that are not attributed to the nodes.
         secret: Authenticates the run's connections. It is sent only through control pipes.
         failed: Completes with an error when a host or the fabric is lost.
     """
 
-    def __init__(self, setup: Setup, folder: Path, options: LiveOptions) -> None:
-        self._setup = setup
+    def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
+        self._config = config
         self._options = options
-        self._rng = stream(setup.seed, "crash")
+        self._rng = random_stream(config.seed, "crash")
         self.origin: Nanos = 0
-        self.stood: Nanos = 0
-        self.roles = Roles()
-        self.ills = Ills()
-        self.awaited = Awaited(setup.moments, self.roles.begins)
-        self.members = Members(setup.system.nodes, self.awaited)
-        self.tags: set[str] = set()
+        self.stalled_time: Nanos = 0
+        self.roles = RoleTracker()
+        self.node_faults = NodeFaults()
+        self.triggers = TriggerSet(config.triggers, self.roles.report_trigger)
+        self.members = MembershipTracker(config.system.nodes, self.triggers)
+        self.link_fault_tags: set[str] = set()
         self.node_failures: list[ErrorInfo] = []
         self.infrastructure_errors: list[ErrorInfo] = []
         self.secret = secrets.token_bytes(32)
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        names = tuple(everyone(setup.system))
-        self._reaper = None if setup.hosts == SimulatedHosts.kind else Reaper()
-        self.hosts: Hosts = (
-            select_hosts(setup, folder, options, self._reaper, self.failed)
+        names = tuple(all_node_ids(config.system))
+        self._reaper = None if config.hosts == SimulatedHosts.kind else RunReaper()
+        self.hosts: HostGroup = (
+            select_hosts(config, directory, options, self._reaper, self.failed)
             if self._reaper
-            else SimulatedHosts(names, folder)
+            else SimulatedHosts(names, directory)
         )
-        self.fabric = Fabric()  # `open` replaces it.
-        self._nodes = {name: Member(name, self.hosts.of[name]) for name in names}
-        self._supervisor = Supervisor(self.roles, self._on_exit)
+        self.fabric = NetworkFabric()  # `open` replaces it.
+        self._nodes = {name: ClusterMember(name, self.hosts.by_node[name]) for name in names}
+        self._supervisor = NodeSupervisor(self.roles, self._on_exit)
 
     @abstractmethod
     async def open(self) -> None:
         """Open the hosts and the fabric, and start all nodes, or raise InfrastructureError."""
 
     @abstractmethod
-    async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
+    async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Restart a node from its directory, or raise InfrastructureError.
 
-        With `serves`, also wait until the node serves requests, if the cluster can detect that.
+        With `wait_until_ready`, also wait until the node serves requests, if the cluster can detect that.
         """
 
     @abstractmethod
-    async def wipe(self, node: NodeId) -> Outcome:
+    async def wipe(self, node: NodeId) -> ActionResult:
         """Delete the persistent data of a node that is down."""
 
     @abstractmethod
-    async def dump(self, node: NodeId, limit: float = RESPONSE_TIMEOUT_S) -> Dump | None:
+    async def fetch_node_state(
+        self, node: NodeId, timeout_s: float = RESPONSE_TIMEOUT_S
+    ) -> NodeState | None:
         """Return a node's state, or None if the system cannot report it.
 
         Raises:
-            InfrastructureError: If the node does not respond within `limit` seconds.
+            InfrastructureError: If the node does not respond within `timeout_s` seconds.
         """
 
     async def close(self) -> None:
@@ -139,163 +141,171 @@ class Cluster(ABC):
 
     def poll_triggers(self) -> None:
         """Start to watch the nodes' logs and files, if a fault is triggered by them."""
-        for member in self._nodes.values() if self.awaited.has(*OF_PROGRAMS) else ():
-            if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch(member.name, self.roles):
+        for member in self._nodes.values() if self.triggers.has_verb(*PROGRAM_VERBS) else ():
+            if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch_triggers(
+                member.name, self.roles
+            ):
                 continue
             self._supervisor.run_in_background(
-                look_out(
-                    self.awaited, member.name, member.host, member.runs, self.hosts.capabilities
+                poll_triggers(
+                    self.triggers,
+                    member.name,
+                    member.host,
+                    member.is_active,
+                    self.hosts.capabilities,
                 )
             )
 
-    def view(self) -> View:
+    def view(self) -> ClusterView:
         """Return a snapshot of the cluster's state."""
         nodes = self._nodes.values()
-        system = self._setup.system
-        return View(
+        system = self._config.system
+        return ClusterView(
             system.nodes,
             system.managers,
-            frozenset(member.name for member in nodes if member.running is not None),
+            frozenset(member.name for member in nodes if member.process is not None),
             frozenset(member.name for member in nodes if member.paused),
-            self.roles.copy(),
-            self.members.now,
-            self.ills.now,
+            self.roles.snapshot(),
+            self.members.current,
+            self.node_faults.active,
             services=system.services,
         )
 
-    async def dumps(self) -> dict[NodeId, Dump]:
+    async def collect_final_states(self) -> dict[NodeId, NodeState]:
         """Return the final state of each node that is up, resuming those that are paused.
 
         The nodes are queried one after another while some may still be working: managers are, and
         so are the servers that they write to. Replicas that differ are therefore queried again.
         """
 
-        async def collect(nodes: Iterable[NodeId]) -> dict[NodeId, Dump]:
-            dumps = {}
+        async def collect(nodes: Iterable[NodeId]) -> dict[NodeId, NodeState]:
+            states = {}
             for member in [self._nodes[node] for node in nodes]:
                 if member.paused:
                     await self.resume(member.name)
-                if member.running is not None:
-                    await member.measure()
-                    if (dump := await self.final_dump(member.name)) is not None:
-                        dumps[member.name] = dump
-            return dumps
+                if member.process is not None:
+                    await member.update_peak_memory()
+                    if (state := await self.fetch_final_state(member.name)) is not None:
+                        states[member.name] = state
+            return states
 
-        dumps = await collect(self._nodes)
+        states = await collect(self._nodes)
         for _ in range(DUMP_RETRIES):
-            if not (divergent := unlike(dumps)):
+            if not (divergent := find_diverged_nodes(states)):
                 break
             await asyncio.sleep(DUMP_RETRY_DELAY_S)
-            dumps |= await collect(divergent)
-        return dumps
+            states |= await collect(divergent)
+        return states
 
-    async def final_dump(self, node: NodeId) -> Dump | None:
+    async def fetch_final_state(self, node: NodeId) -> NodeState | None:
         """Return a node's state at the end of the run. A failure to do so is a node failure."""
         try:
-            return await self.dump(node)
+            return await self.fetch_node_state(node)
         except InfrastructureError as error:
             self.node_failures.append(error.info)
             return None
 
-    async def figures(self) -> dict[str, Any]:
+    async def collect_metrics(self) -> dict[str, Any]:
         """Return the run's metrics: peak node memory, fsyncs and network traffic."""
-        traffic = await self.fabric.traffic()
+        traffic = await self.fabric.collect_traffic()
         nodes = self._nodes.values()
         return {
             "node_peak_mb": round(max(member.peak_mb for member in nodes), 1),
             "hosts": self.hosts.kind,
             "fabric": self.fabric.kind,
-            "fsyncs": sum(member.syncs for member in nodes),  # Of the last incarnations only.
+            "fsyncs": sum(member.sync_count for member in nodes),  # Of the last incarnations only.
             **traffic,
         }
 
-    async def notes(self) -> Sequence[RunNote]:
+    async def collect_notes(self) -> Sequence[RunNote]:
         """Return remarks that help the user to interpret the run."""
         return ()
 
-    async def catch_up(self) -> None:
+    async def sync_remote_logs(self) -> None:
         """Copy what remote nodes have logged so far into the run directory."""
-        if catch_up := getattr(self.hosts, "catch_up", None):
+        if catch_up := getattr(self.hosts, "fetch_new_logs", None):
             await catch_up()
 
     # Faults
 
-    async def terminate(self, node: NodeId, grace: Nanos) -> Outcome:
+    async def terminate(self, node: NodeId, grace: Nanos) -> ActionResult:
         """Request a graceful shutdown, then kill whatever is left of the node."""
         await self._supervisor.request_shutdown(self._nodes[node], grace)
         return await self.kill(node)
 
-    async def kill(self, node: NodeId) -> Outcome:
+    async def kill(self, node: NodeId) -> ActionResult:
         """Send SIGKILL to all processes of a node."""
         evidence = await self._supervisor.kill(self._nodes[node])
         await self.fabric.detach(node)
-        return Outcome(True, "", evidence)
+        return ActionResult(True, "", evidence)
 
-    async def pause(self, node: NodeId) -> Outcome:
+    async def pause(self, node: NodeId) -> ActionResult:
         """Send SIGSTOP to all processes of a node."""
         state = await self._supervisor.set_paused(self._nodes[node], True)
-        return Outcome(True, "", {"state": state})
+        return ActionResult(True, "", {"state": state})
 
-    async def resume(self, node: NodeId) -> Outcome:
+    async def resume(self, node: NodeId) -> ActionResult:
         """Send SIGCONT to all processes of a node."""
         state = await self._supervisor.set_paused(self._nodes[node], False)
-        return Outcome(True, "", {"state": state})
+        return ActionResult(True, "", {"state": state})
 
-    async def disturb(self, action: Cut | Shape) -> Outcome:
+    async def apply_link_fault(self, action: DropLinks | ShapeLinks) -> ActionResult:
         """Apply a link fault."""
-        await self.fabric.disturb(action)
-        self.tags.add(action.tag)
-        return Outcome(True)
+        await self.fabric.apply_fault(action)
+        self.link_fault_tags.add(action.tag)
+        return ActionResult(True)
 
-    async def mend(self, tag: str) -> Outcome:
+    async def heal_link_fault(self, tag: str) -> ActionResult:
         """Heal a link fault. The evidence counts the messages that it affected."""
-        counts = await self.fabric.mend(tag)
-        self.tags.discard(tag)
-        return Outcome(True, "", dict(counts))
+        counts = await self.fabric.heal_fault(tag)
+        self.link_fault_tags.discard(tag)
+        return ActionResult(True, "", dict(counts))
 
-    async def touch_disk(self, action: DiskFault) -> Outcome:
+    async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
         """Apply or heal a disk fault. The evidence says whether a full disk made the node exit."""
         member = self._nodes[action.node]
         if isinstance(action, FillDisk):
-            self.ills.note(action)  # The node may exit before its host confirms the fault.
-        outcome = await node_faults.touch_disk(action, member.host.call, Path(member.wal))
-        if outcome.proof.get("refused"):
+            self.node_faults.record(action)  # The node may exit before its host confirms the fault.
+        outcome = await clock_disk_faults.apply_disk_fault(
+            action, member.host.call, Path(member.wal_path)
+        )
+        if outcome.evidence.get("refused"):
             member.write_rejected = True
             if await _exits_for_lack_of_space(member):
-                return Outcome(True, "", {**outcome.proof, "ended": 1})
+                return ActionResult(True, "", {**outcome.evidence, "ended": 1})
         return outcome
 
     @abstractmethod
-    async def crash(self, node: NodeId, *, torn: bool) -> Outcome:
+    async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
         """Kill a node and discard its unsynced writes, or only some of them if `torn`."""
 
     @abstractmethod
-    async def set_clock(self, action: ClockFault) -> Outcome:
+    async def set_clock(self, action: ClockAction) -> ActionResult:
         """Shift or reset a node's clock, or raise InfrastructureError."""
 
-    async def operate(self, action: OfPrograms) -> Outcome:
+    async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Perform an administrative action. Only external programs support these."""
         raise AssertionError(f"{action!r} is for programs")
 
     # Attribution
 
-    def is_excused(self, node: NodeId) -> bool:
+    def has_disabling_disk_fault(self, node: NodeId) -> bool:
         """Return whether an injected disk fault explains why a node does not start."""
-        is_full = self._nodes[node].out_of_space and (node, FULL) in self.ills.now
-        return is_full or (node, DAMAGED) in self.ills.now
+        is_full = self._nodes[node].out_of_space and (node, DISK_FULL) in self.node_faults.active
+        return is_full or (node, DISK_CORRUPTED) in self.node_faults.active
 
-    async def blame(self, node: NodeId, error: InfrastructureError) -> None:
+    async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
         """Record that a node is not running, and attribute that to it or to its environment."""
         is_external = error.code == ErrorCode.PORT_IN_USE
         (self.infrastructure_errors if is_external else self.node_failures).append(error.info)
 
-    async def _on_exit(self, member: Member, error: InfrastructureError | None) -> None:
+    async def _on_exit(self, member: ClusterMember, error: InfrastructureError | None) -> None:
         if error is not None:
-            await self.blame(member.name, error)
+            await self.record_node_failure(member.name, error)
         await self.fabric.detach(member.name)
 
 
-async def _exits_for_lack_of_space(member: Member) -> bool:
+async def _exits_for_lack_of_space(member: ClusterMember) -> bool:
     """Wait briefly for a node to exit after its disk has rejected a write."""
     for _ in range(EXIT_POLLS):
         if member.out_of_space:

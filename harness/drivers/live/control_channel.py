@@ -15,68 +15,68 @@ from msgspec import Struct
 
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.nemesis import Cut, Mend, Shape
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.contracts.nemesis import DropLinks, HealLinks, ShapeLinks
+from weaklink.harness.history.node_state import NodeId, NodeState
 
 
-class Begin(Struct, frozen=True, tag=True):
+class ConfigureNode(Struct, frozen=True, tag=True):
     """To a node: who it is. `peers` are the addresses and ports to reach the others by; it listens
     at `address`, on `ports` (for nodes, for clients; 0: any). By `secret` the run's processes know
-    one another. It tells of the `moments` that faults wait for."""
+    one another. It tells of the `triggers` that faults wait for."""
 
-    me: NodeId
+    node_id: NodeId
     spec: SystemSpec
     seed: str
     incarnation: int
-    data: str
+    wal_path: str
     peers: dict[NodeId, tuple[str, int]]
     address: str
     ports: tuple[int, int]
     secret: bytes
-    moments: tuple[str, ...] = ()
+    triggers: tuple[str, ...] = ()
 
 
-class Go(Struct, frozen=True, tag=True):
+class ActivateNode(Struct, frozen=True, tag=True):
     """To a node: it can be reached, start the core; the run's time counts from `origin` (ns,
-    monotonic), and its clock shows `ahead` ns more."""
+    monotonic), and its clock shows `base_offset` ns more."""
 
     origin: int
-    ahead: int = 0
+    base_offset: int = 0
 
 
-class AskDump(Struct, frozen=True, tag=True):
+class NodeStateRequest(Struct, frozen=True, tag=True):
     """To a node: say what you hold."""
 
 
-class AskClock(Struct, frozen=True, tag=True):
+class ClockRequest(Struct, frozen=True, tag=True):
     """To a node: say what your clock shows."""
 
 
-class ClockShows(Struct, frozen=True, tag=True):
+class ClockReading(Struct, frozen=True, tag=True):
     """From a node: what its clock shows, and what it would show if nobody had touched it."""
 
-    shown: int
-    true: int
+    observed: int
+    unskewed: int
 
 
-class Listening(Struct, frozen=True, tag=True):
+class NodeListening(Struct, frozen=True, tag=True):
     """From a node: the ports on which it takes other nodes and clients."""
 
-    nodes: int
-    clients: int
+    peer_port: int
+    client_port: int
 
 
-class Ready(Struct, frozen=True, tag=True):
+class NodeReady(Struct, frozen=True, tag=True):
     """From a node: its core has started."""
 
 
-class Failed(Struct, frozen=True, tag=True):
+class ProcessFailed(Struct, frozen=True, tag=True):
     """From any process: it cannot do what it was asked to do, and exits."""
 
     error: ErrorInfo
 
 
-class RoleNote(Struct, frozen=True, tag=True):
+class RoleReport(Struct, frozen=True, tag=True):
     """From a node: its core has said which role it has."""
 
     role: str
@@ -84,32 +84,32 @@ class RoleNote(Struct, frozen=True, tag=True):
     group: int = 0
 
 
-class StateNote(Struct, frozen=True, tag=True):
-    """From a node: its core has said what it begins; or another moment has come, in `words`."""
+class TriggerReport(Struct, frozen=True, tag=True):
+    """From a node: its core has said what it begins; or another moment has come, in `description`."""
 
     state: str
-    words: str = ""
+    description: str = ""
 
 
-class MembersNote(Struct, frozen=True, tag=True):
+class MembershipReport(Struct, frozen=True, tag=True):
     """From a node: its core has said who votes."""
 
     members: list[NodeId]
     epoch: int
 
 
-class Stranger(Struct, frozen=True, tag=True):
+class ConnectionRejected(Struct, frozen=True, tag=True):
     """From a node: somebody who is not of this run has connected, and was refused."""
 
 
-class Dumped(Struct, frozen=True, tag=True):
+class NodeStateResponse(Struct, frozen=True, tag=True):
     """From a node: what it holds, and how often it has synced its file."""
 
-    dump: Dump | None
-    syncs: int
+    state: NodeState | None
+    sync_count: int
 
 
-class Lay(Struct, frozen=True, tag=True):
+class OpenLinks(Struct, frozen=True, tag=True):
     """To the proxy: listen at `address` for these links (source, target, port or 0 for any). By
     `secret` the run's processes know one another."""
 
@@ -119,68 +119,76 @@ class Lay(Struct, frozen=True, tag=True):
     secret: bytes
 
 
-class Laid(Struct, frozen=True, tag=True):
+class LinksOpened(Struct, frozen=True, tag=True):
     """From the proxy: the ports of the links, in the order they were given."""
 
     ports: list[int]
 
 
-class Attach(Struct, frozen=True, tag=True):
+class AttachNode(Struct, frozen=True, tag=True):
     """To the proxy: a node listens here; answered by Done when every link reaches it."""
 
     node: NodeId
     address: str
-    nodes: int
-    clients: int
+    peer_port: int
+    client_port: int
 
 
-class Detach(Struct, frozen=True, tag=True):
+class DetachNode(Struct, frozen=True, tag=True):
     """To the proxy: a node is gone; what is sent to it is dropped."""
 
     node: NodeId
 
 
-class Disturb(Struct, frozen=True, tag=True):
+class UpdateLinkFault(Struct, frozen=True, tag=True):
     """To the proxy: carry out this action; answered by Done with the counts of a Mend."""
 
-    action: Cut | Shape | Mend
+    action: DropLinks | ShapeLinks | HealLinks
 
 
-class AskTraffic(Struct, frozen=True, tag=True):
+class TrafficRequest(Struct, frozen=True, tag=True):
     """To the proxy: what went through; answered by Done with counts."""
 
 
-class Done(Struct, frozen=True, tag=True):
+class ProxyAck(Struct, frozen=True, tag=True):
     """From the proxy: the oldest request that is not answered has been carried out."""
 
     counts: dict[str, int] = {}
 
 
-ToNode = Begin | Go | AskDump | AskClock
+ToNode = ConfigureNode | ActivateNode | NodeStateRequest | ClockRequest
 FromNode = (
-    Listening | Ready | Failed | RoleNote | StateNote | MembersNote | Stranger | Dumped | ClockShows
+    NodeListening
+    | NodeReady
+    | ProcessFailed
+    | RoleReport
+    | TriggerReport
+    | MembershipReport
+    | ConnectionRejected
+    | NodeStateResponse
+    | ClockReading
 )
-ToProxy = Lay | Attach | Detach | Disturb | AskTraffic
-FromProxy = Laid | Done | Failed
+ToProxy = OpenLinks | AttachNode | DetachNode | UpdateLinkFault | TrafficRequest
+FromProxy = LinksOpened | ProxyAck | ProcessFailed
 
 
-class Channel(asyncio.Protocol):
+class ControlChannel(asyncio.Protocol):
     """One end of a control pipe."""
 
     def __init__(
-        self, expects: Any, received: Callable[[Any], None], closed: Callable[[], None]
+        self, message_type: Any, on_message: Callable[[Any], None], on_close: Callable[[], None]
     ) -> None:
-        self._decode = msgspec.msgpack.Decoder(expects).decode
+        self._decode = msgspec.msgpack.Decoder(message_type).decode
         self._encode = msgspec.msgpack.Encoder().encode
-        self._received = received
-        self._closed = closed
-        self._rest = b""
+        self._on_message = on_message
+        self._on_close = on_close
+        self._buffer = b""
         self._transport: asyncio.Transport | None = None
 
-    def send(self, value: Any) -> None:
+    def send(self, message: Any) -> None:
         """Send a value; it is lost where the other end is gone."""
         if self._transport is not None:
-            body = self._encode(value)
+            body = self._encode(message)
             self._transport.write(len(body).to_bytes(4, "big") + body)
 
     def close(self) -> None:
@@ -191,16 +199,16 @@ class Channel(asyncio.Protocol):
         self._transport = transport  # type: ignore[assignment]
 
     def data_received(self, data: bytes) -> None:
-        data = self._rest + data
+        data = self._buffer + data
         start = 0
         while start + 4 <= len(data):
             end = start + 4 + int.from_bytes(data[start : start + 4], "big")
             if end > len(data):
                 break
-            self._received(self._decode(data[start + 4 : end]))
+            self._on_message(self._decode(data[start + 4 : end]))
             start = end
-        self._rest = data[start:]
+        self._buffer = data[start:]
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        self._closed()
+        self._on_close()

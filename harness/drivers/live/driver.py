@@ -17,35 +17,35 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.rng import stream
+from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
-    Command,
-    Ending,
-    Inject,
-    Invoke,
-    Setup,
-    Status,
-    Steps,
-    Wake,
+    DriverCommand,
+    DriverConfig,
+    DriverResult,
+    DriverStatus,
+    InjectCommand,
+    InterpreterPort,
+    InvokeCommand,
+    WakeCommand,
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import (
-    ACTIONS,
-    Outcome,
+    ALL_ACTIONS,
+    ActionResult,
 )
-from weaklink.harness.contracts.system import everyone
-from weaklink.harness.drivers.live.child_runtime import fresh_loop, run_folder
-from weaklink.harness.drivers.live.clocks import STILL, Timers
-from weaklink.harness.drivers.live.environment import Stage
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
+from weaklink.harness.drivers.live.clocks import STALL_THRESHOLD, NamedTimers
+from weaklink.harness.drivers.live.environment import LiveEnvironment
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
-from weaklink.harness.drivers.live.open_files import allow_files
-from weaklink.harness.faults.injection import injection
+from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
+from weaklink.harness.faults.injection import run_nemesis_op
 from weaklink.harness.history.op import Op
 
-_SIGNAL_POLL = 0.2  # seconds
-_STATUS_EVERY = 0.25  # seconds
-FILES, FILES_OF_A_NODE = 30, 2  # that the controller has open at least
+_SIGNAL_POLL_INTERVAL_S = 0.2  # seconds
+_STATUS_INTERVAL_S = 0.25  # seconds
+BASE_OPEN_FILES, OPEN_FILES_PER_NODE = 30, 2  # that the controller has open at least
 
 
 class LiveDriver:
@@ -55,170 +55,191 @@ class LiveDriver:
     """
 
     kind = DriverKind.LIVE
-    supported_actions = ACTIONS
+    supported_actions = ALL_ACTIONS
 
-    def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
+    def drive(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        on_status: Callable[[DriverStatus], None],
+    ) -> DriverResult:
         """Run one test. A stop signal ends it with KeyboardInterrupt, once all is reaped;
-        what `steps` has recorded stays. Raises InfrastructureError where the cluster cannot be
+        what `interpreter` has recorded stays. Raises InfrastructureError where the cluster cannot be
         started, UserError for an option that is not right."""
-        allow_files(len(everyone(setup.system)) * FILES_OF_A_NODE + FILES)
-        with run_folder(setup.folder) as folder, fresh_loop() as loop:
-            is_simulated = setup.hosts == SimulatedHosts.kind  # the simulator has isolated it
-            run = _Run(setup, steps, on_status, folder)
-            return _run(loop, run, None if is_simulated else folder)
+        ensure_open_file_limit(
+            len(all_node_ids(config.system)) * OPEN_FILES_PER_NODE + BASE_OPEN_FILES
+        )
+        with ensure_run_directory(config.directory) as directory, temporary_event_loop() as loop:
+            is_simulated = config.hosts == SimulatedHosts.kind  # the simulator has isolated it
+            run = _LiveRun(config, interpreter, on_status, directory)
+            return _run_in_thread(loop, run, None if is_simulated else directory)
 
 
-class _Run:
+class _LiveRun:
     """One run, inside the loop."""
 
     def __init__(
-        self, setup: Setup, steps: Steps, on_status: Callable[[Status], None], folder: Path
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        on_status: Callable[[DriverStatus], None],
+        directory: Path,
     ) -> None:
-        self._setup = setup
-        self._steps = steps
+        self._config = config
+        self._interpreter = interpreter
         self._on_status = on_status
-        self._folder = folder
-        self._rng = stream(setup.seed, "nemesis")
-        self._commands: deque[Command] = deque()
-        self._performing = False
+        self._directory = directory
+        self._rng = random_stream(config.seed, "nemesis")
+        self._commands: deque[DriverCommand] = deque()
+        self._is_executing = False
         self._injections: set[asyncio.Task[None]] = set()
 
-    async def main(self) -> Ending:
+    async def execute(self) -> DriverResult:
         """Run from the first process to the last."""
         self._loop = loop = asyncio.get_running_loop()
-        begun = time.monotonic()
-        self._over: asyncio.Future[None] = loop.create_future()
-        loop.set_exception_handler(self._broken)
-        self._stage = stage = Stage(self._setup, self._folder, self._completed, self._observed)
-        self._clock, self._cluster, options = stage.clock, stage.cluster, stage.options
-        cluster = stage.cluster
-        self._wakes = Timers(loop, self._clock, self._woken)
+        started = time.monotonic()
+        self._finished: asyncio.Future[None] = loop.create_future()
+        loop.set_exception_handler(self._on_loop_exception)
+        self._environment = environment = LiveEnvironment(
+            self._config, self._directory, self._on_completion, self._on_observation
+        )
+        self._clock, self._cluster, options = (
+            environment.clock,
+            environment.cluster,
+            environment.options,
+        )
+        cluster = environment.cluster
+        self._wake_timers = NamedTimers(loop, self._clock, self._on_wake)
         try:
-            await stage.open()
-            ready = time.monotonic() - begun
+            await environment.open()
+            startup_s = time.monotonic() - started
             await asyncio.sleep(options.warmup / SECOND)
-            self._clock.begin(cluster.origin + options.warmup)
-            await self._until_all_is_asked()
-            missed = self._clock.missed()
+            self._clock.start(cluster.origin + options.warmup)
+            await self._run_with_properties()
+            missed_time = self._clock.missed_time()
             await asyncio.sleep(options.cooldown / SECOND)
-            dumps = await cluster.dumps()
-            figures = {"ready_s": round(ready, 3), **await cluster.figures()}
-            if missed > STILL:
-                figures["stood_still_s"] = round(missed / SECOND, 1)
-            await cluster.catch_up()
-            self._on_status(Status(self._clock.now(), cluster.view()))
-            ill = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)
-            return Ending(dumps, None, figures, *ill, notes=await cluster.notes())
+            node_states = await cluster.collect_final_states()
+            metrics = {"ready_s": round(startup_s, 3), **await cluster.collect_metrics()}
+            if missed_time > STALL_THRESHOLD:
+                metrics["stood_still_s"] = round(missed_time / SECOND, 1)
+            await cluster.sync_remote_logs()
+            self._on_status(DriverStatus(self._clock.now(), cluster.view()))
+            errors = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)
+            return DriverResult(
+                node_states, None, metrics, *errors, notes=await cluster.collect_notes()
+            )
         finally:
-            self._wakes.close()
+            self._wake_timers.close()
             for task in self._injections:
                 task.cancel()
-            await self._close(before=sys.exception())
+            await self._close(earlier_error=sys.exception())
 
-    async def _close(self, before: BaseException | None) -> None:
+    async def _close(self, earlier_error: BaseException | None) -> None:
         """End every process. Where that takes too long, what went wrong before is what is told."""
         try:
-            await self._stage.close()
+            await self._environment.close()
         except TimeoutError:
-            if before is None:
+            if earlier_error is None:
                 raise InfrastructureError(
                     "some processes have not ended, though they were killed",
                     code=ErrorCode.CLEANUP_TIMEOUT,
                 ) from None
 
-    async def _until_all_is_asked(self) -> None:
+    async def _run_with_properties(self) -> None:
         """Run to the end, and ask meanwhile and then for what is promised."""
-        questions = self._stage.questions
-        if questions is None:
-            await self._until_over()
+        poller = self._environment.property_poller
+        if poller is None:
+            await self._run_until_stop()
             return
-        always = self._loop.create_task(questions.ask_always())
+        always_task = self._loop.create_task(poller.poll_always())
         try:
-            await self._until_over()
+            await self._run_until_stop()
         finally:
-            always.cancel()
-        await questions.ask_in_the_end()
+            always_task.cancel()
+        await poller.poll_eventually()
 
-    async def _until_over(self) -> None:
+    async def _run_until_stop(self) -> None:
         """Perform commands until Stop, reporting the status now and then."""
-        self._cluster.roles.begin(self._observed)
+        self._cluster.roles.start_reporting(self._on_observation)
         self._cluster.poll_triggers()
-        self._perform(self._steps.start(self._clock.now()))
-        while not self._over.done():
-            self._on_status(Status(self._clock.now(), self._cluster.view()))
-            self._cluster.stood = self._clock.stood
+        self._execute_commands(self._interpreter.start(self._clock.now()))
+        while not self._finished.done():
+            self._on_status(DriverStatus(self._clock.now(), self._cluster.view()))
+            self._cluster.stalled_time = self._clock.stalled_time
             await asyncio.wait(
-                [self._over, self._cluster.failed],
-                timeout=_STATUS_EVERY,
+                [self._finished, self._cluster.failed],
+                timeout=_STATUS_INTERVAL_S,
                 return_when=asyncio.FIRST_COMPLETED,
             )
             if self._cluster.failed.done():
                 self._cluster.failed.result()
-        self._over.result()
+        self._finished.result()
 
-    def _perform(self, commands: Sequence[Command]) -> None:
+    def _execute_commands(self, commands: Sequence[DriverCommand]) -> None:
         """Carry out commands, and then those that follow from them."""
         self._commands.extend(commands)
-        if self._performing:
+        if self._is_executing:
             return
-        self._performing = True
-        while self._commands and not self._over.done():
-            self._do(self._commands.popleft())
-        self._performing = False
+        self._is_executing = True
+        while self._commands and not self._finished.done():
+            self._execute_command(self._commands.popleft())
+        self._is_executing = False
 
-    def _do(self, command: Command) -> None:
-        if isinstance(command, Invoke):
-            self._stage.clients.invoke(command)
-        elif isinstance(command, Wake):
-            self._wakes.set("wake", max(0, command.at - self._clock.now()))
-        elif isinstance(command, Inject):
+    def _execute_command(self, command: DriverCommand) -> None:
+        if isinstance(command, InvokeCommand):
+            self._environment.clients.invoke(command)
+        elif isinstance(command, WakeCommand):
+            self._wake_timers.set("wake", max(0, command.time - self._clock.now()))
+        elif isinstance(command, InjectCommand):
             task = self._loop.create_task(self._inject(command.op))
             self._injections.add(task)
-            task.add_done_callback(self._injected)
+            task.add_done_callback(self._on_injection_done)
         else:
-            self._over.set_result(None)
+            self._finished.set_result(None)
 
-    def _completed(self, op: Op) -> None:
-        if self._stage.questions:
-            self._stage.questions.hear(op)
-        self._perform(self._steps.completed(op, self._clock.now()))
+    def _on_completion(self, op: Op) -> None:
+        if self._environment.property_poller:
+            self._environment.property_poller.on_completion(op)
+        self._execute_commands(self._interpreter.on_completion(op, self._clock.now()))
 
-    def _observed(self, op: Op) -> None:
-        self._perform(self._steps.observed(op, self._clock.now()))
+    def _on_observation(self, op: Op) -> None:
+        self._execute_commands(self._interpreter.on_observation(op, self._clock.now()))
 
-    def _woken(self, _: str, now: Nanos) -> None:
-        self._perform(self._steps.woken(now))
+    def _on_wake(self, _: str, now: Nanos) -> None:
+        self._execute_commands(self._interpreter.on_wake(now))
 
     async def _inject(self, op: Op) -> None:
         """Plan a nemesis op, carry out its actions in order, report it done."""
-        running = injection(op, self._setup.nemesis, self._cluster.view(), self._rng)
-        outcomes: Sequence[Outcome] | None = None
+        coroutine = run_nemesis_op(op, self._config.nemesis, self._cluster.view(), self._rng)
+        results: Sequence[ActionResult] | None = None
         try:
             while True:
-                outcomes = await self._stage.carry_out(*running.send(outcomes))  # type: ignore[arg-type]
-        except StopIteration as over:
-            done: Op = over.value
-        self._completed(done)
+                results = await self._environment.apply_actions(*coroutine.send(results))  # type: ignore[arg-type]
+        except StopIteration as stop:
+            completion: Op = stop.value
+        self._on_completion(completion)
 
-    def _injected(self, task: asyncio.Task[None]) -> None:
+    def _on_injection_done(self, task: asyncio.Task[None]) -> None:
         self._injections.discard(task)
-        if not task.cancelled() and task.exception() is not None and not self._over.done():
+        if not task.cancelled() and task.exception() is not None and not self._finished.done():
             error = task.exception()
             assert error is not None
-            self._over.set_exception(error)
+            self._finished.set_exception(error)
 
-    def _broken(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """A core, generator or checker of invariants has raised: the run is over."""
         error = context.get("exception") or RuntimeError(context["message"])
-        if not self._over.done():
-            self._over.set_exception(error)
+        if not self._finished.done():
+            self._finished.set_exception(error)
 
 
-def _run(loop: asyncio.AbstractEventLoop, run: _Run, isolated: Path | None) -> Ending:
+def _run_in_thread(
+    loop: asyncio.AbstractEventLoop, run: _LiveRun, isolated_dir: Path | None
+) -> DriverResult:
     """Run until the end, or until a signal comes. The loop has a thread of its own, which may leave
-    this machine's network for good (hosts/unshare.py). If `isolated` is the run's directory,
+    this machine's network for good (hosts/unshare.py). If `isolated_dir` is the run's directory,
     the thread also gets private shared memory and mounts."""
-    task = loop.create_task(run.main())
+    task = loop.create_task(run.execute())
     signalled = False
 
     def interrupt(*_: object) -> None:
@@ -227,50 +248,50 @@ def _run(loop: asyncio.AbstractEventLoop, run: _Run, isolated: Path | None) -> E
             signalled = True
             loop.call_soon_threadsafe(task.cancel)
 
-    ended: Future[Ending] = Future()
+    future: Future[DriverResult] = Future()
 
-    def to_its_end() -> None:
+    def run_loop() -> None:
         try:
-            if isolated is not None:
-                unshare.isolate_ipc(isolated)
-            ended.set_result(loop.run_until_complete(task))
+            if isolated_dir is not None:
+                unshare.isolate_ipc(isolated_dir)
+            future.set_result(loop.run_until_complete(task))
         except BaseException as error:
-            ended.set_exception(error)
+            future.set_exception(error)
 
-    with _signals(interrupt):
-        thread = threading.Thread(target=to_its_end, name="run")
+    with _handle_stop_signals(interrupt):
+        thread = threading.Thread(target=run_loop, name="run")
         thread.start()
         try:
             # If another thread receives a signal, its handler runs only once this thread wakes.
             # A simulated controller gets no real signals, and must not add timers.
-            while isolated is not None and not ended.done():
-                wait([ended], _SIGNAL_POLL)
-            ending = ended.result()
+            while isolated_dir is not None and not future.done():
+                wait([future], _SIGNAL_POLL_INTERVAL_S)
+            result = future.result()
         except (asyncio.CancelledError, CancelledError):
             raise KeyboardInterrupt from None
         except BaseException:
-            if not ended.done():  # raised in this thread, by the handler of another signal
+            if not future.done():  # raised in this thread, by the handler of another signal
                 interrupt()
             raise
         finally:
             thread.join()
     if signalled:
         raise KeyboardInterrupt
-    return ending
+    return result
 
 
 @contextlib.contextmanager
-def _signals(interrupt: Callable[..., None]) -> Iterator[None]:
+def _handle_stop_signals(interrupt: Callable[..., None]) -> Iterator[None]:
     """Call `interrupt` on SIGINT, SIGTERM and SIGHUP, if this is the main thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    numbers = [signal.SIGINT, signal.SIGTERM]
+    signums = [signal.SIGINT, signal.SIGTERM]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it
-        numbers.append(signal.SIGHUP)
-    before = [signal.signal(number, interrupt) for number in numbers]
+        signums.append(signal.SIGHUP)
+    previous_handlers = [signal.signal(signum, interrupt) for signum in signums]
     try:
         yield
     finally:
-        for number, handler in zip(numbers, before, strict=True):
-            signal.signal(number, handler)
+        for signum, handler in zip(signums, previous_handlers, strict=True):
+            signal.signal(signum, handler)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     SupportsQueries,
@@ -16,62 +16,62 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
     Action,
-    Administer,
-    ClockFault,
-    Cut,
-    Outcome,
-    Shape,
-    Start,
+    ActionResult,
+    ClockAction,
+    DropLinks,
+    RunAdminOp,
+    ShapeLinks,
+    StartNode,
 )
 from weaklink.harness.contracts.stdio_node import StdioSystem
-from weaklink.harness.contracts.system import everyone
-from weaklink.harness.drivers.live.child_runtime import to_its_end
-from weaklink.harness.drivers.live.client import Clients
-from weaklink.harness.drivers.live.clocks import RunClock
-from weaklink.harness.drivers.live.cluster import Cluster
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.drivers.live.child_runtime import await_shielded
+from weaklink.harness.drivers.live.client_pool import LiveClientPool
+from weaklink.harness.drivers.live.clocks import ControllerClock
+from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.property_queries import Questions
+from weaklink.harness.drivers.live.property_queries import PropertyPoller
 from weaklink.harness.drivers.live.state_machine_cluster import StateMachineCluster
 from weaklink.harness.drivers.live.stdio_cluster import StdioCluster
 from weaklink.harness.faults.injection import (
-    administered,
-    carry_out,
-    home_of_administrator,
-    refusal,
+    admin_op_result,
+    apply_action,
+    choose_admin_node,
+    skip_reason,
 )
 from weaklink.harness.history.op import Op
 
 
-def _create_cluster(setup: Setup, folder: Path, options: LiveOptions) -> Cluster:
-    match setup.system:
+def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions) -> LiveCluster:
+    match config.system:
         case ExternalSystem():
-            return ExternalCluster(setup, folder, options)
+            return ExternalCluster(config, directory, options)
         case StdioSystem():
-            return StdioCluster(setup, folder, options)
+            return StdioCluster(config, directory, options)
         case _:
-            return StateMachineCluster(setup, folder, options)
+            return StateMachineCluster(config, directory, options)
 
 
-class Stage:
+class LiveEnvironment:
     """Whoever creates one, inside the loop, must `close` it. `completed` and `observed` take what
     clients answer and observe."""
 
     def __init__(
         self,
-        setup: Setup,
-        folder: Path,
-        completed: Callable[[Op], None],
-        observed: Callable[[Op], None],
+        config: DriverConfig,
+        directory: Path,
+        on_completion: Callable[[Op], None],
+        on_observation: Callable[[Op], None],
     ) -> None:
-        self.options = setup.driver_options(LiveOptions)
-        self.options.check_port_range(len(everyone(setup.system)))
-        self.clock = RunClock()
-        self.cluster = _create_cluster(setup, folder, self.options)
-        self.clients = Clients(setup, self.clock, completed, observed)
-        self.questions: Questions | None = None
-        self._promises, self._observed = setup.promises, observed
-        self._supports = setup.system.supports
+        self.options = config.driver_options(LiveOptions)
+        self.options.check_port_range(len(all_node_ids(config.system)))
+        self.clock = ControllerClock()
+        self.cluster = _create_cluster(config, directory, self.options)
+        self.clients = LiveClientPool(config, self.clock, on_completion, on_observation)
+        self.property_poller: PropertyPoller | None = None
+        self._properties, self._on_observation = config.properties, on_observation
+        self._supports = config.system.supports
 
     async def open(self) -> None:
         """Start everything; returns when every core has started and can be reached. Raises
@@ -83,66 +83,73 @@ class Stage:
                 self.cluster.failed.result()
             raise
         if isinstance(self.cluster, ExternalCluster):
-            await self.clients.enter(self.cluster.database, self.cluster.network.routes[CLIENTS])
+            await self.clients.connect_external(
+                self.cluster.system, self.cluster.network.routes[CLIENTS]
+            )
             self.cluster.origin = time.monotonic_ns()  # clients may have taken long to begin
-            if self._promises:
-                database, aside = self.cluster.database, self.cluster.network.direct
-                assert isinstance(database, SupportsQueries)  # Checked with the plan.
-                self.questions = Questions(
-                    self._promises, database, aside, self.clock, self._observed
+            if self._properties:
+                system, direct_addresses = (
+                    self.cluster.system,
+                    self.cluster.network.direct_addresses,
+                )
+                assert isinstance(system, SupportsQueries)  # Checked with the plan.
+                self.property_poller = PropertyPoller(
+                    self._properties, system, direct_addresses, self.clock, self._on_observation
                 )
         elif isinstance(self.cluster, StdioCluster):
-            self.clients.join(self.cluster)
+            self.clients.connect_stdio(self.cluster)
         else:
-            await self.clients.connect(self.cluster.fabric.clients(), self.cluster.secret)
+            await self.clients.connect_state_machines(
+                self.cluster.fabric.client_addresses(), self.cluster.secret
+            )
 
     async def close(self) -> None:
         """End every process, in whatever state it is; cancelling does not interrupt this."""
         self.clients.close()
-        await to_its_end(self.clients.closed())
-        await to_its_end(self.cluster.close())
+        await await_shielded(self.clients.wait_closed())
+        await await_shielded(self.cluster.close())
 
-    async def carry_out(self, *actions: Action) -> list[Outcome]:
+    async def apply_actions(self, *actions: Action) -> list[ActionResult]:
         """Carry out actions at the same time; one that makes no sense now is skipped. Returns their
         outcomes."""
-        return await asyncio.gather(*map(self._carry_out, actions))
+        return await asyncio.gather(*map(self._try_action, actions))
 
-    async def _carry_out(self, action: Action) -> Outcome:
+    async def _try_action(self, action: Action) -> ActionResult:
         cluster = self.cluster
         view = cluster.view()
-        why = refusal(action, view, cluster.tags, self._supports)
-        if not why and isinstance(action, Cut | Shape):
-            why = cluster.fabric.able(action)
-        if why:
-            return Outcome(False, why)
-        if isinstance(action, Administer):
-            home = home_of_administrator(view)
-            return administered(await self.clients.administer(action.op, home))
+        reason = skip_reason(action, view, cluster.link_fault_tags, self._supports)
+        if not reason and isinstance(action, DropLinks | ShapeLinks):
+            reason = cluster.fabric.unsupported_reason(action)
+        if reason:
+            return ActionResult(False, reason)
+        if isinstance(action, RunAdminOp):
+            home_node = choose_admin_node(view)
+            return admin_op_result(await self.clients.invoke_admin_op(action.op, home_node))
         try:
-            outcome = await self._act(action)
+            result = await self._apply_action(action)
         except TimeoutError:
-            return Outcome(False, "the machine did not say that it was done")
+            return ActionResult(False, "the machine did not say that it was done")
         except InfrastructureError as error:
-            if isinstance(action, Start) and cluster.is_excused(action.node):
-                return Outcome(False, str(error), {"refused": 1})
-            if isinstance(action, Start):
-                await cluster.blame(action.node, error)
-            elif isinstance(action, ClockFault):  # the node was asked, and did not answer
+            if isinstance(action, StartNode) and cluster.has_disabling_disk_fault(action.node):
+                return ActionResult(False, str(error), {"refused": 1})
+            if isinstance(action, StartNode):
+                await cluster.record_node_failure(action.node, error)
+            elif isinstance(action, ClockAction):  # the node was asked, and did not answer
                 cluster.node_failures.append(error.info)
             else:
                 cluster.infrastructure_errors.append(
                     error.info.with_context("a fault could not be carried out")
                 )
-            return Outcome(False, str(error))
-        if outcome.done:
-            cluster.ills.note(action)
-        return outcome
+            return ActionResult(False, str(error))
+        if result.applied:
+            cluster.node_faults.record(action)
+        return result
 
-    async def _act(self, action: Action) -> Outcome:
+    async def _apply_action(self, action: Action) -> ActionResult:
         """Carry out an action that makes sense. Clients connect to a node that has started."""
-        outcome = await carry_out(action, self.cluster)
-        if isinstance(action, Start):
-            await self.clients.reach(action.node)
-            if action.serves and action.node not in self.cluster.view().up:
-                return Outcome(False, f"{action.node} has ended again", outcome.proof)
-        return outcome
+        result = await apply_action(action, self.cluster)
+        if isinstance(action, StartNode):
+            await self.clients.wait_for_reconnect(action.node)
+            if action.wait_until_ready and action.node not in self.cluster.view().up:
+                return ActionResult(False, f"{action.node} has ended again", result.evidence)
+        return result

@@ -22,44 +22,44 @@ from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, describe_exception
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
     ExternalSystem,
     fetch_state,
 )
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
-    Change,
-    ClockFault,
-    Corrupt,
-    DiskFault,
-    Finish,
-    OfPrograms,
-    Outcome,
-    Run,
-    Save,
-    ended,
+    ActionResult,
+    AwaitCommand,
+    Backup,
+    ClockAction,
+    CorruptRecord,
+    DiskAction,
+    ExternalSystemAction,
+    Reconfigure,
+    StartCommand,
+    command_ended_state,
 )
-from weaklink.harness.contracts.state_machine import dump_of
+from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
-from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, Cluster
-from weaklink.harness.drivers.live.disks.backends import SIMULATED, ProgramDisks
+from weaklink.harness.drivers.live.backend_selection import select_fabric
+from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.disks.backends import SIMULATED_BACKEND, ExternalDisks
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe, poll_role
 from weaklink.harness.drivers.live.external_startup import StartupSequence
-from weaklink.harness.drivers.live.faketime import ProgramClocks
-from weaklink.harness.drivers.live.hosts.host import distinct
+from weaklink.harness.drivers.live.faketime import ExternalClocks
+from weaklink.harness.drivers.live.hosts.host import distinct_hosts
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
-from weaklink.harness.drivers.live.infrastructure import select_fabric
-from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.options import LiveOptions
-from weaklink.harness.drivers.live.ports import taken
+from weaklink.harness.drivers.live.port_reservation import describe_port_conflict
 from weaklink.harness.drivers.live.prerequisites import check_client_libraries, check_programs
 from weaklink.harness.drivers.live.supervisor import AutoRestarter
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 
 FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5
@@ -70,63 +70,66 @@ RELAY_WARNING = (
 )
 
 
-class ExternalCluster(Cluster):
+class ExternalCluster(LiveCluster):
     """A cluster whose nodes are external programs."""
 
-    def __init__(self, setup: Setup, folder: Path, options: LiveOptions) -> None:
-        super().__init__(setup, folder, options)
-        database = setup.system
-        assert isinstance(database, ExternalSystem)
-        self.database = database
+    def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
+        super().__init__(config, directory, options)
+        system = config.system
+        assert isinstance(system, ExternalSystem)
+        self.system = system
         self.network = ExternalNetwork(
-            database,
+            system,
             self.hosts,
             self._nodes,
             base_port=options.base_port,
-            is_local=setup.hosts == "local",
+            is_local=config.hosts == "local",
         )
-        hosts = self.hosts.capabilities
-        self._clocks = ProgramClocks(setup.nemesis, hosts)
-        self._disks = ProgramDisks(
-            setup.nemesis, SIMULATED if hosts.controls_disks else options.disk_backend
+        capabilities = self.hosts.capabilities
+        self._clocks = ExternalClocks(config.nemesis, capabilities)
+        self._disks = ExternalDisks(
+            config.nemesis,
+            SIMULATED_BACKEND if capabilities.controls_disks else options.disk_backend,
         )
         self._adapter_failures = AdapterFailures()
         self._launcher = ExternalLauncher(
-            setup,
-            database,
+            config,
+            system,
             self.network,
             self._disks,
             self._clocks,
-            self.ills,
+            self.node_faults,
             self._adapter_failures,
         )
         # During the first start, nodes of later stages are down, but no node waits for them.
         self._probe = ReadinessProbe(
-            database, self.network, lambda member: bool(self.origin) and self._lacks_peers(member)
+            system, self.network, lambda member: bool(self.origin) and self._lacks_peers(member)
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
 
     async def open(self) -> None:
-        setup, database, network = self._setup, self.database, self.network
-        services = {name: database.service_of(name) for name in self._nodes}
-        check_client_libraries(dict.fromkeys((database, *services.values())))
+        config, system, network = self._config, self.system, self.network
+        services = {name: system.service_of(name) for name in self._nodes}
+        check_client_libraries(dict.fromkeys((system, *services.values())))
         await self.hosts.open()
-        await check_programs(self.hosts, services, with_tools=Save in setup.nemesis.needs)
-        await self._disks.choose(distinct(self.hosts))
+        await check_programs(
+            self.hosts, services, with_tools=Backup in config.nemesis.required_actions
+        )
+        await self._disks.select_backend(distinct_hosts(self.hosts))
         self.fabric = await select_fabric(
-            setup, self.hosts, self._options, self.secret, self.failed
+            config, self.hosts, self._options, self.secret, self.failed
         )
         await self.fabric.open()
         await network.open(self.fabric)
-        startup = StartupSequence(database, network, self._supervisor, self._launcher, self._probe)
-        await startup.run(self._nodes, self.hosts.own)
+        startup = StartupSequence(system, network, self._supervisor, self._launcher, self._probe)
+        await startup.run(self._nodes, self.hosts.controller_host)
         network.share_ports()
         self.origin = time.monotonic_ns()
         for member in self._nodes.values():
             self._supervisor.run_in_background(
                 poll_role(
                     member,
-                    database,
+                    system,
                     network,
                     self.roles,
                     self.hosts.capabilities.role_poll_interval_s,
@@ -141,8 +144,8 @@ class ExternalCluster(Cluster):
         finally:
             self.network.release_ports()
 
-    async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
-        """Restart a node, and wait until it accepts connections or, with `serves`, serves requests.
+    async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
+        """Restart a node, and wait until it accepts connections or, with `wait_until_ready`, serves requests.
 
         Does not wait while other nodes are down or partitioned, because the node may itself wait
         for them. The evidence is the node's version, if a fault has changed it.
@@ -157,144 +160,153 @@ class ExternalCluster(Cluster):
         except InfrastructureError:
             await self._abandon_start(member)
             raise
-        if serves:
+        if wait_until_ready:
             await self._probe.wait_until_serving(member)
-        return Outcome(True, "", await self._launcher.operator.version(member, "is"))
+        return ActionResult(True, "", await self._launcher.operator.fetch_version(member, "is"))
 
-    async def _monitor_start(self, member: Member, incarnation: int) -> None:
+    async def _monitor_start(self, member: ClusterMember, incarnation: int) -> None:
         """Record a failure if a restarted node never accepts connections."""
         try:
             await self._probe.wait_until_up(member)
         except InfrastructureError as error:
             if member.incarnation == incarnation and not member.killed:
                 await self._abandon_start(member)
-                if not self.is_excused(member.name):
-                    await self.blame(member.name, error)
+                if not self.has_disabling_disk_fault(member.name):
+                    await self.record_node_failure(member.name, error)
 
-    async def _abandon_start(self, member: Member) -> None:
-        if member.running is not None:
+    async def _abandon_start(self, member: ClusterMember) -> None:
+        if member.process is not None:
             await self._supervisor.reap(member)
         member.out_of_space = await self._launcher.ran_out_of_space(member, 0)
 
-    def _lacks_peers(self, member: Member) -> bool:
+    def _lacks_peers(self, member: ClusterMember) -> bool:
         """Return whether a link fault is active, or another node is down or paused."""
         peers = (other for other in self._nodes.values() if other is not member)
-        return bool(self.tags) or not all(peer.runs() for peer in peers)
+        return bool(self.link_fault_tags) or not all(peer.is_active() for peer in peers)
 
-    async def blame(self, node: NodeId, error: InfrastructureError) -> None:
+    async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
         """Record that a node is not running, or restart it if the plan asks for that.
 
         The node is not at fault if another program has taken its port, or if it lacks its peers.
         """
-        place, member = self.network.addresses[node], self._nodes[node]
-        if member.running is None:
-            ports = list(place.ports.values())
-            with contextlib.suppress(
-                InfrastructureError
-            ):  # A lost host is reported through `failed`.
-                if conflict := await member.host.call(taken, place.address, ports):
+        address, member = self.network.addresses[node], self._nodes[node]
+        if member.process is None:
+            ports = list(address.ports.values())
+            # A lost host is reported through `failed`.
+            with contextlib.suppress(InfrastructureError):
+                if conflict := await member.host.call(
+                    describe_port_conflict, address.address, ports
+                ):
                     error = InfrastructureError(
                         f"{conflict} while {node} was down: {error.info.message}",
                         code=ErrorCode.PORT_IN_USE,
                         **error.info.fields,
                     )
-        restarts = self.database.service_of(node).node_settings.restart_on_exit
-        if member.running is None and restarts is False:
+        restarts = self.system.service_of(node).node_settings.restart_on_exit
+        if member.process is None and restarts is False:
             hints = filter(None, (error.info.fields.get("hint"), RESTART_HINT))
             error = error.with_context(hint="\n".join(hints))
-        if member.running is None and restarts:
+        if member.process is None and restarts:
             self._restarter.schedule(member)
         elif error.code == ErrorCode.PORT_IN_USE or not self._lacks_peers(member):
-            await super().blame(node, error)
+            await super().record_node_failure(node, error)
         else:
             context = "others were down or cut off meanwhile"
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
 
     # Faults
 
-    async def kill(self, node: NodeId) -> Outcome:
+    async def kill(self, node: NodeId) -> ActionResult:
         self.network.hold_ports(node)
         return await super().kill(node)
 
-    async def wipe(self, node: NodeId) -> Outcome:
+    async def wipe(self, node: NodeId) -> ActionResult:
         member = self._nodes[node]
-        assert member.running is None
-        return Outcome(True, "", {"files": await member.host.call(host_files.remove, member.data)})
+        assert member.process is None
+        return ActionResult(
+            True,
+            "",
+            {"files": await member.host.call(host_files.remove_directory, member.data_dir)},
+        )
 
-    async def crash(self, node: NodeId, *, torn: bool) -> Outcome:
+    async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
         killed = await self.kill(node)
         fraction = self._rng.random() if torn else 0.0
-        lost = await self._disks.lose(self._nodes[node], torn=torn, share=fraction)
-        return Outcome(True, "", killed.proof | lost)
+        lost = await self._disks.discard_unsynced(self._nodes[node], torn=torn, fraction=fraction)
+        return ActionResult(True, "", killed.evidence | lost)
 
-    async def set_clock(self, action: ClockFault) -> Outcome:
+    async def set_clock(self, action: ClockAction) -> ActionResult:
         return await self._clocks.set_clock(action, self._nodes[action.node])
 
-    async def touch_disk(self, action: DiskFault) -> Outcome:
-        if isinstance(action, Corrupt):
-            return Outcome(False, f"nobody but {self.database.name!r} knows its records")
-        return await super().touch_disk(action)
+    async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
+        if isinstance(action, CorruptRecord):
+            return ActionResult(False, f"nobody but {self.system.name!r} knows its records")
+        return await super().apply_disk_fault(action)
 
-    async def operate(self, action: OfPrograms) -> Outcome:
+    async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Run a command, back up, restore or reconfigure a node, or raise InfrastructureError."""
         operator = self._launcher.operator
-        if isinstance(action, Run):
-            urls = self.database.urls(self.network.advertised_to(CLIENTS))
-            on_exit = partial(self.roles.begins, CLIENTS, ended(action.tag))
-            operator.begin(action, self.hosts.own, urls, on_exit)
-            return Outcome(True)
-        if isinstance(action, Finish):
+        if isinstance(action, StartCommand):
+            urls = self.system.url_placeholders(self.network.get_advertised_addresses(CLIENTS))
+            on_exit = partial(self.roles.report_trigger, CLIENTS, command_ended_state(action.tag))
+            operator.start_command(action, self.hosts.controller_host, urls, on_exit)
+            return ActionResult(True)
+        if isinstance(action, AwaitCommand):
             try:
-                return Outcome(True, "", await operator.finish(action.tag))
+                return ActionResult(True, "", await operator.wait_for_command(action.tag))
             except InfrastructureError as error:
                 self.node_failures.append(error.info)
-                return Outcome(False, str(error))
+                return ActionResult(False, str(error))
         member = self._nodes[action.node]
-        if not isinstance(action, Change):
-            return Outcome(True, "", await operator.back_up(action, member))
-        database = operator.made(member, action.to)
-        await check_programs(self.hosts, {member.name: database.service_of(member.name)})
-        return Outcome(True, "", await operator.change(member, database))
+        if not isinstance(action, Reconfigure):
+            return ActionResult(True, "", await operator.back_up_or_restore(action, member))
+        system = operator.build_reconfigured_system(member, action.options)
+        await check_programs(self.hosts, {member.name: system.service_of(member.name)})
+        return ActionResult(True, "", await operator.reconfigure(member, system))
 
     # Observation
 
-    async def dump(self, node: NodeId, limit: float = RESPONSE_TIMEOUT_S) -> Dump | None:
+    async def fetch_node_state(
+        self, node: NodeId, timeout_s: float = RESPONSE_TIMEOUT_S
+    ) -> NodeState | None:
         try:
-            return await self._fetch_dump(node, limit)
+            return await self._query_node_state(node, timeout_s)
         except Exception as error:
             event = f"did not say what it holds ({describe_exception(error).message})"
-            raise await self._nodes[node].error(ErrorCode.DUMP_FAILED, event) from error
+            raise await self._nodes[node].make_error(ErrorCode.DUMP_FAILED, event) from error
 
-    async def _fetch_dump(self, node: NodeId, limit: float) -> Dump | None:
-        async with asyncio.timeout(limit):
-            state = await fetch_state(self.database, self.network.addresses[node])
-        return None if state is None else dump_of([], state)
+    async def _query_node_state(self, node: NodeId, timeout_s: float) -> NodeState | None:
+        async with asyncio.timeout(timeout_s):
+            state = await fetch_state(self.system, self.network.addresses[node])
+        return None if state is None else make_node_state([], state)
 
-    async def final_dump(self, node: NodeId) -> Dump | None:
+    async def fetch_final_state(self, node: NodeId) -> NodeState | None:
         """Return a node's final state, with retries because it may still be recovering.
 
         A node that never responds is omitted from the dumps, which the checker then reports.
         """
         deadline = time.monotonic() + FINAL_DUMP_TIMEOUT_S
-        while time.monotonic() < deadline and self._nodes[node].running is not None:
+        while time.monotonic() < deadline and self._nodes[node].process is not None:
             with self._adapter_failures.catch("dump", node):
-                return await self._fetch_dump(node, RESPONSE_TIMEOUT_S)
+                return await self._query_node_state(node, RESPONSE_TIMEOUT_S)
             await asyncio.sleep(FINAL_DUMP_RETRY_DELAY_S)
         return None
 
-    async def figures(self) -> dict[str, Any]:
+    async def collect_metrics(self) -> dict[str, Any]:
         """Return the common metrics, and the disk backend if the plan has disk faults."""
-        backend = {"disk": self._disks.kind} if self._disks.kind else {}
-        return {**await super().figures(), **backend}
+        backend = {"disk": self._disks.backend} if self._disks.backend else {}
+        return {**await super().collect_metrics(), **backend}
 
-    async def notes(self) -> Sequence[RunNote]:
+    async def collect_notes(self) -> Sequence[RunNote]:
         """Return notes on the adapter, namespaces, restarted nodes and unreachable services."""
         failures = self._adapter_failures.notes()
-        if isinstance(self.hosts, LocalHosts) and self.hosts.why:
-            message = f"nodes have no networks of their own: {self.hosts.why}. {RELAY_WARNING}"
+        if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
+            message = f"nodes have no networks of their own: {self.hosts.fallback_reason}. {RELAY_WARNING}"
             return (*failures, RunNote(NoteCode.NO_NETWORK_ISOLATION, message))
         restarts = self._restarter.notes()
-        hints = await self.network.unreachable_service_hints(*distinct(self.hosts), self.hosts.own)
+        hints = await self.network.unreachable_service_hints(
+            *distinct_hosts(self.hosts), self.hosts.controller_host
+        )
         return (
             *failures,
             *restarts,

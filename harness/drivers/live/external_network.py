@@ -14,17 +14,22 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress, NodeAddresses
 from weaklink.harness.contracts.nemesis import CLIENTS
-from weaklink.harness.drivers.live.faketime import sharing
-from weaklink.harness.drivers.live.hosts.host import Host, Hosts, distinct
-from weaklink.harness.drivers.live.hosts.namespaces import Namespaces
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.faketime import add_reuseport_preload
+from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
+from weaklink.harness.drivers.live.hosts.namespaces import NamespaceHosts
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
-from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.network import loopback_nat, peer_identity
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
-from weaklink.harness.drivers.live.network.fabric import Fabric
-from weaklink.harness.drivers.live.network.port_forward import Reach
-from weaklink.harness.drivers.live.network.tcp_relay_fabric import Relayed
-from weaklink.harness.drivers.live.ports import FREE, Reserved, free, listening
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.port_forward import HostServiceForwarder
+from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
+from weaklink.harness.drivers.live.port_reservation import (
+    PORT_RANGE,
+    PortReservation,
+    find_free_ports,
+    read_listening_ports,
+)
 from weaklink.harness.history.node_state import NodeId
 
 
@@ -38,93 +43,106 @@ class ExternalNetwork:
     Attributes:
         addresses: Where each node listens.
         routes: For each node, and for CLIENTS, the addresses through which it reaches the nodes.
-        direct: Addresses that bypass all injected faults.
+        direct_addresses: Addresses that bypass all injected faults.
     """
 
     def __init__(
         self,
-        database: ExternalSystem,
-        hosts: Hosts,
-        nodes: Mapping[NodeId, Member],
+        system: ExternalSystem,
+        hosts: HostGroup,
+        nodes: Mapping[NodeId, ClusterMember],
         *,
         base_port: int,
         is_local: bool,
     ) -> None:
-        self._database = database
+        self._system = system
         self._hosts = hosts
         self._nodes = nodes
         self._base_port = base_port
         self.addresses: dict[NodeId, NodeAddress] = {}
         self.routes: Mapping[NodeId, NodeAddresses] = {}
-        self.direct: NodeAddresses = {}
-        has_namespaces = isinstance(hosts, Namespaces)
+        self.direct_addresses: NodeAddresses = {}
+        has_namespaces = isinstance(hosts, NamespaceHosts)
         self._uses_loopback = isinstance(hosts, SimulatedHosts) or (
-            has_namespaces and is_local and database.node_settings.share_localhost
+            has_namespaces and is_local and system.node_settings.share_localhost
         )
-        self._port_forwarder = Reach(database.node_settings.host_services if has_namespaces else ())
-        self._relays: Relayed | None = None
-        self._reservations: dict[NodeId, Reserved] = {}  # Only in this machine's own network.
+        self._port_forwarder = HostServiceForwarder(
+            system.node_settings.host_services if has_namespaces else ()
+        )
+        self._relays: TcpRelayFabric | None = None
+        # Only in this machine's own network.
+        self._reservations: dict[NodeId, PortReservation] = {}
         self._observed_ports: set[tuple[int, NodeId]] = set()  # Where nodes have listened so far.
         self._nat_lock = asyncio.Lock()
 
-    async def open(self, fabric: Fabric) -> None:
+    async def open(self, fabric: NetworkFabric) -> None:
         """Assign addresses and set up routes over an open fabric, or raise InfrastructureError."""
-        self.direct = self.addresses = self._assign_addresses()
-        if isinstance(fabric, Relayed):
+        self.direct_addresses = self.addresses = self._assign_addresses()
+        if isinstance(fabric, TcpRelayFabric):
             self._relays = fabric
-            by_name = self._database.capabilities.supports_peer_aliases
-            self.routes = fabric.lay(self.addresses, self._identify_caller, by_name=by_name)
+            by_name = self._system.capabilities.supports_peer_aliases
+            self.routes = fabric.create_relays(
+                self.addresses, self._identify_caller, by_name=by_name
+            )
         else:
             self.routes = dict.fromkeys((*self.addresses, CLIENTS), self.addresses)
         if isinstance(self._hosts, SimulatedHosts):
-            self._hosts.lead(
-                {port: node for node, at in self.addresses.items() for port in at.ports.values()}
+            self._hosts.route_ports(
+                {
+                    port: node
+                    for node, address in self.addresses.items()
+                    for port in address.ports.values()
+                }
             )
-        if isinstance(self._hosts, Namespaces):
+        if isinstance(self._hosts, NamespaceHosts):
             if self._uses_loopback:
-                self.direct = {
-                    node: replace(place, address=self._hosts.aside[node])
-                    for node, place in self.addresses.items()
+                self.direct_addresses = {
+                    node: replace(address, address=self._hosts.management_addresses[node])
+                    for node, address in self.addresses.items()
                 }
                 await self._install_loopback_nat()
-            await self._port_forwarder.open(self._hosts.networks)
+            await self._port_forwarder.open(self._hosts.netns_fds)
 
     async def close(self) -> None:
         """Stop forwarding ports. Call `release_ports` once the nodes have exited."""
         await self._port_forwarder.close()
 
-    def advertised(self, place: NodeAddress) -> NodeAddress:
+    def to_advertised_address(self, address: NodeAddress) -> NodeAddress:
         """Return an address in the form in which programs are given it."""
-        return replace(place, address=LOOPBACK) if self._uses_loopback else place
+        return replace(address, address=LOOPBACK) if self._uses_loopback else address
 
-    def advertised_to(self, name: NodeId) -> NodeAddresses:
+    def get_advertised_addresses(self, name: NodeId) -> NodeAddresses:
         """Return the addresses of all nodes as they are given to one node, or to CLIENTS."""
-        return {node: self.advertised(place) for node, place in self.routes[name].items()}
+        return {
+            node: self.to_advertised_address(address) for node, address in self.routes[name].items()
+        }
 
     def open_relays(self, node: NodeId, *, for_clients: bool) -> None:
         """Let peers, or clients, connect to a node through its relays, if the fabric has any."""
         if self._relays is not None:
-            self._relays.begin(node, for_clients=for_clients)
+            self._relays.admit_connections(node, for_clients=for_clients)
 
     # Port reservations
 
     def hand_over_ports(self, node: NodeId, environment: dict[str, str]) -> dict[str, str]:
         """Let a starting node bind its ports, and return `environment` extended for that."""
         if node in self._reservations:
-            self._reservations[node].open(True)
+            self._reservations[node].set_bindable(True)
         if not self._reservations:
             return environment
-        return sharing(environment) | peer_identity.marked(node, self.addresses)
+        return add_reuseport_preload(environment) | peer_identity.build_mark_environment(
+            node, self.addresses
+        )
 
     def hold_ports(self, node: NodeId) -> None:
         """Prevent other programs from taking a node's ports until it starts again."""
         if node in self._reservations:
-            self._reservations[node].open(False)
+            self._reservations[node].set_bindable(False)
 
     def share_ports(self) -> None:
         """Keep the ports reserved permanently if the started programs can share them."""
         for reservation in self._reservations.values():
-            reservation.share()
+            reservation.enable_sharing()
 
     def release_ports(self) -> None:
         """Give up all reservations."""
@@ -135,38 +153,45 @@ class ExternalNetwork:
     def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
         """Use the default ports if each node has a host to itself, and distinct ports otherwise."""
         hosts = self._hosts
-        defaults = {
-            node: self._database.service_of(node).node_settings.ports for node in self._nodes
+        default_ports = {
+            node: self._system.service_of(node).node_settings.ports for node in self._nodes
         }
         is_shared = hosts.kind == "local"  # Other runs may use the same network.
-        have_own_hosts = not is_shared and len(distinct(hosts)) == len(defaults)
+        have_own_hosts = not is_shared and len(distinct_hosts(hosts)) == len(default_ports)
         if have_own_hosts and not (self._base_port or self._uses_loopback):
             return {
-                node: NodeAddress(node, hosts.of[node].address, defaults[node]) for node in defaults
+                node: NodeAddress(node, hosts.by_node[node].address, default_ports[node])
+                for node in default_ports
             }
-        count = sum(map(len, defaults.values()))
-        first = self._base_port or FREE[0] + count
-        numbers = iter(range(first, first + count))
+        count = sum(map(len, default_ports.values()))
+        first_port = self._base_port or PORT_RANGE[0] + count
+        port_numbers = iter(range(first_port, first_port + count))
         if is_shared and not self._base_port:
-            numbers = iter(free(hosts.own.address, count))
+            port_numbers = iter(find_free_ports(hosts.controller_host.address, count))
         addresses = {
-            node: NodeAddress(node, hosts.of[node].address, {name: next(numbers) for name in ports})
-            for node, ports in defaults.items()
+            node: NodeAddress(
+                node, hosts.by_node[node].address, {name: next(port_numbers) for name in ports}
+            )
+            for node, ports in default_ports.items()
         }
         if is_shared:
-            self._reservations = {node: Reserved(at) for node, at in addresses.items() if at.ports}
+            self._reservations = {
+                node: PortReservation(address)
+                for node, address in addresses.items()
+                if address.ports
+            }
             if sys.platform != "linux":  # Elsewhere, a program cannot bind a reserved port.
                 self.release_ports()
         return addresses
 
     def _identify_caller(self, connection: socket.socket) -> NodeId:
         """Return the node that opened a connection, or "" if that is unknown."""
-        pids = {node.running.pid: node.name for node in self._nodes.values() if node.running}
-        return peer_identity.owner(connection, pids)
+        pids = {node.process.pid: node.name for node in self._nodes.values() if node.process}
+        return peer_identity.identify_by_socket_owner(connection, pids)
 
     # Loopback NAT
 
-    async def route_new_ports(self, member: Member) -> None:
+    async def route_new_ports(self, member: ClusterMember) -> None:
         """Route the ports that a node has opened although the plan does not name them.
 
         A port on which several nodes listen stays private to each of them.
@@ -174,16 +199,18 @@ class ExternalNetwork:
         Raises:
             InfrastructureError: If nft fails.
         """
-        if not (self._uses_loopback and isinstance(self._hosts, Namespaces)):
+        if not (self._uses_loopback and isinstance(self._hosts, NamespaceHosts)):
             return
         async with self._nat_lock:
-            if member.running is None:  # It may have been killed while this task waited.
+            if member.process is None:  # It may have been killed while this task waited.
                 return
             pids: dict[NodeId, int | str] = {
-                member.name: member.running.pid,
+                member.name: member.process.pid,
                 CLIENTS: "thread-self",
             }
-            observed = {(port, name) for name, pid in pids.items() for port in listening(pid)}
+            observed = {
+                (port, name) for name, pid in pids.items() for port in read_listening_ports(pid)
+            }
             if observed <= self._observed_ports:
                 return
             observed |= self._observed_ports
@@ -191,32 +218,34 @@ class ExternalNetwork:
             owners = {port: name for port, name in observed if users[port] == 1 and name != CLIENTS}
             for source in self.routes:
                 extra = {
-                    port: (self._host(owner).address, port)
+                    port: (self._get_host(owner).address, port)
                     for port, owner in owners.items()
                     if owner != source
                 }
-                rules = loopback_nat.led({**extra, **self._nat_targets(source)})
-                await _run_nft(self._host(source), loopback_nat.CHANGE, rules)
+                rules = loopback_nat.format_port_map({**extra, **self._build_nat_targets(source)})
+                await _run_nft(self._get_host(source), loopback_nat.UPDATE_COMMAND, rules)
             self._observed_ports = observed
 
     async def unreachable_service_hints(self, *hosts: Host) -> Sequence[str]:
         """Return a hint if programs on `hosts` tried to reach services outside their namespace."""
-        if not isinstance(self._hosts, Namespaces):
+        if not isinstance(self._hosts, NamespaceHosts):
             return ()
-        listings = await asyncio.gather(*(host.run(loopback_nat.LISTING) for host in hosts))
-        tables = (self.addresses, self.direct, *self.routes.values())
-        own_addresses = [place for table in tables for place in table.values()]
-        machine_ports = listening() - {port for port, _ in self._observed_ports}
+        listings = await asyncio.gather(
+            *(host.run(loopback_nat.LIST_ATTEMPTS_COMMAND) for host in hosts)
+        )
+        tables = (self.addresses, self.direct_addresses, *self.routes.values())
+        own_addresses = [address for table in tables for address in table.values()]
+        machine_ports = read_listening_ports() - {port for port, _ in self._observed_ports}
         missed = dict.fromkeys(
             service
             for listing in listings
-            if not listing.code
-            for service in loopback_nat.missed(listing.out, own_addresses, machine_ports)
+            if not listing.exit_code
+            for service in loopback_nat.find_unreachable_services(
+                listing.stdout, own_addresses, machine_ports
+            )
         )
         services = ", ".join(
-            service
-            for service in missed
-            if service not in self._database.node_settings.host_services
+            service for service in missed if service not in self._system.node_settings.host_services
         )
         if not services:
             return ()
@@ -226,12 +255,17 @@ class ExternalNetwork:
     async def _install_loopback_nat(self) -> None:
         """Let all nodes and clients reach one another at 127.0.0.1."""
         for name in self.routes:
-            host = self._host(name)
-            own = [host.address, *([self.direct[name].address] if name in self.direct else ())]
-            table = loopback_nat.table(own, self._nat_targets(name), hides=name != CLIENTS)
-            await _run_nft(host, loopback_nat.lay(host.address), table)
+            host = self._get_host(name)
+            own = [
+                host.address,
+                *([self.direct_addresses[name].address] if name in self.direct_addresses else ()),
+            ]
+            table = loopback_nat.format_nat_table(
+                own, self._build_nat_targets(name), hide_source=name != CLIENTS
+            )
+            await _run_nft(host, loopback_nat.build_install_command(host.address), table)
 
-    def _nat_targets(self, source: NodeId) -> loopback_nat.Ways:
+    def _build_nat_targets(self, source: NodeId) -> loopback_nat.PortMap:
         """Map the other nodes' own ports, which they may announce, and those of their relays."""
         return {
             port: (route.address, route.ports[name])
@@ -241,16 +275,16 @@ class ExternalNetwork:
             for port in (own_port, route.ports[name])
         }
 
-    def _host(self, name: NodeId) -> Host:
-        return self._hosts.own if name == CLIENTS else self._hosts.of[name]
+    def _get_host(self, name: NodeId) -> Host:
+        return self._hosts.controller_host if name == CLIENTS else self._hosts.by_node[name]
 
 
 async def _run_nft(host: Host, command: Sequence[str], script: str) -> None:
     result = await host.run(command, input=script.encode())
-    if result.code:
+    if result.exit_code:
         raise InfrastructureError(
-            f"{host.name}: {result.complaint}",
+            f"{host.name}: {result.first_line}",
             code=ErrorCode.NETWORK_SETUP_FAILED,
             host=host.name,
-            output=result.complaint,
+            output=result.first_line,
         )

@@ -21,10 +21,10 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures, check_return_type
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
-from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.ports import elsewhere
-from weaklink.harness.faults.injection import Roles
+from weaklink.harness.drivers.live.port_reservation import describe_wrong_port
+from weaklink.harness.faults.injection import RoleTracker
 
 READY_INTERVAL_S = 0.05
 CONFIRM_LEADER_AFTER_S = 0.25
@@ -41,70 +41,69 @@ class ReadinessProbe:
 
     def __init__(
         self,
-        database: ExternalSystem,
+        system: ExternalSystem,
         network: ExternalNetwork,
-        is_blocked: Callable[[Member], bool],
+        is_blocked: Callable[[ClusterMember], bool],
     ) -> None:
-        self._database = database
+        self._system = system
         self._network = network
         self._is_blocked = is_blocked
 
-    async def wait_until_up(self, member: Member) -> None:
+    async def wait_until_up(self, member: ClusterMember) -> None:
         """Wait until a node accepts connections, or raise InfrastructureError."""
         await self._wait_until(member, _accepts_connections, "up")
 
-    async def wait_until_ready(self, member: Member) -> None:
+    async def wait_until_ready(self, member: ClusterMember) -> None:
         """Wait until a node passes all its readiness checks, or raise InfrastructureError."""
         ready_text, started = (
-            self._database.service_of(member.name).node_settings.ready_log_pattern,
+            self._system.service_of(member.name).node_settings.ready_log_pattern,
             time.monotonic(),
         )
 
-        async def is_ready(place: NodeAddress) -> bool:
+        async def is_ready(address: NodeAddress) -> bool:
             if ready_text:
-                log = await member.host.call(host_files.read, member.log)
+                log = await member.host.call(host_files.read_file, member.log_path)
                 if ready_text.encode() not in log:
                     raise InfrastructureError(
                         f"its log does not say {ready_text!r}",
                         code=ErrorCode.NODE_NOT_READY,
                         node=member.name,
                     )
-            elif not place.ports and time.monotonic() < started + SETTLE_TIME_S:
+            elif not address.ports and time.monotonic() < started + SETTLE_TIME_S:
                 return False
-            await _accepts_connections(place)
+            await _accepts_connections(address)
             await self._network.route_new_ports(member)
-            return await check_ready(self._database, place)
+            return await check_ready(self._system, address)
 
         await self._wait_until(member, is_ready, "ready")
 
-    async def wait_until_serving(self, member: Member) -> None:
+    async def wait_until_serving(self, member: ClusterMember) -> None:
         """Wait until a restarted node serves requests, exits, is blocked, or times out."""
         deadline = (
-            time.monotonic()
-            + self._database.service_of(member.name).node_settings.startup_timeout_s
+            time.monotonic() + self._system.service_of(member.name).node_settings.startup_timeout_s
         )
-        while member.running is not None and time.monotonic() < deadline:
+        while member.process is not None and time.monotonic() < deadline:
             if self._is_blocked(member):
                 return
             if not await _failure_reason(
-                check_ready(self._database, self._network.addresses[member.name])
+                check_ready(self._system, self._network.addresses[member.name])
             ):
                 return
             await asyncio.sleep(READY_INTERVAL_S)
 
     async def _wait_until(
-        self, member: Member, check: Callable[[NodeAddress], Awaitable[bool]], state: str
+        self, member: ClusterMember, check: Callable[[NodeAddress], Awaitable[bool]], state: str
     ) -> None:
         """Poll until `check` passes, then admit clients. Being blocked restarts the timeout."""
-        place = self._network.addresses[member.name]
-        timeout_s = self._database.service_of(member.name).node_settings.startup_timeout_s
+        address = self._network.addresses[member.name]
+        timeout_s = self._system.service_of(member.name).node_settings.startup_timeout_s
         deadline = time.monotonic() + timeout_s
         while True:
             if self._is_blocked(member):
                 deadline = time.monotonic() + timeout_s
-            reason = await _failure_reason(check(place))
+            reason = await _failure_reason(check(address))
             # If the node has exited, any response came from another program.
-            if member.running is None or member.running.ended.is_set():
+            if member.process is None or member.process.exited.is_set():
                 raise await self._startup_error(
                     member, ErrorCode.NODE_START_FAILED, f"ended before it was {state}"
                 )
@@ -112,8 +111,11 @@ class ReadinessProbe:
                 self._network.open_relays(member.name, for_clients=True)
                 return
             if time.monotonic() > deadline:
-                if port := place.ports.get("client", 0):
-                    reason = await member.host.call(elsewhere, member.running.pid, port) or reason
+                if port := address.ports.get("client", 0):
+                    reason = (
+                        await member.host.call(describe_wrong_port, member.process.pid, port)
+                        or reason
+                    )
                 raise await self._startup_error(
                     member,
                     ErrorCode.NODE_START_TIMEOUT,
@@ -122,18 +124,18 @@ class ReadinessProbe:
             await asyncio.sleep(READY_INTERVAL_S)
 
     async def _startup_error(
-        self, member: Member, code: ErrorCode, event: str
+        self, member: ClusterMember, code: ErrorCode, event: str
     ) -> InfrastructureError:
-        error = await member.error(code, event)
+        error = await member.make_error(code, event)
         hints = await self._network.unreachable_service_hints(member.host)
         return error.with_context(hint="\n".join(hints))
 
 
 async def poll_role(
-    member: Member,
-    database: ExternalSystem,
+    member: ClusterMember,
+    system: ExternalSystem,
     network: ExternalNetwork,
-    roles: Roles,
+    roles: RoleTracker,
     interval_s: float,
     adapter_failures: AdapterFailures,
 ) -> None:
@@ -143,27 +145,28 @@ async def poll_role(
     from before and after an election. A term's leader is therefore recorded in the history only
     after two identical responses in a row.
     """
-    service = database.service_of(member.name)
+    service = system.service_of(member.name)
     has_terms = service.capabilities.has_terms
     role: Role | None = None
     while True:
-        previous, role, is_sure = role, None, True
-        if member.runs():
+        previous, role, is_confirmed = role, None, True
+        if member.is_active():
             with adapter_failures.catch("role", member.name):
                 async with asyncio.timeout(PROBE_TIMEOUT_S):
-                    reported = await fetch_role(database, network.addresses[member.name])
+                    reported = await fetch_role(system, network.addresses[member.name])
                 if reported is not None:
                     role = check_return_type(reported, service, "role", Role)
         if not member.paused:  # Its previous role is stale, whatever the epoch.
             roles.clear(member.name)
         if role is not None:
-            is_sure = role == previous or not (has_terms and role.name == "leader" and role.epoch)
-            roles.take(member.name, role, is_sure=is_sure, is_term=has_terms)
-        with contextlib.suppress(
-            InfrastructureError
-        ):  # The machine is busy. The next poll retries.
+            is_confirmed = role == previous or not (
+                has_terms and role.name == "leader" and role.epoch
+            )
+            roles.set_role(member.name, role, is_confirmed=is_confirmed, is_term=has_terms)
+        # The machine is busy. The next poll retries.
+        with contextlib.suppress(InfrastructureError):
             await network.route_new_ports(member)
-        await asyncio.sleep(interval_s if is_sure else CONFIRM_LEADER_AFTER_S)
+        await asyncio.sleep(interval_s if is_confirmed else CONFIRM_LEADER_AFTER_S)
 
 
 async def _failure_reason(check: Awaitable[bool]) -> str:
@@ -177,9 +180,9 @@ async def _failure_reason(check: Awaitable[bool]) -> str:
         return describe_exception(error).message
 
 
-async def _accepts_connections(place: NodeAddress) -> bool:
+async def _accepts_connections(address: NodeAddress) -> bool:
     """Connect to a node's client port, if it has one. Raise OSError on failure."""
-    if "client" in place.ports:
-        _, writer = await asyncio.open_connection(place.address, place.ports["client"])
+    if "client" in address.ports:
+        _, writer = await asyncio.open_connection(address.address, address.ports["client"])
         writer.close()
     return True

@@ -11,12 +11,12 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.external_system import ExternalSystem, SupportsSetupTasks
 from weaklink.harness.contracts.nemesis import CLIENTS
 from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
 from weaklink.harness.drivers.live.external_probes import ReadinessProbe
 from weaklink.harness.drivers.live.hosts.host import Host
-from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.supervisor import Supervisor
+from weaklink.harness.drivers.live.supervisor import NodeSupervisor
 from weaklink.harness.history.node_state import NodeId
 
 SETUP_RETRY_DELAY_S = 0.3
@@ -27,37 +27,36 @@ class StartupSequence:
 
     def __init__(
         self,
-        database: ExternalSystem,
+        system: ExternalSystem,
         network: ExternalNetwork,
-        supervisor: Supervisor,
+        supervisor: NodeSupervisor,
         launcher: ExternalLauncher,
         probe: ReadinessProbe,
     ) -> None:
-        self._database = database
+        self._system = system
         self._network = network
         self._supervisor = supervisor
         self._launcher = launcher
         self._probe = probe
 
-    async def run(self, nodes: Mapping[NodeId, Member], job_host: Host) -> None:
+    async def run(self, nodes: Mapping[NodeId, ClusterMember], job_host: Host) -> None:
         """Return once all nodes are ready and all jobs and setup tasks have succeeded.
 
         Raises:
             InfrastructureError: If one of them fails or times out.
         """
-        for stage in self._database.startup_stages():
+        for stage in self._system.startup_stages():
             members = [nodes[name] for name in stage if name in nodes]
             steps = [
-                self._run_setup_task(self._database, name)
-                if isinstance(self._database, SupportsSetupTasks)
-                and name in self._database.setup_tasks
-                else self._run_job(Member(name, job_host))
+                self._run_setup_task(self._system, name)
+                if isinstance(self._system, SupportsSetupTasks) and name in self._system.setup_tasks
+                else self._run_job(ClusterMember(name, job_host))
                 for name in stage
                 if name not in nodes
             ]
             await asyncio.gather(self._start_nodes(members), *steps)
 
-    async def _start_nodes(self, members: Collection[Member]) -> None:
+    async def _start_nodes(self, members: Collection[ClusterMember]) -> None:
         await asyncio.gather(
             *(self._supervisor.spawn(member, self._launcher) for member in members)
         )
@@ -71,13 +70,13 @@ class StartupSequence:
             )
             raise next(expected, group) from None
 
-    async def _run_job(self, job: Member) -> None:
+    async def _run_job(self, job: ClusterMember) -> None:
         """Run a one-off command, such as a migration, to completion."""
-        timeout_s = self._database.service_of(job.name).node_settings.startup_timeout_s
+        timeout_s = self._system.service_of(job.name).node_settings.startup_timeout_s
         running = await self._launcher.launch_job(job)
         try:
             async with asyncio.timeout(timeout_s):
-                await running.ended.wait()
+                await running.exited.wait()
             timed_out = False
         except TimeoutError:
             timed_out = True
@@ -86,20 +85,20 @@ class StartupSequence:
             event = (
                 f"has not ended in {timeout_s:g} s" if timed_out else f"ended with code {status}"
             )
-            lines, fatal_error, _ = await job.host.call(host_files.inspect_log, job.log)
+            lines, fatal_error, _ = await job.host.call(host_files.inspect_log, job.log_path)
             raise InfrastructureError(
                 f"{job.name} {event}",
                 code=ErrorCode.JOB_TIMEOUT if timed_out else ErrorCode.JOB_FAILED,
                 node=job.name,
                 exit_status=status,
-                log_path=job.log,
+                log_path=job.log_path,
                 log_tail=lines,
                 fatal_error=fatal_error,
             )
 
     async def _run_setup_task(self, system: SupportsSetupTasks, name: str) -> None:
         """Retry a setup task until it succeeds or times out."""
-        timeout_s = self._database.node_settings.startup_timeout_s
+        timeout_s = self._system.node_settings.startup_timeout_s
         deadline = time.monotonic() + timeout_s
         while True:
             try:

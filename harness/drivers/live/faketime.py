@@ -19,103 +19,113 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import ClockFault, Nemesis, Outcome, moves_clocks
-from weaklink.harness.drivers.live import clocks, node_faults
-from weaklink.harness.drivers.live.control_channel import ClockShows
-from weaklink.harness.drivers.live.control_file import mapped, words
+from weaklink.harness.contracts.nemesis import ActionResult, ClockAction, Nemesis, has_clock_faults
+from weaklink.harness.drivers.live import clock_disk_faults, clocks
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.control_channel import ClockReading
+from weaklink.harness.drivers.live.control_file import map_slots, read_slots
+from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.host import HostCapabilities
-from weaklink.harness.drivers.live.hosts.probe import which
-from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.native_build import built
+from weaklink.harness.drivers.live.native_build import ensure_built
 
-LOOKS = 100  # times that is looked whether a program has read its clock
-LOOK_EVERY = 0.02  # seconds
-READS, OFF, WORDS = 3, 4, 5  # places of its words behind those of every clock, and how many it has
-VARIABLE = "WEAKLINK_CLOCK"
+MAX_CLOCK_POLLS = 100  # times that is looked whether a program has read its clock
+CLOCK_POLL_INTERVAL_S = 0.02  # seconds
+# places of its words behind those of every clock, and how many it has
+READ_COUNT_SLOT, LAST_OFFSET_SLOT, SLOT_COUNT = (3, 4, 5)
+CLOCK_FILE_ENV_VAR = "WEAKLINK_CLOCK"
 
-_ELF, _INTERPRETER = b"\x7fELF", 3
-_GO = b"\xff Go buildinf:"
+_ELF_MAGIC, _PT_INTERP = b"\x7fELF", 3
+_GO_BUILDINFO_MAGIC = b"\xff Go buildinf:"
 
 
-class ProgramClocks:
+class ExternalClocks:
     """Moves the clocks of one run's nodes."""
 
-    def __init__(self, nemesis: Nemesis, hosts: HostCapabilities) -> None:
-        self._preloads = moves_clocks(nemesis) and not hosts.controls_clocks
+    def __init__(self, nemesis: Nemesis, capabilities: HostCapabilities) -> None:
+        self._needs_preload = has_clock_faults(nemesis) and not capabilities.controls_clocks
 
-    async def make_ready(self, member: Member, programs: Sequence[str]) -> dict[str, str]:
+    async def prepare_environment(
+        self, member: ClusterMember, programs: Sequence[str]
+    ) -> dict[str, str]:
         """The environment in which a node that consists of these programs has to start. Raises
         InfrastructureError where its clock cannot be moved."""
         environment: dict[str, str] = {}
-        for program in programs if self._preloads else ():
+        for program in programs if self._needs_preload else ():
             try:
-                environment |= await member.host.call(prepare, member.folder, program)
+                environment |= await member.host.call(prepare_faketime, member.directory, program)
             except InfrastructureError as error:
                 raise error.with_context(f"node {member.name}", node=member.name) from None
         return environment
 
-    async def set_clock(self, action: ClockFault, member: Member) -> Outcome:
+    async def set_clock(self, action: ClockAction, member: ClusterMember) -> ActionResult:
         """Move a program's clock; the proof is what it itself last read."""
 
-        async def read() -> ClockShows:
-            return await _read(member)
+        async def read_clock() -> ClockReading:
+            return await _wait_for_clock_read(member)
 
-        is_mute = member.running is None or member.paused
-        call, wal = member.host.call, Path(member.wal)
+        is_inactive = member.process is None or member.paused
+        call, wal = member.host.call, Path(member.wal_path)
         try:
-            return await node_faults.set_clock(action, call, wal, None if is_mute else read)
+            return await clock_disk_faults.apply_clock_fault(
+                action, call, wal, None if is_inactive else read_clock
+            )
         except TimeoutError:
-            await call(clocks.set_clock, str(wal.with_name(clocks.FILE)), 0, 0, 0)
-            return Outcome(False, f"{member.name} does not read its clock")
+            await call(
+                clocks.write_clock_fault, str(wal.with_name(clocks.CLOCK_CONTROL_FILE)), 0, 0, 0
+            )
+            return ActionResult(False, f"{member.name} does not read its clock")
 
 
-async def _read(member: Member) -> ClockShows:
+async def _wait_for_clock_read(member: ClusterMember) -> ClockReading:
     """The offset that the program sees when it next reads its clock. Raises TimeoutError."""
-    count, _ = await member.host.call(shows, member.folder)
-    for _ in range(LOOKS):
-        reads, off = await member.host.call(shows, member.folder)
-        if reads > count:
-            return ClockShows(off, 0)
-        await asyncio.sleep(LOOK_EVERY)
+    initial_reads, _ = await member.host.call(read_clock_stats, member.directory)
+    for _ in range(MAX_CLOCK_POLLS):
+        reads, offset = await member.host.call(read_clock_stats, member.directory)
+        if reads > initial_reads:
+            return ClockReading(offset, 0)
+        await asyncio.sleep(CLOCK_POLL_INTERVAL_S)
     raise TimeoutError
 
 
-def prepare(folder: str, program: str) -> dict[str, str]:
+def prepare_faketime(node_dir: str, program: str) -> dict[str, str]:
     """What a program is to find in its environment, so that it reads the clock of this node's
     folder. Builds the library where that was not done yet. Raises InfrastructureError where the
     program cannot be reached so, or there is no C compiler."""
-    why = unreachable(program)
-    if why:
+    reason = preload_unsupported_reason(program)
+    if reason:
         raise InfrastructureError(
-            f"the clock of {program} cannot be moved: {why}",
+            f"the clock of {program} cannot be moved: {reason}",
             code=ErrorCode.CLOCK_FAULTS_UNAVAILABLE,
             program=program,
         )
-    library = built("faketime.c", shared=True)
-    path = Path(folder) / clocks.FILE
+    library = ensure_built("faketime.c", shared=True)
+    path = Path(node_dir) / clocks.CLOCK_CONTROL_FILE
     path.parent.mkdir(parents=True, exist_ok=True)
-    mapped(path, WORDS).release()
-    return {"LD_PRELOAD": str(library), VARIABLE: str(path)}
+    map_slots(path, SLOT_COUNT).release()
+    return {"LD_PRELOAD": str(library), CLOCK_FILE_ENV_VAR: str(path)}
 
 
-def sharing(environment: Mapping[str, str]) -> dict[str, str]:
+def add_reuseport_preload(environment: Mapping[str, str]) -> dict[str, str]:
     """This environment of a program, so that the program shares its ports with other sockets of its
     user; unchanged where there is no C compiler."""
     try:
-        libraries = [environment.get("LD_PRELOAD", ""), str(built("reuseport.c", shared=True))]
+        libraries = [
+            environment.get("LD_PRELOAD", ""),
+            str(ensure_built("reuseport.c", shared=True)),
+        ]
     except InfrastructureError:
         return dict(environment)
     return {**environment, "LD_PRELOAD": ":".join(filter(None, libraries))}
 
 
-def shows(folder: str) -> list[int]:
+def read_clock_stats(node_dir: str) -> list[int]:
     """How often the program has read its clock, and how far (ns) the clock was off at the last
     reading."""
-    counters = words(str(Path(folder) / clocks.FILE), WORDS)
-    return [counters[READS], counters[OFF]]
+    counters = read_slots(str(Path(node_dir) / clocks.CLOCK_CONTROL_FILE), SLOT_COUNT)
+    return [counters[READ_COUNT_SLOT], counters[LAST_OFFSET_SLOT]]
 
 
-def unreachable(program: str) -> str:
+def preload_unsupported_reason(program: str) -> str:
     """Why a program's clock cannot be moved, or "" if it can. A script counts as its
     interpreter."""
     path = which(program)
@@ -123,19 +133,21 @@ def unreachable(program: str) -> str:
         return "there is no such program"
     data = Path(path).resolve().read_bytes()
     if data[:2] == b"#!":
-        return unreachable(data[2:].split(None, 1)[0].decode(errors="replace"))
-    if _GO in data:
+        return preload_unsupported_reason(data[2:].split(None, 1)[0].decode(errors="replace"))
+    if _GO_BUILDINFO_MAGIC in data:
         return "it is written in Go, and asks the kernel itself for the time"
-    if not _has_interpreter(data):
+    if not _is_dynamically_linked(data):
         return "it is linked statically, and loads no library"
     return ""
 
 
-def _has_interpreter(data: bytes) -> bool:
+def _is_dynamically_linked(data: bytes) -> bool:
     """Whether a program (64 bits, ELF) is loaded by the dynamic loader, which preloads."""
-    if data[:4] != _ELF or data[4] != 2:
+    if data[:4] != _ELF_MAGIC or data[4] != 2:
         return False
-    (start,) = struct.unpack_from("<Q", data, 32)
-    size, count = struct.unpack_from("<HH", data, 54)
-    kinds = (struct.unpack_from("<I", data, start + i * size)[0] for i in range(count))
-    return _INTERPRETER in kinds
+    (table_offset,) = struct.unpack_from("<Q", data, 32)
+    entry_size, count = struct.unpack_from("<HH", data, 54)
+    segment_types = (
+        struct.unpack_from("<I", data, table_offset + i * entry_size)[0] for i in range(count)
+    )
+    return _PT_INTERP in segment_types

@@ -17,40 +17,41 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.rng import stream
+from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
-    Compact,
-    Core,
+    CompactWal,
     Effect,
     Message,
-    Note,
+    NodeStateMachine,
     Persist,
+    PersistSnapshot,
+    ReportState,
     Send,
     SetTimer,
-    Snapshot,
 )
 from weaklink.harness.contracts.system import StateMachineSystem
 from weaklink.harness.drivers.live import child_runtime, clocks, control_channel
-from weaklink.harness.drivers.live.clocks import NodeClock, Timers
+from weaklink.harness.drivers.live.clocks import NamedTimers, SkewedNodeClock
 from weaklink.harness.drivers.live.disks import wal as log
-from weaklink.harness.drivers.live.disks.wal import Disk, DiskFaults
+from weaklink.harness.drivers.live.disks.wal import WalFaultInjector, WalWriter
 from weaklink.harness.drivers.live.network.connections import (
-    Codec,
-    Connection,
-    Dial,
-    Door,
-    Place,
-    Received,
+    AuthenticatingListener,
+    FrameCodec,
+    FramedConnection,
+    MessageCallback,
+    ReconnectingStream,
+    SocketAddress,
 )
-from weaklink.harness.faults.triggers import OF_CORES, RECEIVES, Awaited
+from weaklink.harness.faults.triggers import RECEIVES, STATE_MACHINE_VERBS, TriggerSet
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.runner import components
 
-FIRST_LIMIT = 1.0  # seconds that a node waits for its peers, who may be busy, before it starts
+# seconds that a node waits for its peers, who may be busy, before it starts
+INITIAL_CONNECT_TIMEOUT_S = 1.0
 
 
-class Node:
+class NodeRuntime:
     """One incarnation of a node.
 
     A Persist is handed to the disk and the core goes on taking inputs; whatever it then wants to
@@ -60,156 +61,177 @@ class Node:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._clock = NodeClock()
-        self._timers = Timers(loop, self._clock, self._fired)
-        self._held: deque[Send | Note | control_channel.Dumped | int] = (
+        self._clock = SkewedNodeClock()
+        self._timers = NamedTimers(loop, self._clock, self._on_timer)
+        # an int: a disk's mark
+        self._deferred: deque[Send | ReportState | control_channel.NodeStateResponse | int] = (
             deque()
-        )  # an int: a disk's mark
+        )
         self._tasks: set[asyncio.Task[None]] = set()
-        self._core: Core | None = None
-        self._disk: Any = None
-        self._network: Any = None
-        self._awaited: Awaited | None = None
-        self.channel = control_channel.Channel(
-            control_channel.ToNode, self._ordered, child_runtime.leave
+        self._state_machine: NodeStateMachine | None = None
+        self._wal: Any = None
+        self._transport: Any = None
+        self._triggers: TriggerSet | None = None
+        self.channel = control_channel.ControlChannel(
+            control_channel.ToNode, self._on_control_message, child_runtime.exit_process
         )
 
-    def _ordered(self, order: control_channel.ToNode) -> None:
+    def _on_control_message(self, request: control_channel.ToNode) -> None:
         """Carry out an order of the controller."""
-        if isinstance(order, control_channel.Begin | control_channel.Go):
-            work = (
-                self._begin(order) if isinstance(order, control_channel.Begin) else self._go(order)
+        if isinstance(request, control_channel.ConfigureNode | control_channel.ActivateNode):
+            coroutine = (
+                self._configure(request)
+                if isinstance(request, control_channel.ConfigureNode)
+                else self._activate(request)
             )
-            task = self._loop.create_task(work)
+            task = self._loop.create_task(coroutine)
             self._tasks.add(task)
-            task.add_done_callback(child_runtime.finished)
-        elif isinstance(order, control_channel.AskClock):
-            self.channel.send(control_channel.ClockShows(self._clock.now(), self._clock.due()))
+            task.add_done_callback(child_runtime.exit_if_task_failed)
+        elif isinstance(request, control_channel.ClockRequest):
+            self.channel.send(
+                control_channel.ClockReading(self._clock.now(), self._clock.unskewed_time())
+            )
         else:
-            assert self._core is not None
-            self._do(control_channel.Dumped(self._core.dump(), self._disk.syncs))
+            assert self._state_machine is not None
+            self._emit_or_defer(
+                control_channel.NodeStateResponse(self._state_machine.dump(), self._wal.sync_count)
+            )
 
-    async def _begin(self, begin: control_channel.Begin) -> None:
+    async def _configure(self, request: control_channel.ConfigureNode) -> None:
         """Build the core, open the file, listen."""
-        system = components.build_system(begin.spec, is_trusted=True)
-        me = self._me = begin.me
+        system = components.build_system(request.spec, is_trusted=True)
+        node_id = self._node_id = request.node_id
         assert isinstance(system, StateMachineSystem)
-        self._core = system.node(me, stream(begin.seed, f"{me}/{begin.incarnation}"))
-        awaited = Awaited(
-            begin.moments, lambda _, *it: self.channel.send(control_channel.StateNote(*it))
+        self._state_machine = system.node(
+            node_id, random_stream(request.seed, f"{node_id}/{request.incarnation}")
         )
-        self._awaited = awaited if awaited.has(*OF_CORES) else None
-        wal = Path(begin.data)
-        self._clock.obey(wal.with_name(clocks.FILE))
-        faults = DiskFaults(wal.with_name(log.FILE))
-        self._disk = Disk(wal, system.record, self._loop, self._release, faults)
-        door = Door(begin.secret, lambda: self.channel.send(control_channel.Stranger()))
-        self._network = Network(me, begin.peers, Codec(system.message), self._received, door)
+        triggers = TriggerSet(
+            request.triggers,
+            lambda _, *fields: self.channel.send(control_channel.TriggerReport(*fields)),
+        )
+        self._triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
+        wal_path = Path(request.wal_path)
+        self._clock.attach_control_file(wal_path.with_name(clocks.CLOCK_CONTROL_FILE))
+        faults = WalFaultInjector(wal_path.with_name(log.DISK_CONTROL_FILE))
+        self._wal = WalWriter(wal_path, system.record, self._loop, self._on_durable, faults)
+        listener = AuthenticatingListener(
+            request.secret, lambda: self.channel.send(control_channel.ConnectionRejected())
+        )
+        self._transport = NodeTransport(
+            node_id, request.peers, FrameCodec(system.message), self._on_message, listener
+        )
         try:
-            ports = await self._network.listen(begin.address, begin.ports)
+            ports = await self._transport.listen(request.address, request.ports)
         except InfrastructureError as error:
-            self.channel.send(control_channel.Failed(error.info))
+            self.channel.send(control_channel.ProcessFailed(error.info))
             return
         gc.freeze()  # what is built now stays: the collector need not look at it again
-        self.channel.send(control_channel.Listening(*ports))
+        self.channel.send(control_channel.NodeListening(*ports))
 
-    async def _go(self, go: control_channel.Go) -> None:
+    async def _activate(self, request: control_channel.ActivateNode) -> None:
         """Start the core with what is in the file."""
-        assert self._core is not None
-        await self._network.connect()
-        self._clock.origin, self._clock.ahead = go.origin, go.ahead
+        assert self._state_machine is not None
+        await self._transport.connect()
+        self._clock.origin, self._clock.base_offset = request.origin, request.base_offset
         try:
-            stored = self._disk.load()
+            records = self._wal.load()
         except InfrastructureError as error:
             self._log(str(error))
-            self._core = None
+            self._state_machine = None
             self.channel.send(
-                control_channel.Failed(error.info.with_context(f"node {self._me} cannot start"))
+                control_channel.ProcessFailed(
+                    error.info.with_context(f"node {self._node_id} cannot start")
+                )
             )
             return
-        self._log(f"start with {len(stored)} records")
-        if self._disk.dropped:
-            self._log(f"dropped a torn record of {self._disk.dropped} bytes")
-        self._carry_out(self._core.start(stored, self._clock.now()))
-        self.channel.send(control_channel.Ready())
+        self._log(f"start with {len(records)} records")
+        if self._wal.torn_bytes:
+            self._log(f"dropped a torn record of {self._wal.torn_bytes} bytes")
+        self._apply_effects(self._state_machine.start(records, self._clock.now()))
+        self.channel.send(control_channel.NodeReady())
 
-    def _received(self, source: NodeId, message: Message) -> None:
-        if self._core is not None and self._clock.origin:
-            if self._awaited:
-                self._awaited.named(self._me, RECEIVES, type(message).__name__)
-            self._carry_out(self._core.receive(source, message, self._clock.now()))
+    def _on_message(self, source: NodeId, message: Message) -> None:
+        if self._state_machine is not None and self._clock.origin:
+            if self._triggers:
+                self._triggers.on_typed_event(self._node_id, RECEIVES, type(message).__name__)
+            self._apply_effects(self._state_machine.receive(source, message, self._clock.now()))
 
-    def _fired(self, name: str, now: Nanos) -> None:
-        assert self._core is not None
-        self._carry_out(self._core.timer(name, now))
+    def _on_timer(self, name: str, now: Nanos) -> None:
+        assert self._state_machine is not None
+        self._apply_effects(self._state_machine.on_timer(name, now))
 
-    def _carry_out(self, effects: Iterable[Effect]) -> None:
-        held = self._held
+    def _apply_effects(self, effects: Iterable[Effect]) -> None:
+        deferred = self._deferred
         for effect in effects:
             kind = type(effect)
-            if self._awaited and not (held and kind is Send):  # which is told when it leaves
-                self._awaited.effect(self._me, effect)
+            if self._triggers and not (deferred and kind is Send):  # which is told when it leaves
+                self._triggers.on_effect(self._node_id, effect)
             if kind is Send:
-                if held:
-                    held.append(effect)  # type: ignore[arg-type]
+                if deferred:
+                    deferred.append(effect)  # type: ignore[arg-type]
                 else:
-                    self._network.send(effect.to, effect.message)  # type: ignore[union-attr]
+                    self._transport.send(effect.to, effect.message)  # type: ignore[union-attr]
             elif kind is SetTimer:
                 self._timers.set(effect.name, effect.delay)  # type: ignore[union-attr]
             elif kind is CancelTimer:
                 self._timers.cancel(effect.name)  # type: ignore[union-attr]
             elif kind is Persist:
-                held.append(self._disk.append(effect.record))  # type: ignore[union-attr]
-            elif kind is Snapshot:
-                held.append(self._disk.replace(effect.record))  # type: ignore[union-attr]
-            elif kind is Compact:
-                mark = self._disk.compact(effect.record)  # type: ignore[union-attr]
-                if mark:
-                    held.append(mark)
+                deferred.append(self._wal.append(effect.record))  # type: ignore[union-attr]
+            elif kind is PersistSnapshot:
+                deferred.append(self._wal.replace(effect.record))  # type: ignore[union-attr]
+            elif kind is CompactWal:
+                sequence = self._wal.compact(effect.record)  # type: ignore[union-attr]
+                if sequence:
+                    deferred.append(sequence)
             else:
-                assert isinstance(effect, Note), f"a node cannot do {effect!r}"
-                self._do(effect)
+                assert isinstance(effect, ReportState), f"a node cannot do {effect!r}"
+                self._emit_or_defer(effect)
 
-    def _do(self, effect: Send | Note | control_channel.Dumped) -> None:
+    def _emit_or_defer(
+        self, effect: Send | ReportState | control_channel.NodeStateResponse
+    ) -> None:
         """Carry out an effect now, or when all records before it are durable."""
-        if self._held:
-            self._held.append(effect)
+        if self._deferred:
+            self._deferred.append(effect)
         elif isinstance(effect, Send):
-            if self._awaited:
-                self._awaited.effect(self._me, effect)
-            self._network.send(effect.to, effect.message)
-        elif isinstance(effect, control_channel.Dumped):
+            if self._triggers:
+                self._triggers.on_effect(self._node_id, effect)
+            self._transport.send(effect.to, effect.message)
+        elif isinstance(effect, control_channel.NodeStateResponse):
             self.channel.send(effect)
         else:
-            self._log(f"{effect.what} {effect.data}")
-            if effect.what == "role":
+            self._log(f"{effect.kind} {effect.data}")
+            if effect.kind == "role":
                 role = effect.data["role"], effect.data["epoch"], effect.data.get("group", 0)
-                self.channel.send(control_channel.RoleNote(*role))
-            elif effect.what == "state":
-                self.channel.send(control_channel.StateNote(effect.data["state"]))
-            elif effect.what == "members":
-                note = control_channel.MembersNote(effect.data["members"], effect.data["epoch"])
-                self.channel.send(note)
+                self.channel.send(control_channel.RoleReport(*role))
+            elif effect.kind == "state":
+                self.channel.send(control_channel.TriggerReport(effect.data["state"]))
+            elif effect.kind == "members":
+                report = control_channel.MembershipReport(
+                    effect.data["members"], effect.data["epoch"]
+                )
+                self.channel.send(report)
 
-    def _release(self, mark: int) -> None:
-        """Carry out what waited for the records up to `mark`, which are durable now."""
-        held = self._held
+    def _on_durable(self, sequence: int) -> None:
+        """Carry out what waited for the records up to `sequence`, which are durable now."""
+        deferred = self._deferred
         ready: list[Any] = []
-        while held:
-            first = held[0]
-            if isinstance(first, int):
-                if first > mark:
+        while deferred:
+            head = deferred[0]
+            if isinstance(head, int):
+                if head > sequence:
                     break
-                held.popleft()
+                deferred.popleft()
             else:
-                ready.append(held.popleft())
-        waits, self._held = held, deque()  # `_do` does it now only while nothing is held
+                ready.append(deferred.popleft())
+        # `_do` does it now only while nothing is held
+        remaining, self._deferred = (deferred, deque())
         for effect in ready:
-            self._do(effect)
-        self._held = waits
+            self._emit_or_defer(effect)
+        self._deferred = remaining
 
     def _log(self, text: str) -> None:
-        sys.stderr.write(f"{self._clock.true() / 1e9:12.6f} {self._me} {text}\n")
+        sys.stderr.write(f"{self._clock.true_time() / 1e9:12.6f} {self._node_id} {text}\n")
         sys.stderr.flush()
 
 
@@ -217,62 +239,72 @@ def main() -> None:
     """Run one node until killed, or until the control pipe closes."""
     # The disk's thread must not wait 5 ms for the interpreter's lock each time a write is durable.
     sys.setswitchinterval(0.0005)
-    child_runtime.run(lambda: (Node(asyncio.get_running_loop()).channel, None), int(sys.argv[2]))
+    child_runtime.run_child_process(
+        lambda: (NodeRuntime(asyncio.get_running_loop()).channel, None), int(sys.argv[2])
+    )
 
 
-class Network:
+class NodeTransport:
     """Everything a node sends and hears. `peers` are the places to reach the others at: their own,
     or the proxy's for its links to them."""
 
     def __init__(
         self,
-        me: NodeId,
-        peers: Mapping[NodeId, Place],
-        codec: Codec,
-        received: Received,
-        door: Door,
+        node_id: NodeId,
+        peers: Mapping[NodeId, SocketAddress],
+        codec: FrameCodec,
+        on_message: MessageCallback,
+        listener: AuthenticatingListener,
     ) -> None:
-        self._me = me
+        self._node_id = node_id
         self._peers = peers
         self._codec = codec
-        self._received = received
-        self._door = door
+        self._on_message = on_message
+        self._listener = listener
         self._loop = asyncio.get_running_loop()
-        self._out: dict[NodeId, Dial] = {}
-        self._clients: Connection | None = None
+        self._peer_streams: dict[NodeId, ReconnectingStream] = {}
+        self._client_connection: FramedConnection | None = None
 
     async def listen(self, address: str, ports: tuple[int, int]) -> tuple[int, int]:
         """Take connections; the two ports (nodes, clients) it really has. Raises
         InfrastructureError."""
-        who = f"node {self._me} asked for it"
-        nodes = await self._door.listen(self._incoming, (address, ports[0]), who)
-        clients = await self._door.listen(self._client, (address, ports[1]), who)
-        return nodes, clients
+        purpose = f"node {self._node_id} asked for it"
+        peer_port = await self._listener.listen(
+            self._create_connection, (address, ports[0]), purpose
+        )
+        client_port = await self._listener.listen(
+            self._create_client_connection, (address, ports[1]), purpose
+        )
+        return peer_port, client_port
 
     async def connect(self) -> None:
         """Connect to all peers; to those that cannot be reached at once, as soon as they can."""
-        for peer, place in self._peers.items():
-            self._out[peer] = Dial(self._door.secret, place, self._codec, self._received)
+        for peer, address in self._peers.items():
+            self._peer_streams[peer] = ReconnectingStream(
+                self._listener.secret, address, self._codec, self._on_message
+            )
         with contextlib.suppress(TimeoutError):  # behind a cut link nobody even refuses
-            async with asyncio.timeout(FIRST_LIMIT):
-                await asyncio.gather(*(dial.tried() for dial in self._out.values()))
+            async with asyncio.timeout(INITIAL_CONNECT_TIMEOUT_S):
+                await asyncio.gather(
+                    *(connection.wait_first_attempt() for connection in self._peer_streams.values())
+                )
 
-    def send(self, to: NodeId, message: Message) -> None:
+    def send(self, target: NodeId, message: Message) -> None:
         """Send to a node, or to a client through the clients' connection."""
-        out = self._out.get(to)
-        if out is not None:
-            out.send(self._me, message)
-        elif to == self._me:
-            self._loop.call_soon(self._received, to, message)
-        elif self._clients is not None:
-            self._clients.send(to, message)
+        connection = self._peer_streams.get(target)
+        if connection is not None:
+            connection.send(self._node_id, message)
+        elif target == self._node_id:
+            self._loop.call_soon(self._on_message, target, message)
+        elif self._client_connection is not None:
+            self._client_connection.send(target, message)
 
-    def _incoming(self) -> Connection:
-        return Connection(self._codec, self._received)
+    def _create_connection(self) -> FramedConnection:
+        return FramedConnection(self._codec, self._on_message)
 
-    def _client(self) -> Connection:
-        self._clients = self._incoming()
-        return self._clients
+    def _create_client_connection(self) -> FramedConnection:
+        self._client_connection = self._create_connection()
+        return self._client_connection
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.base.options import Duration, OptionCode, OptionError, Scalar
+from weaklink.harness.base.options import Duration, OptionCode, OptionError, ScalarType
 from weaklink.harness.plan.ssh_target import SshOptions
 
 DEFAULT_NETWORK = "10.77.0.0/16"
@@ -38,8 +38,8 @@ def _parse_network(value: str) -> str:
     return value
 
 
-Network = Annotated[
-    str, Scalar(f"a network such as {DEFAULT_NETWORK}", {"type": "string"}, _parse_network)
+NetworkCidr = Annotated[
+    str, ScalarType(f"a network such as {DEFAULT_NETWORK}", {"type": "string"}, _parse_network)
 ]
 
 
@@ -60,7 +60,7 @@ class LiveOptions(SshOptions):
     cooldown: Duration = 200 * MS
     network_backend: NetworkBackend = NetworkBackend.AUTO
     disk_backend: DiskBackend = DiskBackend.AUTO
-    network: Network = DEFAULT_NETWORK
+    network: NetworkCidr = DEFAULT_NETWORK
 
     def check_port_range(self, node_count: int) -> None:
         """Raise OptionError if the ports of a cluster of this size do not fit above `base_port`."""

@@ -7,10 +7,10 @@ from importlib.util import find_spec
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.install_hints import apt, pip
+from weaklink.harness.base.install_hints import apt_install_command, pip_install_command
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.drivers.live.hosts import probe
-from weaklink.harness.drivers.live.hosts.host import Hosts
+from weaklink.harness.drivers.live.hosts import capability_probe
+from weaklink.harness.drivers.live.hosts.host import HostGroup
 from weaklink.harness.history.node_state import NodeId
 
 
@@ -21,14 +21,14 @@ def check_client_libraries(services: Iterable[ExternalSystem]) -> None:
         if library is not None and find_spec(library.module) is None:
             message = f"system {service.name!r} needs the Python library {library.module}"
             raise InfrastructureError(
-                f"{message}: {pip(library.package)}",
+                f"{message}: {pip_install_command(library.package)}",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=library.module,
             )
 
 
 async def check_programs(
-    hosts: Hosts, services: Mapping[NodeId, ExternalSystem], *, with_tools: bool = False
+    hosts: HostGroup, services: Mapping[NodeId, ExternalSystem], *, with_tools: bool = False
 ) -> None:
     """Check that each node's host has the programs and files that its service needs.
 
@@ -38,7 +38,7 @@ async def check_programs(
         InfrastructureError: It names what is missing, the host, and the package to install.
     """
     requirements = dict.fromkeys(
-        (hosts.of[node], service.name, requirement)
+        (hosts.by_node[node], service.name, requirement)
         for node, service in services.items()
         for requirement in (
             *service.node_settings.requirements,
@@ -46,11 +46,11 @@ async def check_programs(
         )
     )
     for host, service_name, requirement in requirements:
-        if not await host.call(probe.is_there, requirement.name):
+        if not await host.call(capability_probe.is_installed, requirement.name):
             kind = "file" if requirement.name.startswith("/") else "program"
             message = f"system {service_name!r} needs the {kind} {requirement.name}"
-            hint = f": {pip(requirement.pypi)}" if requirement.pypi else ""
-            hint = f": {apt(requirement.package)}" if requirement.package else hint
+            hint = f": {pip_install_command(requirement.pypi)}" if requirement.pypi else ""
+            hint = f": {apt_install_command(requirement.package)}" if requirement.package else hint
             raise InfrastructureError(
                 f"{host.name}: {message}{hint}",
                 code=ErrorCode.DEPENDENCY_MISSING,

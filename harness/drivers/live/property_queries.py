@@ -11,104 +11,111 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     SupportsQueries,
-    error_text,
+    format_client_error,
 )
-from weaklink.harness.contracts.properties import PropertyKind, QueryProperty, Told
-from weaklink.harness.drivers.live.clocks import Clock
-from weaklink.harness.history.op import INFO, OK, PROMISE, Op, seen
+from weaklink.harness.contracts.properties import AcknowledgedOps, PropertyKind, QueryProperty
+from weaklink.harness.drivers.live.clocks import MonotonicClock
+from weaklink.harness.history.op import INFO, OK, PROPERTY_F, Op, observation
 
-LIMIT = 10.0  # seconds for an answer
-TOGETHER = 10  # questions of one promise that are open at a time
-MOST = 10  # times as long as a plan says, for who catches up
-AGAIN = 0.5  # seconds until a promise is asked for again that does not hold yet
-SELDOM = 0.2  # or this share of the time that has passed: a simulated wait costs only its questions
+QUERY_TIMEOUT_S = 10.0  # seconds for an answer
+MAX_CONCURRENT_QUERIES = 10  # questions of one promise that are open at a time
+MAX_DEADLINE_FACTOR = 10  # times as long as a plan says, for who catches up
+MIN_POLL_INTERVAL_S = 0.5  # seconds until a promise is asked for again that does not hold yet
+# or this share of the time that has passed: a simulated wait costs only its questions
+BACKOFF_FRACTION = 0.2
 
 
-class Questions:
+class PropertyPoller:
     """Asks at these `places`, where no fault keeps it from the nodes. `observed` takes each answer
     as a line of the history."""
 
     def __init__(
         self,
-        promises: Sequence[QueryProperty],
-        database: SupportsQueries,
-        places: NodeAddresses,
-        clock: Clock,
-        observed: Callable[[Op], None],
+        properties: Sequence[QueryProperty],
+        system: SupportsQueries,
+        addresses: NodeAddresses,
+        clock: MonotonicClock,
+        on_observation: Callable[[Op], None],
     ) -> None:
-        self._promises, self._database, self._places = promises, database, places
-        self._clock, self._observed = clock, observed
-        self._told, self._count = Told(), 0
+        self._properties, self._system, self._addresses = properties, system, addresses
+        self._clock, self._on_observation = clock, on_observation
+        self._acknowledged, self._op_count = AcknowledgedOps(), 0
 
-    def hear(self, op: Op) -> None:
+    def on_completion(self, op: Op) -> None:
         """Take note of what a client was told."""
         if op.is_client and op.type in (OK, INFO):
-            self._count += 1
-            self._told.note(op.f, self._count, op.value, sure=op.type == OK)
+            self._op_count += 1
+            self._acknowledged.record(op.f, self._op_count, op.value, is_acknowledged=op.type == OK)
 
-    async def ask_always(self) -> None:
+    async def poll_always(self) -> None:
         """Ask again and again for what always has to hold, until this is cancelled."""
-        always = [promise for promise in self._promises if promise.kind is PropertyKind.ALWAYS]
-        await asyncio.gather(*map(self._again_and_again, always))
+        always = [prop for prop in self._properties if prop.kind is PropertyKind.ALWAYS]
+        await asyncio.gather(*map(self._poll_forever, always))
 
-    async def _again_and_again(self, promise: QueryProperty) -> None:
+    async def _poll_forever(self, prop: QueryProperty) -> None:
         while True:
-            self._observed(await self._asked(promise))
-            await asyncio.sleep(promise.every / SECOND)
+            self._on_observation(await self._observe_property(prop))
+            await asyncio.sleep(prop.every / SECOND)
 
-    async def ask_in_the_end(self) -> None:
+    async def poll_eventually(self) -> None:
         """Ask for what has to hold in the end, until it does or its time is over. Then ask once
         more for what always has to hold: work is often done twice while a system catches up."""
-        late = [promise for promise in self._promises if promise.kind is PropertyKind.EVENTUALLY]
-        ticking = asyncio.create_task(self._keep_the_clock_going())
+        eventual = [prop for prop in self._properties if prop.kind is PropertyKind.EVENTUALLY]
+        clock_task = asyncio.create_task(self._keep_clock_running())
         try:
-            await asyncio.gather(*map(self._until_it_holds, late))
-            for promise in self._promises:
-                if promise.kind is PropertyKind.ALWAYS:
-                    self._observed(await self._asked(promise))
+            await asyncio.gather(*map(self._poll_until_satisfied, eventual))
+            for prop in self._properties:
+                if prop.kind is PropertyKind.ALWAYS:
+                    self._on_observation(await self._observe_property(prop))
         finally:
-            ticking.cancel()
+            clock_task.cancel()
 
-    async def _keep_the_clock_going(self) -> None:
+    async def _keep_clock_running(self) -> None:
         """A run's clock stops unless it is read often, and now no client reads it."""
         while True:
             self._clock.now()
-            await asyncio.sleep(AGAIN)
+            await asyncio.sleep(MIN_POLL_INTERVAL_S)
 
-    async def _until_it_holds(self, promise: QueryProperty) -> None:
-        begun = self._clock.now()
-        until, left = begun + promise.within, inf
+    async def _poll_until_satisfied(self, prop: QueryProperty) -> None:
+        started = self._clock.now()
+        deadline, fewest_missing = started + prop.within, inf
         while True:
-            line, broken = await self._asked(promise), None
-            if "error" not in line.value:
-                broken = promise.broken(line.value["answer"], self._told)
+            observation, violation = await self._observe_property(prop), None
+            if "error" not in observation.value:
+                violation = prop.find_violation(observation.value["answer"], self._acknowledged)
             now = self._clock.now()
-            if broken and broken.missing < left:  # whoever catches up is not late yet
-                until = min(now + promise.within, begun + MOST * promise.within)
-                left = broken.missing
-            if not (broken or "error" in line.value) or now >= until:
-                self._observed(line)
+            # whoever catches up is not late yet
+            if violation and violation.missing_count < fewest_missing:
+                deadline = min(now + prop.within, started + MAX_DEADLINE_FACTOR * prop.within)
+                fewest_missing = violation.missing_count
+            if not (violation or "error" in observation.value) or now >= deadline:
+                self._on_observation(observation)
                 return
-            await asyncio.sleep(max(AGAIN, min(SELDOM * (now - begun), until - now) / SECOND))
+            await asyncio.sleep(
+                max(
+                    MIN_POLL_INTERVAL_S,
+                    min(BACKOFF_FRACTION * (now - started), deadline - now) / SECOND,
+                )
+            )
 
-    async def _asked(self, promise: QueryProperty) -> Op:
+    async def _observe_property(self, prop: QueryProperty) -> Op:
         """Ask once; the line that says what came of it."""
-        asked = self._clock.now()
-        line = {"promise": promise.name, "asked": asked}
+        started = self._clock.now()
+        fields = {"promise": prop.name, "asked": started}
         try:
-            return seen(PROMISE, {**line, "answer": await self._answer(promise)})
+            return observation(PROPERTY_F, {**fields, "answer": await self._run_queries(prop)})
         except Exception as error:  # whatever a library raises
-            return seen(PROMISE, {**line, "error": error_text(error)})
+            return observation(PROPERTY_F, {**fields, "error": format_client_error(error)})
 
-    async def _answer(self, promise: QueryProperty) -> Any:
-        turns = asyncio.Semaphore(TOGETHER)
+    async def _run_queries(self, prop: QueryProperty) -> Any:
+        semaphore = asyncio.Semaphore(MAX_CONCURRENT_QUERIES)
 
-        async def ask(words: Mapping[str, Any]) -> Any:
-            async with turns, asyncio.timeout(LIMIT):
-                return await self._database.run_query(promise.query, self._places, words)
+        async def run_query(bindings: Mapping[str, Any]) -> Any:
+            async with semaphore, asyncio.timeout(QUERY_TIMEOUT_S):
+                return await self._system.run_query(prop.query, self._addresses, bindings)
 
-        if not promise.for_each:
-            return await ask({})
-        asked = self._told.sure(promise.for_each)
-        answers = await asyncio.gather(*map(ask, asked))
-        return [[words, answer] for words, answer in zip(asked, answers, strict=True)]
+        if not prop.for_each:
+            return await run_query({})
+        all_bindings = self._acknowledged.acknowledged_values(prop.for_each)
+        results = await asyncio.gather(*map(run_query, all_bindings))
+        return [[bindings, result] for bindings, result in zip(all_bindings, results, strict=True)]

@@ -19,48 +19,62 @@ from msgspec import json
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, shortened
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Setup
-from weaklink.harness.contracts.nemesis import CLIENTS, ClockFault, Cut, Link, Outcome, Shape
-from weaklink.harness.contracts.stdio_node import Body, Envelope, StdioSystem
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    ActionResult,
+    ClockAction,
+    DirectedLink,
+    DropLinks,
+    ShapeLinks,
+)
+from weaklink.harness.contracts.stdio_node import MessageBody, StdioMessage, StdioSystem
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, Cluster
-from weaklink.harness.drivers.live.hosts.host import Running
-from weaklink.harness.drivers.live.hosts.probe import modules
-from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.drivers.live.network.fabric import Fabric
+from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
+from weaklink.harness.drivers.live.hosts.host import ProcessHandle
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.supervisor import READY_TIMEOUT_S
-from weaklink.harness.faults.link_rules import Disturbances, bent
+from weaklink.harness.faults.link_rules import LinkFaults, apply_link_faults
 from weaklink.harness.faults.triggers import RECEIVES, SENDS
-from weaklink.harness.history.node_state import Dump, NodeId
-from weaklink.harness.history.op import UNREADABLE
-from weaklink.harness.store.message_log import MessageLog
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import JSON_DECODE_ERRORS
+from weaklink.harness.store.message_log import MessageLogWriter
 
-HARNESS = "c1000000"  # The client ID of handshake messages. No real client has so high a number.
-DATA = "WEAKLINK_DATA"  # The environment variable that names a program's data directory.
-DOWN = 1  # The error code of a request to a node that is down.
-IDLE = "nodes never sent one another a message, so faults of the links between them changed nothing"
+# The client ID of handshake messages. No real client has so high a number.
+HARNESS_CLIENT_ID = "c1000000"
+# The environment variable that names a program's data directory.
+DATA_DIR_ENV_VAR = "WEAKLINK_DATA"
+NODE_DOWN_CODE = 1  # The error code of a request to a node that is down.
+LINKS_UNUSED_NOTE = (
+    "nodes never sent one another a message, so faults of the links between them changed nothing"
+)
 
-Received = Callable[[NodeId, NodeId, Body], None]  # Takes the node, the client and the message.
+# Takes the node, the client and the message.
+ResponseCallback = Callable[[NodeId, NodeId, MessageBody], None]
 
 
-class StdioCluster(Cluster):
+class StdioCluster(LiveCluster):
     """A cluster whose nodes exchange messages through the controller, over pipes."""
 
-    def __init__(self, setup: Setup, folder: Path, options: LiveOptions) -> None:
-        super().__init__(setup, folder, options)
-        assert isinstance(setup.system, StdioSystem)
-        self._system = setup.system
-        self._launcher = StdioLauncher(self._system, self._said)
-        self._services = self._system.new_services(stream(setup.seed, "services"))
-        self._latency = stream(setup.seed, "latency")
-        self.fabric = self._wires = Wires(stream(setup.seed, "network"), self._log_message)
-        self._received: Received  # Set when the clients connect.
-        self._accused: set[NodeId] = set()
-        self._log = MessageLog(folder)
+    def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
+        super().__init__(config, directory, options)
+        assert isinstance(config.system, StdioSystem)
+        self._system = config.system
+        self._launcher = StdioLauncher(self._system, self._on_stdout_line)
+        self._services = self._system.create_services(random_stream(config.seed, "services"))
+        self._latency_rng = random_stream(config.seed, "latency")
+        self.fabric = self._memory_fabric = InMemoryFabric(
+            random_stream(config.seed, "network"), self._log_message
+        )
+        self._on_response: ResponseCallback  # Set when the clients connect.
+        self._nodes_with_protocol_errors: set[NodeId] = set()
+        self._message_log = MessageLogWriter(directory)
 
     async def open(self) -> None:
         await self.hosts.open()
@@ -69,127 +83,147 @@ class StdioCluster(Cluster):
     async def close(self) -> None:
         await super().close()
         self._launcher.close()
-        self._log.close()
+        self._message_log.close()
 
-    def connect(self, node: NodeId, received: Received) -> Line:
-        """Return the clients' connection to a node. `received` gets the responses of all nodes."""
-        self._received = received
-        return Line(partial(self._send, node))
+    def connect(self, node: NodeId, on_response: ResponseCallback) -> StdioConnection:
+        """Return the clients' connection to a node. `on_response` gets the responses of all nodes."""
+        self._on_response = on_response
+        return StdioConnection(partial(self._send_request, node))
 
-    async def start(self, node: NodeId, *, serves: bool = False) -> Outcome:
+    async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         await self._supervisor.restart(self._nodes[node], self._launcher, self.origin)
-        return Outcome(True)
+        return ActionResult(True)
 
-    async def wipe(self, node: NodeId) -> Outcome:
+    async def wipe(self, node: NodeId) -> ActionResult:
         member = self._nodes[node]
-        return Outcome(True, "", {"files": await member.host.call(host_files.remove, member.data)})
+        return ActionResult(
+            True,
+            "",
+            {"files": await member.host.call(host_files.remove_directory, member.data_dir)},
+        )
 
-    async def crash(self, node: NodeId, *, torn: bool) -> Outcome:
+    async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
         """Kill a node. Its writes are not tracked, so none of them is lost."""
         return await self.kill(node)
 
-    async def set_clock(self, action: ClockFault) -> Outcome:
-        return Outcome(False, f"{self._system.name!r} does not support clock faults")
+    async def set_clock(self, action: ClockAction) -> ActionResult:
+        return ActionResult(False, f"{self._system.name!r} does not support clock faults")
 
-    async def dump(self, node: NodeId, limit: float = RESPONSE_TIMEOUT_S) -> Dump | None:
+    async def fetch_node_state(
+        self, node: NodeId, timeout_s: float = RESPONSE_TIMEOUT_S
+    ) -> NodeState | None:
         """Return None, because the protocol has no request for a node's state."""
         return None
 
-    async def notes(self) -> Sequence[RunNote]:
+    async def collect_notes(self) -> Sequence[RunNote]:
         """Return a note if link faults had no effect because the nodes never used the links."""
-        return (RunNote(NoteCode.LINKS_UNUSED, IDLE),) * self._wires.are_idle
+        return (
+            RunNote(NoteCode.LINKS_UNUSED, LINKS_UNUSED_NOTE),
+        ) * self._memory_fabric.faulted_links_unused
 
     # --- messages
 
-    def _send(self, node: NodeId, client: NodeId, body: Body) -> None:
+    def _send_request(self, node: NodeId, client: NodeId, body: MessageBody) -> None:
         """A client asks."""
-        line = json.encode(Envelope(client, node, body))
-        asked = partial(self._asked, node, client, body, line)
-        self._wires.carry((CLIENTS, node), 0, Parcel(client, line, asked))
+        line = json.encode(StdioMessage(client, node, body))
+        deliver = partial(self._deliver_request, node, client, body, line)
+        self._memory_fabric.transmit((CLIENTS, node), 0, InFlightMessage(client, line, deliver))
 
-    def _asked(self, node: NodeId, client: NodeId, body: Body, line: bytes) -> bool:
+    def _deliver_request(
+        self, node: NodeId, client: NodeId, body: MessageBody, line: bytes
+    ) -> bool:
         """A request has arrived; where the program is down, it is refused as a connection is."""
-        if self._tell(node, body, line):
+        if self._deliver_to_node(node, body, line):
             return True
-        answer = {"type": "error", "code": DOWN, "text": f"{node} is down"}
-        answer["in_reply_to"] = body["msg_id"]
-        asyncio.get_running_loop().call_soon(self._received, node, client, answer)
+        response = {"type": "error", "code": NODE_DOWN_CODE, "text": f"{node} is down"}
+        response["in_reply_to"] = body["msg_id"]
+        asyncio.get_running_loop().call_soon(self._on_response, node, client, response)
         return False
 
-    def _tell(self, node: NodeId, body: Body, line: bytes, *, at_once: bool = False) -> bool:
+    def _deliver_to_node(
+        self, node: NodeId, body: MessageBody, line: bytes, *, immediate: bool = False
+    ) -> bool:
         """A message has arrived; nobody hears it where the program is down."""
-        if self._nodes[node].running is None:
+        if self._nodes[node].process is None:
             return False
-        self._launcher.stdin[node].hear(line, at_once=at_once)
-        self.awaited.named(node, RECEIVES, str(body.get("type")))
+        self._launcher.stdin[node].write_or_queue(line, immediate=immediate)
+        self.triggers.on_typed_event(node, RECEIVES, str(body.get("type")))
         return True
 
-    def _said(self, member: Member, line: bytes) -> None:
+    def _on_stdout_line(self, member: ClusterMember, line: bytes) -> None:
         """A program has written a line."""
         try:
-            message = json.decode(line, type=Envelope)
-        except UNREADABLE as error:
-            self._accuse(member, line, str(error))
+            message = json.decode(line, type=StdioMessage)
+        except JSON_DECODE_ERRORS as error:
+            self._report_protocol_error(member, line, str(error))
             return
-        if message.dest != HARNESS:
-            self.awaited.named(member.name, SENDS, str(message.body.get("type")))
-            if not self._pass_on(member.name, message, line):
-                self._accuse(member, line, f"there is no node {message.dest!r}")
+        if message.dest != HARNESS_CLIENT_ID:
+            self.triggers.on_typed_event(member.name, SENDS, str(message.body.get("type")))
+            if not self._route_message(member.name, message, line):
+                self._report_protocol_error(member, line, f"there is no node {message.dest!r}")
         else:
             member.resolve_request(message.body)
 
-    def _pass_on(self, source: NodeId, message: Envelope, line: bytes) -> bool:
+    def _route_message(self, source: NodeId, message: StdioMessage, line: bytes) -> bool:
         """Take a message to whom it is for; False where there is no such name. `source` wrote it,
         and may have done so in a client's name, whose request it passes on."""
-        to = message.dest
-        if to in self._nodes:
-            is_answer = source in self._services
-            arrive = partial(self._tell, to, message.body, line, at_once=is_answer)
-            parcel = Parcel(source, line, arrive)
-            self._wires.carry((source, to), self._delay(), parcel)
-        elif to in self._services:
-            parcel = Parcel(source, line, lambda: self._serve(message))
-            self._wires.carry((source, to), self._delay(), parcel)
-        elif to.startswith("c"):
-            parcel = Parcel(source, line, lambda: self._answer(source, message))
-            self._wires.carry((source, CLIENTS), 0, parcel)
+        target = message.dest
+        if target in self._nodes:
+            is_service_reply = source in self._services
+            deliver = partial(
+                self._deliver_to_node, target, message.body, line, immediate=is_service_reply
+            )
+            in_flight = InFlightMessage(source, line, deliver)
+            self._memory_fabric.transmit((source, target), self._sample_latency(), in_flight)
+        elif target in self._services:
+            in_flight = InFlightMessage(source, line, lambda: self._deliver_to_service(message))
+            self._memory_fabric.transmit((source, target), self._sample_latency(), in_flight)
+        elif target.startswith("c"):
+            in_flight = InFlightMessage(
+                source, line, lambda: self._deliver_to_client(source, message)
+            )
+            self._memory_fabric.transmit((source, CLIENTS), 0, in_flight)
         else:
             return False
         return True
 
-    def _answer(self, source: NodeId, message: Envelope) -> bool:
+    def _deliver_to_client(self, source: NodeId, message: StdioMessage) -> bool:
         """An answer has arrived at a client."""
-        self._received(source, message.dest, message.body)
+        self._on_response(source, message.dest, message.body)
         return True
 
-    def _serve(self, request: Envelope) -> bool:
+    def _deliver_to_service(self, request: StdioMessage) -> bool:
         """A request has arrived at a service."""
         service, body = self._services[request.dest], request.body
-        reply = {**service.answer(request.src, body), "in_reply_to": body.get("msg_id")}
-        answer = Envelope(request.dest, request.src, reply)
-        self._pass_on(request.dest, answer, json.encode(answer))
+        reply = {**service.handle_request(request.src, body), "in_reply_to": body.get("msg_id")}
+        response = StdioMessage(request.dest, request.src, reply)
+        self._route_message(request.dest, response, json.encode(response))
         return True
 
-    def _log_message(self, parcel: Parcel, sent: Nanos, ended: Nanos, is_lost: bool) -> None:
+    def _log_message(
+        self, in_flight: InFlightMessage, sent_at: Nanos, ended_at: Nanos, is_lost: bool
+    ) -> None:
         """Write down what became of a message, once the run has started."""
         if self.origin:
-            start = self.origin + self._options.warmup + self.stood
-            self._log.write(sent - start, ended - start, parcel.by, parcel.line, is_lost=is_lost)
+            start = self.origin + self._options.warmup + self.stalled_time
+            self._message_log.write(
+                sent_at - start, ended_at - start, in_flight.sender, in_flight.line, is_lost=is_lost
+            )
 
-    def _delay(self) -> Nanos:
-        return self._system.latency(self._latency)
+    def _sample_latency(self) -> Nanos:
+        return self._system.sample_latency(self._latency_rng)
 
-    def _accuse(self, member: Member, line: bytes, why: str) -> None:
+    def _report_protocol_error(self, member: ClusterMember, line: bytes, reason: str) -> None:
         """A program wrote what is no message: the run says so, once of each node."""
         text = (
-            f"node {member.name} wrote a line that is no message ({why}): "
-            f"{shortened(line.decode(errors='replace'))!r}. Standard output is for messages, "
+            f"node {member.name} wrote a line that is no message ({reason}): "
+            f"{truncate_middle(line.decode(errors='replace'))!r}. Standard output is for messages, "
             "standard error for everything else"
         )
         error = InfrastructureError(text, code=ErrorCode.NODE_PROTOCOL_ERROR, node=member.name)
-        if not member.fail_request(error) and member.name not in self._accused:
+        if not member.fail_request(error) and member.name not in self._nodes_with_protocol_errors:
             self.node_failures.append(error.info)
-        self._accused.add(member.name)
+        self._nodes_with_protocol_errors.add(member.name)
 
 
 class StdioLauncher:
@@ -199,21 +233,23 @@ class StdioLauncher:
         stdin: The standard input of each node's latest process.
     """
 
-    def __init__(self, system: StdioSystem, on_line: Callable[[Member, bytes], None]) -> None:
+    def __init__(
+        self, system: StdioSystem, on_line: Callable[[ClusterMember, bytes], None]
+    ) -> None:
         self._system = system
         self._on_line = on_line
         program, *arguments = system.program
         if Path(program).is_file():  # Otherwise it is looked up in PATH.
             program = str(Path(program).absolute())
         self._command = (program, *arguments)
-        self.stdin: dict[NodeId, Ears] = {}
+        self.stdin: dict[NodeId, StdinWriter] = {}
 
-    async def reset(self, member: Member) -> None:
-        await member.host.call(host_files.remove, member.data)
+    async def reset(self, member: ClusterMember) -> None:
+        await member.host.call(host_files.remove_directory, member.data_dir)
 
-    async def launch(self, member: Member) -> Running:
-        await member.host.call(host_files.make, member.data)
-        environment = {DATA: member.data, **modules(self._command)}
+    async def launch(self, member: ClusterMember) -> ProcessHandle:
+        await member.host.call(host_files.make_directory, member.data_dir)
+        environment = {DATA_DIR_ENV_VAR: member.data_dir, **python_path_variables(self._command)}
         child_stdin, stdin_fd = os.pipe()
         stdout_fd, child_stdout = os.pipe()
         stdout, stdin = os.fdopen(stdout_fd, "rb", 0), os.fdopen(stdin_fd, "wb", 0)
@@ -230,18 +266,18 @@ class StdioLauncher:
             os.close(child_stdout)
         loop = asyncio.get_running_loop()
         pipe, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, stdin)
-        self.stdin[member.name] = Ears(pipe)
-        await loop.connect_read_pipe(lambda: Mouth(partial(self._on_line, member)), stdout)
+        self.stdin[member.name] = StdinWriter(pipe)
+        await loop.connect_read_pipe(lambda: StdoutReader(partial(self._on_line, member)), stdout)
         return running
 
-    async def configure(self, member: Member) -> None:
-        await self._handshake(member, self._system.greetings(member.name)[:1])
+    async def configure(self, member: ClusterMember) -> None:
+        await self._handshake(member, self._system.init_messages(member.name)[:1])
 
-    async def activate(self, member: Member, origin: Nanos) -> None:
-        await self._handshake(member, self._system.greetings(member.name)[1:])
-        self.stdin[member.name].open()
+    async def activate(self, member: ClusterMember, origin: Nanos) -> None:
+        await self._handshake(member, self._system.init_messages(member.name)[1:])
+        self.stdin[member.name].flush_backlog()
 
-    async def ran_out_of_space(self, member: Member, exit_code: int) -> bool:
+    async def ran_out_of_space(self, member: ClusterMember, exit_code: int) -> bool:
         return False  # Stdio programs do not support disk faults.
 
     def close(self) -> None:
@@ -249,151 +285,156 @@ class StdioLauncher:
         for stdin in self.stdin.values():
             stdin.close()
 
-    async def _handshake(self, member: Member, requests: Sequence[Body]) -> None:
+    async def _handshake(self, member: ClusterMember, requests: Sequence[MessageBody]) -> None:
         """Send requests one at a time. Raise InfrastructureError if one fails."""
         for msg_id, body in enumerate(requests, 1):
-            line = json.encode(Envelope(HARNESS, member.name, {**body, "msg_id": msg_id}))
+            line = json.encode(
+                StdioMessage(HARNESS_CLIENT_ID, member.name, {**body, "msg_id": msg_id})
+            )
             kind = repr(body["type"])
-            send = partial(self.stdin[member.name].greet, line)
+            send = partial(self.stdin[member.name].write_now, line)
             try:
-                reply: Body = await member.request(send, READY_TIMEOUT_S)
+                reply: MessageBody = await member.request(send, READY_TIMEOUT_S)
             except TimeoutError:
                 event = f"did not answer {kind} in {READY_TIMEOUT_S:.0f} s"
-                raise await member.error(ErrorCode.NODE_START_TIMEOUT, event) from None
+                raise await member.make_error(ErrorCode.NODE_START_TIMEOUT, event) from None
             if reply.get("type") == "error":
-                raise await member.error(
+                raise await member.make_error(
                     ErrorCode.NODE_START_FAILED, f"answered {kind} with an error: {reply}"
                 )
 
 
-class Line:
+class StdioConnection:
     """The clients' connection with a node, as Clients have it."""
 
-    def __init__(self, send: Callable[[NodeId, Body], None]) -> None:
+    def __init__(self, send: Callable[[NodeId, MessageBody], None]) -> None:
         self.send = send
 
-    async def up(self) -> None:
+    async def wait_connected(self) -> None:
         """Nothing to wait for: a pipe is always there."""
 
     def close(self) -> None:
         """There is nothing to close."""
 
 
-class Mouth(asyncio.Protocol):
+class StdoutReader(asyncio.Protocol):
     """What a program writes, line by line."""
 
-    def __init__(self, heard: Callable[[bytes], None]) -> None:
-        self._heard = heard
-        self._rest = b""
+    def __init__(self, on_line: Callable[[bytes], None]) -> None:
+        self._on_line = on_line
+        self._buffer = b""
 
     def data_received(self, data: bytes) -> None:
-        *lines, self._rest = (self._rest + data).split(b"\n")
+        *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
             if line.strip():
-                self._heard(line)
+                self._on_line(line)
 
 
-class Ears:
+class StdinWriter:
     """What a program reads. Until it has answered all greetings, messages wait; but for those that
     it may need for its answer, once it has been greeted."""
 
     def __init__(self, pipe: asyncio.WriteTransport) -> None:
         self._pipe = pipe
-        self._is_greeted = False
-        self._waiting: list[bytes] | None = []
+        self._handshake_started = False
+        self._backlog: list[bytes] | None = []
 
-    def greet(self, line: bytes) -> None:
+    def write_now(self, line: bytes) -> None:
         """Write a line at once."""
-        self._is_greeted = True
+        self._handshake_started = True
         if not self._pipe.is_closing():
             self._pipe.write(line + b"\n")
 
-    def hear(self, line: bytes, *, at_once: bool) -> None:
+    def write_or_queue(self, line: bytes, *, immediate: bool) -> None:
         """Write a line, or keep it until `open`."""
-        if self._waiting is None or (at_once and self._is_greeted):
-            self.greet(line)
+        if self._backlog is None or (immediate and self._handshake_started):
+            self.write_now(line)
         else:
-            self._waiting.append(line)
+            self._backlog.append(line)
 
-    def open(self) -> None:
+    def flush_backlog(self) -> None:
         """Write all that has waited."""
-        waiting, self._waiting = self._waiting or (), None
-        for line in waiting:
-            self.greet(line)
+        backlog, self._backlog = self._backlog or (), None
+        for line in backlog:
+            self.write_now(line)
 
     def close(self) -> None:
         """Close the pipe."""
         self._pipe.abort()
 
 
-class Parcel(NamedTuple):
-    """A message on its way, a `line` written `by` somebody. `arrive` is called when it arrives, be
+class InFlightMessage(NamedTuple):
+    """A message on its way, a `line` written `sender` somebody. `deliver` is called when it arrives, be
     it never, later or twice; it returns whether anybody heard it."""
 
-    by: NodeId
+    sender: NodeId
     line: bytes
-    arrive: Callable[[], bool]
+    deliver: Callable[[], bool]
 
 
-class Wires(Fabric):
+class InMemoryFabric(NetworkFabric):
     """A fabric in the controller's memory, where nothing has an address. `log` takes what became of
     each message: when it was sent, when it arrived or was lost (readings of the monotonic clock),
     and whether it was lost."""
 
     kind = "pipes"
 
-    def __init__(self, rng: Random, log: Callable[[Parcel, Nanos, Nanos, bool], None]) -> None:
+    def __init__(
+        self, rng: Random, log: Callable[[InFlightMessage, Nanos, Nanos, bool], None]
+    ) -> None:
         self._random, self._log = rng.random, log
-        self._disturbances = Disturbances()
-        self._last: dict[Link, Nanos] = {}  # latest arrival so far, of links that are disturbed
-        self._used: set[Link] = set()
-        self._disturbed: set[Link] = set()
-        self._between = 0
+        self._link_faults = LinkFaults()
+        # latest arrival so far, of links that are disturbed
+        self._last_arrival: dict[DirectedLink, Nanos] = {}
+        self._used_links: set[DirectedLink] = set()
+        self._faulted_links: set[DirectedLink] = set()
+        self._peer_message_count = 0
 
-    def carry(self, link: Link, latency: Nanos, parcel: Parcel) -> None:
+    def transmit(self, link: DirectedLink, latency: Nanos, in_flight: InFlightMessage) -> None:
         """Take a message to the link's other end."""
-        self._between += CLIENTS not in link
-        self._used.add(link)
+        self._peer_message_count += CLIENTS not in link
+        self._used_links.add(link)
         now = time.monotonic_ns()
-        at = now + latency
-        copies: Sequence[int] = [0]
-        if shapes := self._disturbances.rules(*link).shapes:
-            at, copies, overtaken = bent(shapes, at, self._random)
-            if not overtaken:  # as in TCP
-                self._last[link] = at = max(at, self._last.get(link, 0))
-        if not copies:
-            self._log(parcel, now, at, True)
-        for late in copies:
-            if at + late > now:
-                delay = (at + late - now) / SECOND
-                asyncio.get_running_loop().call_later(delay, self._arrive, link, parcel, now)
+        arrival = now + latency
+        copy_delays: Sequence[int] = [0]
+        if shapes := self._link_faults.rules_for(*link).shaping_faults:
+            arrival, copy_delays, may_reorder = apply_link_faults(shapes, arrival, self._random)
+            if not may_reorder:  # as in TCP
+                self._last_arrival[link] = arrival = max(arrival, self._last_arrival.get(link, 0))
+        if not copy_delays:
+            self._log(in_flight, now, arrival, True)
+        for copy_delay in copy_delays:
+            if arrival + copy_delay > now:
+                delay = (arrival + copy_delay - now) / SECOND
+                asyncio.get_running_loop().call_later(delay, self._deliver, link, in_flight, now)
             else:
-                self._arrive(link, parcel, now)
+                self._deliver(link, in_flight, now)
 
-    def _arrive(self, link: Link, parcel: Parcel, sent: Nanos) -> None:
-        rules = self._disturbances.rules(*link)
-        rules.drop()
-        ended = time.monotonic_ns()
-        is_heard = not rules.cuts and parcel.arrive()
-        self._log(parcel, sent, ended, not is_heard)
+    def _deliver(self, link: DirectedLink, in_flight: InFlightMessage, sent_at: Nanos) -> None:
+        rules = self._link_faults.rules_for(*link)
+        rules.count_dropped()
+        ended_at = time.monotonic_ns()
+        is_delivered = not rules.drop_faults and in_flight.deliver()
+        self._log(in_flight, sent_at, ended_at, not is_delivered)
 
-    async def disturb(self, action: Cut | Shape) -> None:
+    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Put it in force, on all its links."""
-        self._disturbed.update(action.links)
-        self._disturbances.disturb(action)
+        self._faulted_links.update(action.links)
+        self._link_faults.add(action)
 
-    async def mend(self, tag: str) -> dict[str, int]:
+    async def heal_fault(self, tag: str) -> dict[str, int]:
         """End what is in force under this tag; its counts. What is late arrives when it was to."""
-        links = self._disturbances.in_force[tag].action.links
-        counts = self._disturbances.mend(tag)
+        links = self._link_faults.active[tag].action.links
+        counts = self._link_faults.heal(tag)
         # A program that does without a link is not to blame that its fault changed nothing.
-        return counts or ({"unused": len(links)} if self._used.isdisjoint(links) else {})
+        return counts or ({"unused": len(links)} if self._used_links.isdisjoint(links) else {})
 
     @property
-    def are_idle(self) -> bool:
+    def faulted_links_unused(self) -> bool:
         """Whether links were disturbed, and none of them was ever used."""
-        return bool(self._disturbed) and self._used.isdisjoint(self._disturbed)
+        return bool(self._faulted_links) and self._used_links.isdisjoint(self._faulted_links)
 
-    async def traffic(self) -> dict[str, int]:
+    async def collect_traffic(self) -> dict[str, int]:
         """How many messages were sent from nodes to nodes and services, and back."""
-        return {"messages_between_nodes": self._between}
+        return {"messages_between_nodes": self._peer_message_count}

@@ -1,6 +1,6 @@
 """The process lifecycle of live nodes: start, signal, detect exits and reap.
 
-The `Supervisor` is the same for every kind of system. A `Launcher` supplies what differs.
+The `NodeSupervisor` is the same for every kind of system. A `NodeLauncher` supplies what differs.
 """
 
 from __future__ import annotations
@@ -14,41 +14,41 @@ from typing import Any, Protocol
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.drivers.live.hosts.host import GONE, RUNNING, STOPPED, Running
-from weaklink.harness.drivers.live.member import Member
-from weaklink.harness.faults.injection import Roles
-from weaklink.harness.history.formatting import several
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.hosts.host import KILLED, RUNNING, STOPPED, ProcessHandle
+from weaklink.harness.faults.injection import RoleTracker
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.node_state import NodeId
 
 READY_TIMEOUT_S = 30.0  # On a busy machine, Python's imports alone can take ten seconds.
 RESTART_DELAY_S = 1.0
 
 
-class Launcher(Protocol):
+class NodeLauncher(Protocol):
     """Starts the process of one kind of node."""
 
-    async def reset(self, member: Member) -> None:
+    async def reset(self, member: ClusterMember) -> None:
         """Remove what an earlier run left in the node's directory, before its first start."""
         ...
 
-    async def launch(self, member: Member) -> Running:
+    async def launch(self, member: ClusterMember) -> ProcessHandle:
         """Start the node's process, or raise InfrastructureError."""
         ...
 
-    async def ran_out_of_space(self, member: Member, exit_code: int) -> bool:
+    async def ran_out_of_space(self, member: ClusterMember, exit_code: int) -> bool:
         """Return whether the node exited because a fault had filled its disk."""
         ...
 
 
-class HandshakeLauncher(Launcher, Protocol):
+class HandshakeLauncher(NodeLauncher, Protocol):
     """A launcher of nodes that start in two phases, so that all can begin at the same time."""
 
-    async def configure(self, member: Member) -> None:
+    async def configure(self, member: ClusterMember) -> None:
         """Send a new process its identity, or raise InfrastructureError."""
         ...
 
-    async def activate(self, member: Member, origin: Nanos) -> None:
+    async def activate(self, member: ClusterMember, origin: Nanos) -> None:
         """Let a configured node begin its work, or raise InfrastructureError.
 
         `origin` is the controller's monotonic clock at the start of the run.
@@ -56,7 +56,7 @@ class HandshakeLauncher(Launcher, Protocol):
         ...
 
 
-class Supervisor:
+class NodeSupervisor:
     """Controls the processes of a cluster's nodes, and owns the tasks that monitor them.
 
     Args:
@@ -66,14 +66,16 @@ class Supervisor:
     """
 
     def __init__(
-        self, roles: Roles, on_exit: Callable[[Member, InfrastructureError | None], Awaitable[None]]
+        self,
+        roles: RoleTracker,
+        on_exit: Callable[[ClusterMember, InfrastructureError | None], Awaitable[None]],
     ) -> None:
         self._roles = roles
         self._on_exit = on_exit
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
 
-    async def spawn(self, member: Member, launcher: Launcher) -> None:
+    async def spawn(self, member: ClusterMember, launcher: NodeLauncher) -> None:
         """Start a node's process and monitor it, or raise InfrastructureError."""
         if self._closed:
             raise InfrastructureError("the run is over", code=ErrorCode.RUN_CLOSED)
@@ -81,54 +83,56 @@ class Supervisor:
             await launcher.reset(member)
         self.run_in_background(self._monitor(member, await launcher.launch(member), launcher))
 
-    async def restart(self, member: Member, launcher: HandshakeLauncher, origin: Nanos) -> None:
+    async def restart(
+        self, member: ClusterMember, launcher: HandshakeLauncher, origin: Nanos
+    ) -> None:
         """Spawn, configure and activate a node. If that fails, no process is left running."""
         try:
             await self.spawn(member, launcher)
             await launcher.configure(member)
             await launcher.activate(member, origin)
         except InfrastructureError:
-            if member.running is not None:
+            if member.process is not None:
                 await self.reap(member)
             raise
 
-    async def request_shutdown(self, member: Member, grace: Nanos) -> None:
+    async def request_shutdown(self, member: ClusterMember, grace: Nanos) -> None:
         """Send a node its stop signal, and wait up to `grace` for its main process to exit."""
-        running = member.running
-        assert running is not None
+        process = member.process
+        assert process is not None
         member.killed = True
-        await member.measure()
-        running.signal(member.stop_signal)
+        await member.update_peak_memory()
+        process.signal(member.stop_signal)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(grace / SECOND):
-                await running.ended.wait()
+                await process.exited.wait()
 
-    async def kill(self, member: Member) -> dict[str, int]:
+    async def kill(self, member: ClusterMember) -> dict[str, int]:
         """Send SIGKILL to all processes of a node, and return evidence of how it ended."""
-        running = member.running
-        assert running is not None
+        process = member.process
+        assert process is not None
         member.killed = True
-        await member.measure()
-        kill_point = await running.make(GONE)
+        await member.update_peak_memory()
+        kill_point = await process.set_state(KILLED)
         code = await self.reap(member)
         evidence = {"signal": -code} if code < 0 else {"exit": code}
         return {**evidence, kill_point: 1} if kill_point else evidence
 
-    async def set_paused(self, member: Member, paused: bool) -> str:
+    async def set_paused(self, member: ClusterMember, paused: bool) -> str:
         """Stop or continue all processes of a node, and return the state that the host confirms."""
-        assert member.running is not None
+        assert member.process is not None
         state = STOPPED if paused else RUNNING
-        await member.running.make(state)
+        await member.process.set_state(state)
         member.paused = paused
         return state
 
-    async def reap(self, member: Member) -> int:
+    async def reap(self, member: ClusterMember) -> int:
         """Mark a node as down, kill its remaining processes, and return its exit code."""
-        running, member.running = member.running, None
+        process, member.process = member.process, None
         member.paused = False
         self._roles.clear(member.name)
-        assert running is not None
-        return await running.reap()
+        assert process is not None
+        return await process.reap()
 
     def run_in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a coroutine until it finishes or the supervisor is closed."""
@@ -142,14 +146,16 @@ class Supervisor:
         for task in self._tasks:
             task.cancel()
 
-    async def _monitor(self, member: Member, running: Running, launcher: Launcher) -> None:
-        await running.ended.wait()
-        if self._closed or member.killed or member.running is not running:
+    async def _monitor(
+        self, member: ClusterMember, process: ProcessHandle, launcher: NodeLauncher
+    ) -> None:
+        await process.exited.wait()
+        if self._closed or member.killed or member.process is not process:
             return
         code = await self.reap(member)
         member.out_of_space = await launcher.ran_out_of_space(member, code)
         status = f"signal {-code}" if code < 0 else f"exit code {code}"
-        error = await member.error(
+        error = await member.make_error(
             ErrorCode.NODE_CRASHED, f"ended by itself ({status})", exit_status=code
         )
         is_accounted_for = member.fail_request(error) or member.out_of_space
@@ -160,13 +166,13 @@ class AutoRestarter:
     """Restarts crashed nodes after a delay, as a service manager would."""
 
     def __init__(
-        self, supervisor: Supervisor, start: Callable[[NodeId], Awaitable[object]]
+        self, supervisor: NodeSupervisor, start: Callable[[NodeId], Awaitable[object]]
     ) -> None:
         self._supervisor = supervisor
         self._start = start
         self._restarts: Counter[NodeId] = Counter()
 
-    def schedule(self, member: Member) -> None:
+    def schedule(self, member: ClusterMember) -> None:
         """Restart a node soon, unless a fault stops or starts it first."""
         self._restarts[member.name] += 1
         self._supervisor.run_in_background(self._restart(member, member.incarnation))
@@ -176,14 +182,14 @@ class AutoRestarter:
         return [
             RunNote(
                 NoteCode.NODE_RESTARTED,
-                f"{node} ended by itself and was started again, {several(count, 'time')}",
+                f"{node} ended by itself and was started again, {pluralize(count, 'time')}",
             )
             for node, count in self._restarts.items()
         ]
 
-    async def _restart(self, member: Member, incarnation: int) -> None:
+    async def _restart(self, member: ClusterMember, incarnation: int) -> None:
         await asyncio.sleep(RESTART_DELAY_S)
-        if member.incarnation == incarnation and not (member.killed or member.running):
+        if member.incarnation == incarnation and not (member.killed or member.process):
             # If the node exits again, the supervisor reports that, which schedules a new attempt.
             with contextlib.suppress(InfrastructureError):
                 await self._start(member.name)

@@ -14,43 +14,54 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.log_patterns import PatternTimeout
+from weaklink.harness.base.log_patterns import PatternTimeoutError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
-from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
+from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, TriggerSet
 from weaklink.harness.history.node_state import NodeId
 
-EVERY = 0.002  # seconds between two looks, at least
-SHARE = 0.05  # of the controller's time that the looks at one node may take
+MIN_POLL_INTERVAL_S = 0.002  # seconds between two looks, at least
+MAX_DUTY_CYCLE = 0.05  # of the controller's time that the looks at one node may take
 
 
-async def look_out(
-    awaited: Awaited,
+async def poll_triggers(
+    triggers: TriggerSet,
     node: NodeId,
     host: Host,
-    runs: Callable[[], bool],
+    is_active: Callable[[], bool],
     capabilities: HostCapabilities,
 ) -> None:
-    """Tell `awaited` what a node logs and writes from now on, while it `runs`. Never returns."""
-    log, data = (os.path.join(host.folder(node), name) for name in ("node.log", "data"))
-    read: int | None = None  # bytes of the log
-    before: dict[str, list[int]] | None = None
+    """Tell `triggers` what a node logs and writes from now on, while it `is_active`. Never returns."""
+    log_path, data_dir = (
+        os.path.join(host.node_directory(node), name) for name in ("node.log", "data")
+    )
+    log_offset: int | None = None  # bytes of the log
+    previous: dict[str, list[int]] | None = None
     while True:
-        begun = time.monotonic()
+        started = time.monotonic()
         with suppress(InfrastructureError):  # its host is gone, which is news from elsewhere
-            if awaited.has(LOGS):
-                read, more = await host.call(host_files.grown, log, read)
+            if triggers.has_verb(LOGS):
+                log_offset, appended = await host.call(
+                    host_files.read_appended, log_path, log_offset
+                )
                 try:
-                    awaited.log(node, more)
-                except PatternTimeout as error:  # no task awaits this one: end the run
+                    triggers.on_log_output(node, appended)
+                except PatternTimeoutError as error:  # no task awaits this one: end the run
                     context = {"message": str(error), "exception": error}
                     asyncio.get_running_loop().call_exception_handler(context)
                     return
-            if awaited.has(CREATES, WRITES) and runs():
-                now = await host.call(host_files.marks, data, capabilities.exposes_file_metadata)
-                for path, mark in now.items() if before is not None else ():
-                    if (old := (before or {}).get(path)) != mark:
-                        awaited.file(node, path, is_new=old is None or old[0] != mark[0])
-                before = now
-        took = time.monotonic() - begun
-        await asyncio.sleep(capabilities.trigger_poll_interval_s or max(EVERY, took / SHARE))
+            if triggers.has_verb(CREATES, WRITES) and is_active():
+                current = await host.call(
+                    host_files.stat_files, data_dir, capabilities.exposes_file_metadata
+                )
+                for path, stat in current.items() if previous is not None else ():
+                    if (old_stat := (previous or {}).get(path)) != stat:
+                        triggers.on_file_change(
+                            node, path, is_new=old_stat is None or old_stat[0] != stat[0]
+                        )
+                previous = current
+        elapsed_s = time.monotonic() - started
+        await asyncio.sleep(
+            capabilities.trigger_poll_interval_s
+            or max(MIN_POLL_INTERVAL_S, elapsed_s / MAX_DUTY_CYCLE)
+        )

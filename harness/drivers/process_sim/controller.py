@@ -15,38 +15,43 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
-from weaklink.harness.contracts.driver import Command, Status
+from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.hosts.simulated import ask
-from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, Step, commands, encode
+from weaklink.harness.drivers.live.hosts.simulated import call_simulator
+from weaklink.harness.drivers.process_sim.controller_protocol import (
+    USER_PYTHONPATH_VAR,
+    InterpreterCall,
+    decode_commands,
+    encode,
+)
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.redaction import Secrets
+from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 
 
-class Steps:
+class RemoteInterpreter:
     """The interpreter, which is outside."""
 
-    def start(self, now: Nanos) -> Sequence[Command]:
+    def start(self, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        return self._ask(Step("start", now))
+        return self._request(InterpreterCall("start", now))
 
-    def completed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        return self._ask(Step("completed", now, op))
+        return self._request(InterpreterCall("completed", now, op))
 
-    def observed(self, op: Op, now: Nanos) -> Sequence[Command]:
+    def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        return self._ask(Step("observed", now, op))
+        return self._request(InterpreterCall("observed", now, op))
 
-    def woken(self, now: Nanos) -> Sequence[Command]:
+    def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
         """See harness.contracts.driver.Steps."""
-        return self._ask(Step("woken", now))
+        return self._request(InterpreterCall("woken", now))
 
-    def _ask(self, step: Step) -> Sequence[Command]:
-        return commands(ask("step", encode(step)))
+    def _request(self, step: InterpreterCall) -> Sequence[DriverCommand]:
+        return decode_commands(call_simulator("step", encode(step)))
 
 
 class _ForwardingHandler(logging.Handler):
@@ -56,30 +61,31 @@ class _ForwardingHandler(logging.Handler):
     """
 
     def emit(self, record: logging.LogRecord) -> None:
-        ask("log", record.getMessage())
+        call_simulator("log", record.getMessage())
 
 
 def main() -> None:
     """Drive the run that the world has."""
-    os.environ["PYTHONPATH"] = os.environ.pop(THEIRS)  # all that is started here has the user's
+    # all that is started here has the user's
+    os.environ["PYTHONPATH"] = os.environ.pop(USER_PYTHONPATH_VAR)
     COMMAND_LOGGER.setLevel(logging.DEBUG)
     COMMAND_LOGGER.addHandler(_ForwardingHandler())
     COMMAND_LOGGER.propagate = False
-    setup, folder, hook = pickle.loads(ask("plan"))
+    setup, folder, hook = pickle.loads(call_simulator("plan"))
     redactor: Callable[[str], str] = str
     if isinstance(setup, Plan):
-        redactor = Secrets(setup).hidden
-        setup = build.test(replace(setup, driver=DriverMode.LIVE, hosts="local")).setup.with_hook(
-            hook
-        )
-    setup = replace(setup, hosts="simulated", folder=folder)
+        redactor = SecretRedactor(setup).redact
+        setup = build.assemble_test(
+            replace(setup, driver=DriverMode.LIVE, hosts="local")
+        ).driver_config.with_hook(hook)
+    setup = replace(setup, hosts="simulated", directory=folder)
 
-    def on_status(status: Status) -> None:
-        ask("status", pickle.dumps(status))
+    def on_status(status: DriverStatus) -> None:
+        call_simulator("status", pickle.dumps(status))
 
     try:
         with redacting(redactor):
-            ending: Any = LiveDriver().drive(setup, Steps(), on_status)
+            result: Any = LiveDriver().drive(setup, RemoteInterpreter(), on_status)
     except WeaklinkError as error:
-        ending = error
-    ask("over", pickle.dumps(ending), setup.hook.effect if setup.hook else "")
+        result = error
+    call_simulator("over", pickle.dumps(result), setup.hook.effect if setup.hook else "")

@@ -9,52 +9,63 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.driver import Command, Inject, Invoke, Stop, Wake
+from weaklink.harness.contracts.driver import (
+    DriverCommand,
+    InjectCommand,
+    InvokeCommand,
+    StopCommand,
+    WakeCommand,
+)
 from weaklink.harness.history.op import Op
 
-THEIRS = "WEAKLINK_PYTHONPATH"  # the variable by which the controller learns the user's PYTHONPATH
+# the variable by which the controller learns the user's PYTHONPATH
+USER_PYTHONPATH_VAR = "WEAKLINK_PYTHONPATH"
 
 
-class Step(Struct, frozen=True, array_like=True):
+class InterpreterCall(Struct, frozen=True, array_like=True):
     """A step of the interpreter: its name, the time, and the operation that it is about."""
 
-    name: str
+    method: str
     now: Nanos
     op: Op | None = None
 
 
-class Told(Struct, frozen=True, array_like=True):
+class WireCommand(Struct, frozen=True, array_like=True):
     """A command: an operation for this thread's client, or (-1) for the nemesis; without an
     operation a time to wake up at, or (-1) the end."""
 
-    number: int
+    thread_or_time: int
     op: Op | None = None
 
 
 encode = msgspec.msgpack.Encoder().encode
-step = msgspec.msgpack.Decoder(Step).decode
-_told = msgspec.msgpack.Decoder(list[Told]).decode
+decode_call = msgspec.msgpack.Decoder(InterpreterCall).decode
+_decode_wire_commands = msgspec.msgpack.Decoder(list[WireCommand]).decode
 
 
-def told(commands: Sequence[Command]) -> bytes:
+def encode_commands(commands: Sequence[DriverCommand]) -> bytes:
     """Commands as bytes."""
-    return encode([_as_told(command) for command in commands])
+    return encode([_to_wire(command) for command in commands])
 
 
-def _as_told(command: Command) -> Told:
-    if isinstance(command, Invoke):
-        return Told(command.thread, command.op)
-    if isinstance(command, Inject):
-        return Told(-1, command.op)
-    return Told(command.at if isinstance(command, Wake) else -1)
+def _to_wire(command: DriverCommand) -> WireCommand:
+    if isinstance(command, InvokeCommand):
+        return WireCommand(command.thread, command.op)
+    if isinstance(command, InjectCommand):
+        return WireCommand(-1, command.op)
+    return WireCommand(command.time if isinstance(command, WakeCommand) else -1)
 
 
-def commands(data: bytes) -> list[Command]:
+def decode_commands(data: bytes) -> list[DriverCommand]:
     """The commands again."""
-    return [_as_command(one) for one in _told(data)]
+    return [_from_wire(wire) for wire in _decode_wire_commands(data)]
 
 
-def _as_command(one: Told) -> Command:
-    if one.op is None:
-        return Stop() if one.number < 0 else Wake(one.number)
-    return Inject(one.op) if one.number < 0 else Invoke(one.number, one.op)
+def _from_wire(wire: WireCommand) -> DriverCommand:
+    if wire.op is None:
+        return StopCommand() if wire.thread_or_time < 0 else WakeCommand(wire.thread_or_time)
+    return (
+        InjectCommand(wire.op)
+        if wire.thread_or_time < 0
+        else InvokeCommand(wire.thread_or_time, wire.op)
+    )

@@ -12,71 +12,75 @@ import shutil
 import stat
 from pathlib import Path
 
-from weaklink.harness.drivers.live.disks.power_loss import cut
+from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
 
 
-class Disk:
+class DurabilityTracker:
     """What is durable of a folder of files, of which nothing is at first."""
 
-    def __init__(self, folder: Path) -> None:
-        most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]  # PostgreSQL has thousands of files
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-        self._folder = str(folder.resolve())
-        self._folders: list[str] = []
-        self._names: dict[str, int | str] = {}  # of files: their inodes; of links: where they lead
-        self._contents: dict[int, bytes] = {}  # by inode, of files that were synced
-        self._held: dict[int, int] = {}  # these, opened, so that no other file gets their inodes
+    def __init__(self, root: Path) -> None:
+        # PostgreSQL has thousands of files
+        hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+        self._root = str(root.resolve())
+        self._directories: list[str] = []
+        # of files: their inodes; of links: where they lead
+        self._entries: dict[str, int | str] = {}
+        self._synced_contents: dict[int, bytes] = {}  # by inode, of files that were synced
+        # these, opened, so that no other file gets their inodes
+        self._pinned_fds: dict[int, int] = {}
 
     def sync(self, path: str = "") -> None:
         """A program has synced this file or folder; all files for ""."""
-        if path and not f"{path}/".startswith(f"{self._folder}/"):
+        if path and not f"{path}/".startswith(f"{self._root}/"):
             return
-        self._look()
-        for name, inode in self._names.items():
+        self._snapshot_entries()
+        for name, inode in self._entries.items():
             if isinstance(inode, int) and path in ("", name):
-                self._contents[inode] = Path(name).read_bytes()
-                if inode not in self._held:
-                    self._held[inode] = os.open(name, os.O_RDONLY)
-        for inode in self._held.keys() - set(self._names.values()):
-            del self._contents[inode]
-            os.close(self._held.pop(inode))
+                self._synced_contents[inode] = Path(name).read_bytes()
+                if inode not in self._pinned_fds:
+                    self._pinned_fds[inode] = os.open(name, os.O_RDONLY)
+        for inode in self._pinned_fds.keys() - set(self._entries.values()):
+            del self._synced_contents[inode]
+            os.close(self._pinned_fds.pop(inode))
 
-    def _look(self) -> None:
+    def _snapshot_entries(self) -> None:
         """Take down all names as they are now."""
-        self._folders, self._names = [], {}
-        for folder, inner, names in os.walk(self._folder):  # links to folders are among the inner
-            self._folders.append(folder)
-            for name in [os.path.join(folder, name) for name in (*inner, *names)]:
+        self._directories, self._entries = [], {}
+        # links to folders are among the inner
+        for directory, subdirectories, names in os.walk(self._root):
+            self._directories.append(directory)
+            for name in [os.path.join(directory, name) for name in (*subdirectories, *names)]:
                 status = os.lstat(name)
                 if stat.S_ISREG(status.st_mode):
-                    self._names[name] = status.st_ino
+                    self._entries[name] = status.st_ino
                 elif stat.S_ISLNK(status.st_mode):
-                    self._names[name] = os.readlink(name)
+                    self._entries[name] = os.readlink(name)
 
-    def lose(self, torn: bool, share: float) -> dict[str, int]:
+    def apply_power_loss(self, torn: bool, tear_fraction: float) -> dict[str, int]:
         """Power was cut: leave what is durable, and if `torn` a part of the rest. What was lost
         (live.disks.cut)."""
-        here, left = Path(self._folder), Path(f"{self._folder}.left")
-        for folder in (self._folder, *self._folders):
-            (left / os.path.relpath(folder, here)).mkdir(exist_ok=True)
-            if os.path.exists(folder):  # PostgreSQL begins only in one that is nobody else's
-                shutil.copymode(folder, left / os.path.relpath(folder, here))
-        for name, inode in self._names.items():
-            path = left / os.path.relpath(name, here)
+        root, durable = Path(self._root), Path(f"{self._root}.left")
+        for directory in (self._root, *self._directories):
+            (durable / os.path.relpath(directory, root)).mkdir(exist_ok=True)
+            if os.path.exists(directory):  # PostgreSQL begins only in one that is nobody else's
+                shutil.copymode(directory, durable / os.path.relpath(directory, root))
+        for name, inode in self._entries.items():
+            path = durable / os.path.relpath(name, root)
             if isinstance(inode, str):
                 path.symlink_to(inode)
                 continue
-            path.write_bytes(self._contents.get(inode, b""))
+            path.write_bytes(self._synced_contents.get(inode, b""))
             if os.path.exists(name):
                 shutil.copystat(name, path)
-        lost = cut(here, left, torn, share)
-        shutil.rmtree(here)
-        left.rename(here)
+        lost = apply_power_loss(root, durable, torn, tear_fraction)
+        shutil.rmtree(root)
+        durable.rename(root)
         self.sync()
         return lost
 
     def close(self) -> None:
         """Forget all."""
-        for file in self._held.values():
-            os.close(file)
-        self._held.clear()
+        for fd in self._pinned_fds.values():
+            os.close(fd)
+        self._pinned_fds.clear()

@@ -14,51 +14,62 @@ from typing import Any
 
 import msgspec
 
-from weaklink.harness.base.durations import SECOND, US, Nanos, show
+from weaklink.harness.base.durations import SECOND, US, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
 from weaklink.harness.base.log import COMMAND_LOGGER, redact
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Ending, Setup, SetupHook, Status, Steps
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.driver import (
+    DriverConfig,
+    DriverConfigHook,
+    DriverResult,
+    DriverStatus,
+    InterpreterPort,
+)
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import ACTIONS, CLIENTS, Cut, Shape
-from weaklink.harness.contracts.system import System, everyone
+from weaklink.harness.contracts.nemesis import ALL_ACTIONS, CLIENTS, DropLinks, ShapeLinks
+from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.hosts.host import Task
-from weaklink.harness.drivers.live.hosts.probe import check_can_drop_root
-from weaklink.harness.drivers.process_sim.controller_protocol import THEIRS, step, told
-from weaklink.harness.drivers.process_sim.disk import Disk
-from weaklink.harness.drivers.process_sim.fs_isolation import Apart
-from weaklink.harness.drivers.process_sim.guest_acceptor import CONTROLLER
-from weaklink.harness.drivers.process_sim.host import Process, guest_environment
-from weaklink.harness.drivers.process_sim.native_server import Beside, check_namespaces
+from weaklink.harness.drivers.live.hosts.capability_probe import check_can_drop_root
+from weaklink.harness.drivers.live.hosts.host import ProcessSpec
+from weaklink.harness.drivers.process_sim.controller_protocol import (
+    USER_PYTHONPATH_VAR,
+    decode_call,
+    encode_commands,
+)
+from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
+from weaklink.harness.drivers.process_sim.fs_isolation import FsOverlay
+from weaklink.harness.drivers.process_sim.guest_acceptor import CONTROLLER_NAME
+from weaklink.harness.drivers.process_sim.host import GuestProcess, guest_environment
+from weaklink.harness.drivers.process_sim.native_server import NativeServer, check_namespaces
 from weaklink.harness.drivers.process_sim.options import ProcessSimOptions
-from weaklink.harness.drivers.process_sim.simulator import World
-from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, Awaited
-from weaklink.harness.history import assertions
-from weaklink.harness.history.formatting import few
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, TriggerSet
+from weaklink.harness.history import antithesis_assertions
+from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.node_logs import LOG
-from weaklink.harness.store.run_directory import CHOICES
+from weaklink.harness.store.node_logs import NODE_LOG_FILE
+from weaklink.harness.store.run_directory import CHOICES_FILE
 
 # When a node is killed: at once, just after it has sent something, or just before it changes or
 # syncs a file; a database just before it answers. These are the items that tell it so.
-SENDS, CHANGES = "doom sends", "doom"
-DOOMS = ("", SENDS, CHANGES, CHANGES)
-POINTS = 8  # of that kind, at one of which it is
-STANDS = 10 * US  # a node stands still so long at a moment that a fault waits for
-COMPILED = (
+KILL_AFTER_SEND, KILL_BEFORE_WRITE = "doom sends", "doom"
+KILL_POINT_KINDS = ("", KILL_AFTER_SEND, KILL_BEFORE_WRITE, KILL_BEFORE_WRITE)
+KILL_POINT_RANGE = 8  # of that kind, at one of which it is
+TRIGGER_PAUSE = 10 * US  # a node stands still so long at a moment that a fault waits for
+PACKAGES_COMPILED_MESSAGE = (
     "Python had to compile installed packages first, so a replay of this run may differ. "
     "`python -m compileall .venv` compiles them all"
 )
-ELSEWHERE = "elsewhere"  # in a run's folder: what was written to the machine's own folders
-NAMED = 5  # of the files that were written outside {data}
-OURS = {"data", "data.old", "backup", "node.log", "clock", "disk"}  # in the folder of a node
-MAIN = "weaklink.harness.drivers.process_sim.controller"
+OUTSIDE_WRITES_DIR = "elsewhere"  # in a run's folder: what was written to the machine's own folders
+MAX_LISTED_FILES = 5  # of the files that were written outside {data}
+# in the folder of a node
+HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}
+CONTROLLER_MODULE = "weaklink.harness.drivers.process_sim.controller"
 # What it would import while it runs: imported first, its template has them.
-ROOMS = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
+PRELOADED_PACKAGES = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
 
 
 class ProcessSimDriver:
@@ -69,44 +80,65 @@ class ProcessSimDriver:
     """
 
     kind = DriverKind.PROCESS_SIM
-    supported_actions = ACTIONS
+    supported_actions = ALL_ACTIONS
 
     def __init__(self, plan: Plan | None = None) -> None:
         self._plan = plan
 
-    def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
+    def drive(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        on_status: Callable[[DriverStatus], None],
+    ) -> DriverResult:
         """See harness.contracts.driver.Driver."""
-        with closing(_world(setup)) as world:
-            folder = setup.folder or Path(world.folder, "run")
-            folder.mkdir(parents=True, exist_ok=True)
-            with closing(Apart(Path(world.folder), folder)) as apart:
-                told = self._plan or setup, folder, setup.hook
-                run = _Run(world, steps, on_status, told, setup.moments)
-                ending = run.drive(_libraries(setup.system))
-                world.end()
+        with closing(_create_simulator(config)) as simulator:
+            run_dir = config.directory or Path(simulator.directory, "run")
+            run_dir.mkdir(parents=True, exist_ok=True)
+            with closing(FsOverlay(Path(simulator.directory), run_dir)) as overlay:
+                run_spec = self._plan or config, run_dir, config.hook
+                session = _ControllerSession(
+                    simulator, interpreter, on_status, run_spec, config.triggers
+                )
+                result = session.drive(_client_modules(config.system))
+                simulator.kill_all()
                 with suppress(OSError):  # a full disk costs no verdict
-                    (folder / CHOICES).write_bytes(msgspec.json.encode(world.schedule.made))
-                written = [*run.written(), *apart.collect(folder / ELSEWHERE)]
-        notes = [*ending.notes, *world.notes, *world.schedule.notes()]
-        if apart.lacks:
-            notes.append(RunNote(NoteCode.NO_FILESYSTEM_ISOLATION, apart.lacks))
-        if run.to_debug:
-            node, at = run.to_debug
-            message = f"{node} was not stopped: at {show(at)} it was down, or the run was over"
+                    (run_dir / CHOICES_FILE).write_bytes(
+                        msgspec.json.encode(simulator.scheduler.choices)
+                    )
+                written = [
+                    *session.files_outside_data(),
+                    *overlay.collect_writes(run_dir / OUTSIDE_WRITES_DIR),
+                ]
+        notes = [*result.notes, *simulator.notes, *simulator.scheduler.notes()]
+        if overlay.limitation:
+            notes.append(RunNote(NoteCode.NO_FILESYSTEM_ISOLATION, overlay.limitation))
+        if session.pending_breakpoint:
+            node, at = session.pending_breakpoint
+            message = (
+                f"{node} was not stopped: at {format_duration(at)} it was down, or the run was over"
+            )
             notes.append(RunNote(NoteCode.BREAKPOINT_NOT_REACHED, message))
-        if apart.has_compiled:
-            notes.append(RunNote(NoteCode.PACKAGES_COMPILED, COMPILED))
+        if overlay.has_compiled:
+            notes.append(RunNote(NoteCode.PACKAGES_COMPILED, PACKAGES_COMPILED_MESSAGE))
         if written:
-            what = "written outside {data}, where no fault reaches it, and gone in the next run"
-            notes.append(RunNote(NoteCode.WRITTEN_OUTSIDE_DATA, f"{what}: {few(written, NAMED)}"))
-        figures = {"turns": world.turns, "trace_hash": world.fingerprint()}
-        return msgspec.structs.replace(ending, figures={**ending.figures, **figures}, notes=notes)
+            explanation = (
+                "written outside {data}, where no fault reaches it, and gone in the next run"
+            )
+            notes.append(
+                RunNote(
+                    NoteCode.WRITTEN_OUTSIDE_DATA,
+                    f"{explanation}: {join_truncated(written, MAX_LISTED_FILES)}",
+                )
+            )
+        metrics = {"turns": simulator.turns, "trace_hash": simulator.trace_hash()}
+        return msgspec.structs.replace(result, metrics={**result.metrics, **metrics}, notes=notes)
 
 
-def _libraries(system: System) -> list[str]:
+def _client_modules(system: System) -> list[str]:
     """The modules by which clients speak to a system, as far as they are installed."""
     assert isinstance(system, ExternalSystem)
-    libraries = {system.service_of(name).client_settings.library for name in everyone(system)}
+    libraries = {system.service_of(name).client_settings.library for name in all_node_ids(system)}
     return sorted(filter(find_spec, {library.module for library in libraries if library}))
 
 
@@ -119,251 +151,308 @@ def _has_data(path: Path) -> bool:
     return path.is_file() and path.stat().st_size > 0
 
 
-def _world(setup: Setup) -> World:
+def _create_simulator(setup: DriverConfig) -> ProcessSimulator:
     """A world as the plan's options say."""
-    options, nodes = setup.driver_options(ProcessSimOptions), everyone(setup.system)
-    world = World(
+    options, nodes = setup.driver_options(ProcessSimOptions), all_node_ids(setup.system)
+    simulator = ProcessSimulator(
         setup.seed,
         [*nodes, CLIENTS],
         latency=options.latency,
         jitter=options.jitter,
         fsync=options.fsync,
-        date=options.start_time,
+        start_time=options.start_time,
         depth=options.schedule_depth,
         choices=options.schedule_choices,
     )
-    rng = stream(setup.seed, "clocks")
+    rng = random_stream(setup.seed, "clocks")
     for node in nodes:
-        world.hosts[node].speed += round(options.clock_drift * SECOND) * rng.choice((-1, 0, 1))
-    return world
+        simulator.hosts[node].clock_rate += round(options.clock_drift * SECOND) * rng.choice(
+            (-1, 0, 1)
+        )
+    return simulator
 
 
-class _Run:
+class _ControllerSession:
     """What the controller may ask for."""
 
     def __init__(
         self,
-        world: World,
-        steps: Steps,
-        on_status: Callable[[Status], None],
-        told: tuple[Plan | Setup, Path, SetupHook | None],
-        moments: Sequence[str],
+        simulator: ProcessSimulator,
+        interpreter: InterpreterPort,
+        on_status: Callable[[DriverStatus], None],
+        run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None],
+        triggers: Sequence[str],
     ) -> None:
-        self._world, self._steps, self._on_status = world, steps, on_status
-        self._told = told
-        self.to_debug = told[0].debug if isinstance(told[0], Plan) else None  # until it was done
-        self._started: dict[int, Process] = {}
-        self._given: dict[Path, set[str]] = {}  # the files that programs are given, by folder
-        self._ending: Ending | WeaklinkError | None = None
-        self._awaited = Awaited(moments, self._come)
-        self._read: dict[str, int | None] = {}  # of each node that is watched: bytes of its log
-        self._stands: dict[str, Nanos] = {}  # until when nodes stand still at a moment
-        for host in world.hosts.values():
-            host.watched = (self._awaited.has(LOGS), self._awaited.has(CREATES, WRITES))
-        world.ended = self._ended
-        world.calls = {
-            "plan": lambda: pickle.dumps(self._told),
-            "step": self._step,
-            "status": self._status,
-            "over": self._over,
-            "start": self._start,
-            "signal": self._signal,
-            "make": self._make,
-            "doom": self._doom,
-            "keep": self._keep,
-            "lose": self._lose,
+        self._simulator, self._interpreter, self._on_status = simulator, interpreter, on_status
+        self._run_spec = run_spec
+        # until it was done
+        self.pending_breakpoint = run_spec[0].debug if isinstance(run_spec[0], Plan) else None
+        self._started: dict[int, GuestProcess] = {}
+        # the files that programs are given, by folder
+        self._initial_files: dict[Path, set[str]] = {}
+        self._result: DriverResult | WeaklinkError | None = None
+        self._triggers = TriggerSet(triggers, self._on_trigger)
+        # of each node that is watched: bytes of its log
+        self._log_offsets: dict[str, int | None] = {}
+        self._paused_until: dict[str, Nanos] = {}  # until when nodes stand still at a moment
+        for host in simulator.hosts.values():
+            host.watch_flags = (
+                self._triggers.has_verb(LOGS),
+                self._triggers.has_verb(CREATES, WRITES),
+            )
+        simulator.on_process_exit = self._on_process_exit
+        simulator.extra_handlers = {
+            "plan": lambda: pickle.dumps(self._run_spec),
+            "step": self._call_interpreter,
+            "status": self._report_status,
+            "over": self._finish,
+            "start": self._start_task,
+            "signal": self._send_signal,
+            "make": self._set_process_state,
+            "doom": self._arm_kill_point,
+            "keep": self._track_durability,
+            "lose": self._apply_power_loss,
             "reap": self._reap,
-            "disturb": self._disturb,
-            "mend": world.network.mend,
-            "passed": lambda: world.network.passed,
-            "lead": self._lead,
-            "watch": self._watch,
-            "changed": self._changed,
+            "disturb": self._apply_link_fault,
+            "mend": simulator.network.heal,
+            "passed": lambda: simulator.network.message_count,
+            "lead": self._route_port,
+            "watch": self._watch_node,
+            "changed": self._on_file_changed,
             "log": _log_for_controller,
         }
 
-    def drive(self, libraries: Sequence[str]) -> Ending:
+    def drive(self, client_modules: Sequence[str]) -> DriverResult:
         """Run the controller to its end, whose clients use these. Raises InfrastructureError."""
-        theirs = os.environ.get("PYTHONPATH", "")
-        ours = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path)), THEIRS: theirs}
-        log = str(self._told[1] / "controller.log")
-        needs = MAIN, *ROOMS, *libraries
-        command = [sys.executable, "-P", "-c", f"import {', '.join(needs)}; {MAIN}.main()"]
-        self._controller = self._world.start(CLIENTS, command, ours, log=log, name=CONTROLLER)
-        self._world.run()
-        if isinstance(self._ending, WeaklinkError):
-            raise self._ending
-        if self._ending is None:
-            what = f"the controller ended with code {self._controller.code}"
+        user_path = os.environ.get("PYTHONPATH", "")
+        environment = {
+            **os.environ,
+            "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
+            USER_PYTHONPATH_VAR: user_path,
+        }
+        log = str(self._run_spec[1] / "controller.log")
+        modules = CONTROLLER_MODULE, *PRELOADED_PACKAGES, *client_modules
+        command = [
+            sys.executable,
+            "-P",
+            "-c",
+            f"import {', '.join(modules)}; {CONTROLLER_MODULE}.main()",
+        ]
+        self._controller = self._simulator.start(
+            CLIENTS, command, environment, log_path=log, name=CONTROLLER_NAME
+        )
+        self._simulator.run()
+        if isinstance(self._result, WeaklinkError):
+            raise self._result
+        if self._result is None:
+            message = f"the controller ended with code {self._controller.exit_code}"
             raise InfrastructureError(
-                f"{what}; its log: {log}",
+                f"{message}; its log: {log}",
                 code=ErrorCode.CONTROLLER_CRASHED,
-                exit_status=self._controller.code,
+                exit_status=self._controller.exit_code,
                 log_path=log,
             )
-        return self._ending
+        return self._result
 
-    def written(self) -> Iterator[str]:
+    def files_outside_data(self) -> Iterator[str]:
         """What programs have left in their nodes' folders beside {data}, and in their homes."""
-        for folder, given in self._given.items():
-            ours = given | {path.name for path in folder.glob(assertions.FILES)}
-            yield from (f"{folder.name}/{it}" for it in sorted({*os.listdir(folder)} - ours))
-            home = Path(self._world.folder, folder.name)
-            left = sorted(it.relative_to(home) for it in home.rglob("*") if _has_data(it))
-            yield from (f"~/{file} of {folder.name}" for file in left)
+        for directory, initial in self._initial_files.items():
+            expected = initial | {
+                path.name for path in directory.glob(antithesis_assertions.ASSERTION_FILE_GLOB)
+            }
+            yield from (
+                f"{directory.name}/{entry}" for entry in sorted({*os.listdir(directory)} - expected)
+            )
+            home = Path(self._simulator.directory, directory.name)
+            leftovers = sorted(
+                entry.relative_to(home) for entry in home.rglob("*") if _has_data(entry)
+            )
+            yield from (f"~/{file} of {directory.name}" for file in leftovers)
 
-    def _ended(self, process: Process) -> None:
-        if process.name == CONTROLLER and not process.parent:
-            self._world.is_over = True
-        elif process.number in self._started:
-            self._world.at(
-                self._world.now, self._world.give, self._controller, [("gone", process.number)]
+    def _on_process_exit(self, process: GuestProcess) -> None:
+        if process.name == CONTROLLER_NAME and not process.parent_pid:
+            self._simulator.should_stop = True
+        elif process.sim_pid in self._started:
+            self._simulator.call_at(
+                self._simulator.now,
+                self._simulator.deliver,
+                self._controller,
+                [("gone", process.sim_pid)],
             )
 
     # The run
 
-    def _step(self, data: bytes) -> bytes:
-        it, steps = step(data), self._steps
-        if it.name == "start":
-            origin, plan = self._world.now - it.now, self._told[0]
-            self._world.schedule.begin(origin, getattr(plan, "time_limit", 0))
-            if self.to_debug:
-                self._world.at(origin + self.to_debug[1], self._debug)
-        if it.op is not None:
-            act = steps.completed if it.name == "completed" else steps.observed
-            return told(act(it.op, it.now))
-        return told((steps.start if it.name == "start" else steps.woken)(it.now))
+    def _call_interpreter(self, data: bytes) -> bytes:
+        call, interpreter = decode_call(data), self._interpreter
+        if call.method == "start":
+            origin, plan = self._simulator.now - call.now, self._run_spec[0]
+            self._simulator.scheduler.start_rounds(origin, getattr(plan, "time_limit", 0))
+            if self.pending_breakpoint:
+                self._simulator.call_at(origin + self.pending_breakpoint[1], self._open_debugger)
+        if call.op is not None:
+            method = (
+                interpreter.on_completion
+                if call.method == "completed"
+                else interpreter.on_observation
+            )
+            return encode_commands(method(call.op, call.now))
+        return encode_commands(
+            (interpreter.start if call.method == "start" else interpreter.on_wake)(call.now)
+        )
 
-    def _debug(self) -> None:
-        assert self.to_debug
-        there = (p for p in self._started.values() if p.host.name == self.to_debug[0])
-        if process := next((p for p in there if p.number in self._world.processes), None):
-            self.to_debug = None
-            self._world.debug(process)
+    def _open_debugger(self) -> None:
+        assert self.pending_breakpoint
+        on_node = (p for p in self._started.values() if p.host.name == self.pending_breakpoint[0])
+        if process := next((p for p in on_node if p.sim_pid in self._simulator.processes), None):
+            self.pending_breakpoint = None
+            self._simulator.open_debugger(process)
 
-    def _status(self, status: bytes) -> None:
+    def _report_status(self, status: bytes) -> None:
         self._on_status(pickle.loads(status))
 
-    def _over(self, ending: bytes, hook_effect: str) -> None:
-        self._ending = pickle.loads(ending)
-        if hook := self._told[2]:
+    def _finish(self, result: bytes, hook_effect: str) -> None:
+        self._result = pickle.loads(result)
+        if hook := self._run_spec[2]:
             hook.effect = hook_effect
-        self._world.is_over = True
+        self._simulator.should_stop = True
 
     # Nodes
 
-    def _start(self, host: str, fields: Mapping[str, Any]) -> Any:
+    def _start_task(self, host: str, fields: Mapping[str, Any]) -> Any:
         """Start the Task that has these fields; the number of its process."""
-        task = Task(**fields)
-        if task.name in self._world.hosts:
-            self._world.hosts[task.name].folder = task.folder
-        given = guest_environment(task.environment)
-        kind = Beside if task.is_beside else Process
-        if not task.is_beside:
-            self._given.setdefault(Path(task.folder), {*OURS, *os.listdir(task.folder)})
+        task = ProcessSpec(**fields)
+        if task.name in self._simulator.hosts:
+            self._simulator.hosts[task.name].node_dir = task.directory
+        environment = guest_environment(task.environment)
+        process_class = NativeServer if task.is_native_server else GuestProcess
+        if not task.is_native_server:
+            self._initial_files.setdefault(
+                Path(task.directory), {*HARNESS_FILES, *os.listdir(task.directory)}
+            )
         try:
-            if task.is_beside:
+            if task.is_native_server:
                 check_namespaces(task.name)
             elif task.as_nobody:
                 check_can_drop_root(task.name)
-            process = self._world.start(
-                host, task.argv, given, folder=task.cwd, log=task.log, name=task.name, kind=kind
+            process = self._simulator.start(
+                host,
+                task.argv,
+                environment,
+                cwd=task.cwd,
+                log_path=task.log_path,
+                name=task.name,
+                process_class=process_class,
             )
         except InfrastructureError as error:
             return "error", pickle.dumps(error)
-        self._started[process.number] = process
-        return process.number
+        self._started[process.sim_pid] = process
+        return process.sim_pid
 
-    def _signal(self, number: int, signal: int) -> None:
-        process = self._started[number]
-        self._world.at(self._world.now, self._world.give, process, [("signal", signal)])
+    def _send_signal(self, sim_pid: int, signal: int) -> None:
+        process = self._started[sim_pid]
+        self._simulator.call_at(
+            self._simulator.now, self._simulator.deliver, process, [("signal", signal)]
+        )
 
-    def _make(self, host: str, number: int, state: str) -> str:
+    def _set_process_state(self, host: str, sim_pid: int, state: str) -> str:
         if state == "gone":
-            self._world.kill(self._started[number])
+            self._simulator.kill(self._started[sim_pid])
         elif state == "stopped":
-            self._world.pause(self._world.hosts[host])
+            self._simulator.pause(self._simulator.hosts[host])
         else:
-            self._world.at(self._world.now, self._world.resume, self._world.hosts[host])
-        return self._started[number].doomed
+            self._simulator.call_at(
+                self._simulator.now, self._simulator.resume, self._simulator.hosts[host]
+            )
+        return self._started[sim_pid].kill_point
 
-    def _doom(self, number: int) -> bool:
+    def _arm_kill_point(self, sim_pid: int) -> bool:
         """Whether a node is to be killed at a point of its work, and not at once."""
-        process = self._started[number]
-        is_up = process.number in self._world.processes and not process.host.is_paused
-        if not is_up or self._world.now < self._stands.get(process.host.name, 0):
+        process = self._started[sim_pid]
+        is_up = process.sim_pid in self._simulator.processes and not process.host.is_paused
+        if not is_up or self._simulator.now < self._paused_until.get(process.host.name, 0):
             return False
-        choose = self._world.schedule.choose
-        kind = DOOMS[choose(f"doom {process.name}", len(DOOMS)) % len(DOOMS)]
+        choose = self._simulator.scheduler.choose
+        kind = KILL_POINT_KINDS[
+            choose(f"doom {process.name}", len(KILL_POINT_KINDS)) % len(KILL_POINT_KINDS)
+        ]
         if not kind:
             return False
-        has_files = self._world.floor and any(Path(process.host.folder).glob("data/*"))
-        kind = kind if has_files and not isinstance(process, Beside) else SENDS
-        item = kind, 1 + choose(f"point {process.name}", POINTS)
-        for one in self._world.of(process.host):
-            self._world.at(self._world.now, self._world.give, one, [item])
+        has_files = self._simulator.shim_path and any(Path(process.host.node_dir).glob("data/*"))
+        kind = kind if has_files and not isinstance(process, NativeServer) else KILL_AFTER_SEND
+        event = kind, 1 + choose(f"point {process.name}", KILL_POINT_RANGE)
+        for target in self._simulator.processes_on(process.host):
+            self._simulator.call_at(self._simulator.now, self._simulator.deliver, target, [event])
         return True
 
-    def _keep(self, node: str, folder: str) -> Any:
+    def _track_durability(self, node: str, node_dir: str) -> Any:
         """Keep what a node syncs, which is about to start."""
-        host, data = self._world.hosts[node], Path(folder) / "data"
-        if not self._world.floor:  # what C code syncs would be taken for lost
-            message = f"disks cannot be broken here: {self._world.lacks}"
+        host, data_dir = self._simulator.hosts[node], Path(node_dir) / "data"
+        if not self._simulator.shim_path:  # what C code syncs would be taken for lost
+            message = f"disks cannot be broken here: {self._simulator.shim_error}"
             error = InfrastructureError(message, code=ErrorCode.DISK_FAULTS_UNAVAILABLE)
             return "error", pickle.dumps(error)
-        if host.disk is None or not data.exists():
+        if host.disk is None or not data_dir.exists():
             if host.disk:
                 host.disk.close()
-            host.disk = Disk(data)
+            host.disk = DurabilityTracker(data_dir)
         return None
 
-    def _lose(self, node: str, torn: bool, share: float) -> dict[str, int]:
-        disk = self._world.hosts[node].disk
+    def _apply_power_loss(self, node: str, torn: bool, tear_fraction: float) -> dict[str, int]:
+        disk = self._simulator.hosts[node].disk
         assert disk is not None
-        return disk.lose(torn, share)
+        return disk.apply_power_loss(torn, tear_fraction)
 
-    def _reap(self, number: int) -> int:
-        process = self._started[number]
-        self._world.hosts[process.host.name].is_paused = False
-        self._world.kill(process)
-        return process.code or 0
+    def _reap(self, sim_pid: int) -> int:
+        process = self._started[sim_pid]
+        self._simulator.hosts[process.host.name].is_paused = False
+        self._simulator.kill(process)
+        return process.exit_code or 0
 
     # Moments
 
-    def _watch(self, node: str) -> bool:
+    def _watch_node(self, node: str) -> bool:
         """Whether a node says itself what it logs and writes, which counts from now on."""
         started = [process for process in self._started.values() if process.host.name == node]
-        if not self._world.floor or any(isinstance(process, Beside) for process in started):
+        if not self._simulator.shim_path or any(
+            isinstance(process, NativeServer) for process in started
+        ):
             return False
-        self._read[node] = None
-        self._changed(node, "", False)
+        self._log_offsets[node] = None
+        self._on_file_changed(node, "", False)
         return True
 
-    def _changed(self, node: str, path: str, is_new: bool) -> Nanos:
+    def _on_file_changed(self, node: str, path: str, is_new: bool) -> Nanos:
         """A node has changed a file in its data folder, or its log for "". Returns for how long it
         stands still, so that a fault can strike there."""
-        if node not in self._read:
+        if node not in self._log_offsets:
             return 0
-        before = self._stands.pop(node, 0)
+        paused_until = self._paused_until.pop(node, 0)
         if path:
-            self._awaited.file(node, path, is_new=is_new)
+            self._triggers.on_file_change(node, path, is_new=is_new)
         else:
-            log = f"{self._world.hosts[node].folder}/{LOG}"
-            self._read[node], more = host_files.grown(log, self._read[node])
-            self._awaited.log(node, more)
-        has_come = node in self._stands
-        self._stands.setdefault(node, before)
-        return STANDS * has_come
+            log = f"{self._simulator.hosts[node].node_dir}/{NODE_LOG_FILE}"
+            self._log_offsets[node], new_text = host_files.read_appended(
+                log, self._log_offsets[node]
+            )
+            self._triggers.on_log_output(node, new_text)
+        has_triggered = node in self._paused_until
+        self._paused_until.setdefault(node, paused_until)
+        return TRIGGER_PAUSE * has_triggered
 
-    def _come(self, node: str, moment: str, words: str) -> None:
-        world = self._world
-        self._stands[node] = world.now + STANDS
-        world.at(world.now, world.give, self._controller, [("moment", node, moment, words)])
+    def _on_trigger(self, node: str, trigger: str, description: str) -> None:
+        simulator = self._simulator
+        self._paused_until[node] = simulator.now + TRIGGER_PAUSE
+        simulator.call_at(
+            simulator.now,
+            simulator.deliver,
+            self._controller,
+            [("moment", node, trigger, description)],
+        )
 
     # Links
 
-    def _disturb(self, action: bytes) -> None:
-        self._world.network.disturb(msgspec.msgpack.decode(action, type=Cut | Shape))
+    def _apply_link_fault(self, action: bytes) -> None:
+        self._simulator.network.add(msgspec.msgpack.decode(action, type=DropLinks | ShapeLinks))
 
-    def _lead(self, port: int, host: str) -> None:
-        self._world.network.ports[port] = self._world.hosts[host]
+    def _route_port(self, port: int, host: str) -> None:
+        self._simulator.network.loopback_routes[port] = self._simulator.hosts[host]

@@ -27,227 +27,253 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.drivers.live.hosts.probe import PYTHON, module_in
+from weaklink.harness.drivers.live.hosts.capability_probe import (
+    PYTHON_NAME_PATTERN,
+    parse_module_name,
+)
 from weaklink.harness.drivers.process_sim import seccomp
 
-INSIDE = Path(__file__).with_name("guest")
-VARIABLE = "WEAKLINK_WORLD"
-MOST = 12  # templates that are kept
-PATIENCE, ENDING = 60.0, 2.0  # seconds for one to answer, and to end
-NUMBER = struct.Struct("i")
+GUEST_DIR = Path(__file__).with_name("guest")
+SIMULATOR_ENV_VAR = "WEAKLINK_WORLD"
+MAX_FORK_SERVERS = 12  # templates that are kept
+RESPONSE_TIMEOUT_S, EXIT_TIMEOUT_S = 60.0, 2.0  # seconds for one to answer, and to end
+INT32 = struct.Struct("i")
 # The variables by which an interpreter is found and begins. A template sees no others.
-BASIC = re.compile(r"(PYTHON|PYENV_|LD_|LC_|MALLOC_|OPENBLAS_).*|PATH|HOME|VIRTUAL_ENV|LANG|TZ")
-OPTION = re.compile(r"-[bBOPsu]+|-[WX].+")  # of Python, which a template is started with, too
+INTERPRETER_ENV_VARS = re.compile(
+    r"(PYTHON|PYENV_|LD_|LC_|MALLOC_|OPENBLAS_).*|PATH|HOME|VIRTUAL_ENV|LANG|TZ"
+)
+# of Python, which a template is started with, too
+INTERPRETER_OPTION = re.compile(r"-[bBOPsu]+|-[WX].+")
 
 
-class Python(Struct, frozen=True):
-    """A command that is an `interpreter` with its options, told `how` to run `what`: "-m", "-c", or
-    "" for a file. `arguments` are what sys.argv is to be."""
+class PythonCommand(Struct, frozen=True):
+    """A command that is an `interpreter` with its options, told `mode` to run `target`: "-m", "-c", or
+    "" for a file. `argv` are what sys.argv is to be."""
 
     interpreter: tuple[str, ...]
-    how: str
-    what: str
-    arguments: tuple[str, ...]
+    mode: str
+    target: str
+    argv: tuple[str, ...]
 
 
-class Kind(Struct, frozen=True):
-    """All that a template depends on. `others` are the names of the variables that it lacks."""
+class ForkServerKey(Struct, frozen=True):
+    """All that a template depends on. `withheld_variables` are the names of the variables that it lacks."""
 
     interpreter: tuple[str, ...]
     imports: tuple[str, ...]
     environment: tuple[tuple[str, str], ...]
-    others: tuple[str, ...]
-    wall: Nanos
-    folder: str
+    withheld_variables: tuple[str, ...]
+    start_time: Nanos
+    cwd: str
 
 
-class Template:
+class ForkServer:
     """The process, and the top-level `modules` that it has: None where it cannot be used."""
 
-    def __init__(self, kind: Kind) -> None:
-        self.forks = 0  # that are not waited for yet
+    def __init__(self, key: ForkServerKey) -> None:
+        self.unreaped_forks = 0  # that are not waited for yet
         self.modules: set[str] | None = None
         self.has_compiled = False
-        self._line, theirs = socket.socketpair()
-        self._line.settimeout(PATIENCE)
-        command = [*kind.interpreter, str(INSIDE / "weaklink_guest/fork_server.py")]
-        with theirs, tempfile.TemporaryFile() as out:
+        self._socket, child_socket = socket.socketpair()
+        self._socket.settimeout(RESPONSE_TIMEOUT_S)
+        command = [*key.interpreter, str(GUEST_DIR / "weaklink_guest/fork_server.py")]
+        with child_socket, tempfile.TemporaryFile() as output:
             self._popen = seccomp.popen(
                 command,
-                stdin=theirs,
-                stdout=out,
-                stderr=out,
-                env={**dict(kind.environment), VARIABLE: "template"},
+                stdin=child_socket,
+                stdout=output,
+                stderr=output,
+                env={**dict(key.environment), SIMULATOR_ENV_VAR: "template"},
                 start_new_session=True,
             )
         with suppress(OSError):  # what is wrong with it shows when the program starts without it
-            size = self._ask(_frame(kind.wall, kind.imports, kind.others))
-            names, self.has_compiled = marshal.loads(self._exactly(size))
+            size = self._request(_encode_frame(key.start_time, key.imports, key.withheld_variables))
+            names, self.has_compiled = marshal.loads(self._recv_exactly(size))
             self.modules = {name.partition(".")[0] for name in (*names, "sitecustomize")}
 
-    def fork(self, *order: object) -> int:
+    def fork(self, *launch_args: object) -> int:
         """The real number of a new process that has a session of its own. Raises OSError."""
-        pid = self._ask(_frame(*order))
-        self.forks += 1
+        pid = self._request(_encode_frame(*launch_args))
+        self.unreaped_forks += 1
         return pid
 
     def wait(self, pid: int) -> int:
         """The code with which a fork has ended."""
-        self.forks -= 1
+        self.unreaped_forks -= 1
         try:
-            return os.waitstatus_to_exitcode(self._ask(NUMBER.pack(-pid)))
+            return os.waitstatus_to_exitcode(self._request(INT32.pack(-pid)))
         except OSError:  # somebody has killed the template
             return -signal.SIGKILL
 
     @property
-    def is_lost(self) -> bool:
+    def has_died(self) -> bool:
         """Whether it has ended since it was of use."""
         return self.modules is not None and self._popen.poll() is not None
 
     def close(self) -> None:
         """End it: by itself if it does so soon, for then its forks' time is counted as ours."""
-        self._line.close()
+        self._socket.close()
         try:
-            self._popen.wait(ENDING)
+            self._popen.wait(EXIT_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             os.killpg(self._popen.pid, signal.SIGKILL)
             self._popen.wait()
 
-    def _ask(self, question: bytes) -> int:
+    def _request(self, request: bytes) -> int:
         try:
-            self._line.sendall(question)
-            return int(NUMBER.unpack(self._exactly(NUMBER.size))[0])
+            self._socket.sendall(request)
+            return int(INT32.unpack(self._recv_exactly(INT32.size))[0])
         except BaseException:  # also Ctrl-C: the answer would be taken for that of the next
             self.close()
             raise
 
-    def _exactly(self, size: int) -> bytes:
+    def _recv_exactly(self, size: int) -> bytes:
         data = b""
         while len(data) < size:
-            if not (part := self._line.recv(size - len(data))):
+            if not (chunk := self._socket.recv(size - len(data))):
                 raise ConnectionResetError(0, "its template has ended")
-            data += part
+            data += chunk
         return data
 
 
-def _frame(*what: Any) -> bytes:
-    data = marshal.dumps(what, 2)  # in later versions the bytes tell who else holds a value
-    return NUMBER.pack(len(data)) + data
+def _encode_frame(*values: Any) -> bytes:
+    data = marshal.dumps(values, 2)  # in later versions the bytes tell who else holds a value
+    return INT32.pack(len(data)) + data
 
 
-class Fork:
+class ForkedProcess:
     """A process that came from a template: as much of subprocess.Popen as the world needs."""
 
-    def __init__(self, template: Template, pid: int) -> None:
-        self._template, self.pid = template, pid
-        self._code: int | None = None
+    def __init__(self, server: ForkServer, pid: int) -> None:
+        self._server, self.pid = server, pid
+        self._returncode: int | None = None
 
     def poll(self) -> int | None:
         """Its code, once it was waited for. Until then nobody else has its number."""
-        return self._code
+        return self._returncode
 
     def wait(self) -> int:
         """Its code."""
-        if self._code is None:
+        if self._returncode is None:
             with _lock:
-                self._code = self._template.wait(self.pid)
-        return self._code
+                self._returncode = self._server.wait(self.pid)
+        return self._returncode
 
 
-_templates: dict[Kind, Template] = {}  # the one that was used last is last
+_servers: dict[ForkServerKey, ForkServer] = {}  # the one that was used last is last
 _lock = threading.Lock()
-os.register_at_fork(after_in_child=_templates.clear)
+os.register_at_fork(after_in_child=_servers.clear)
 
 
 @atexit.register
-def close() -> None:
+def close_all() -> None:
     """End all templates."""
-    while _templates:
-        _templates.popitem()[1].close()
+    while _servers:
+        _servers.popitem()[1].close()
 
 
-def fork(
-    command: Sequence[str], environment: Mapping[str, str], cwd: str, log: str, wall: Nanos
-) -> Fork | None:
-    """Start a program from its template, which is made if there is none; `wall` is what clocks show
+def fork_program(
+    command: Sequence[str], environment: Mapping[str, str], cwd: str, log: str, start_time: Nanos
+) -> ForkedProcess | None:
+    """Start a program from its template, which is made if there is none; `start_time` is what clocks show
     when its world begins. It needs the library below Python. None for a program that has to be
     started in the ordinary way, as by a shell. Raises OSError."""
-    folder = os.path.abspath(cwd)
-    python = _python(command, environment.get("PATH", os.defpath), folder)
-    if python is None or not os.path.isdir(folder):
+    work_dir = os.path.abspath(cwd)
+    python = _parse_python_command(command, environment.get("PATH", os.defpath), work_dir)
+    if python is None or not os.path.isdir(work_dir):
         return None
-    named = environment["PYTHONPATH"].split(os.pathsep)
-    shared = [it for it in named if os.path.isabs(it)]
-    script = os.path.realpath(os.path.join(folder, python.what))
-    late = [os.path.join(folder, it) for it in named if it not in shared]  # each fork has its own
+    python_path = environment["PYTHONPATH"].split(os.pathsep)
+    shared_path = [item for item in python_path if os.path.isabs(item)]
+    script = os.path.realpath(os.path.join(work_dir, python.target))
+    # each fork has its own
+    private_path = [os.path.join(work_dir, item) for item in python_path if item not in shared_path]
     if "-P" not in python.interpreter:
-        late.insert(0, folder if python.how else os.path.dirname(script))
-    basic = {name: it for name, it in environment.items() if BASIC.fullmatch(name)}
-    kind = Kind(
+        private_path.insert(0, work_dir if python.mode else os.path.dirname(script))
+    interpreter_env = {
+        name: item for name, item in environment.items() if INTERPRETER_ENV_VARS.fullmatch(name)
+    }
+    key = ForkServerKey(
         python.interpreter,
-        _imports(python, script, [*late, *(it for it in shared if "-packages" not in it)]),
-        tuple(sorted({**basic, "PYTHONPATH": os.pathsep.join(shared)}.items())),
-        tuple(sorted({*environment.keys() - basic.keys(), "HOME"})),
-        wall,
+        _preloadable_imports(
+            python,
+            script,
+            [*private_path, *(item for item in shared_path if "-packages" not in item)],
+        ),
+        tuple(sorted({**interpreter_env, "PYTHONPATH": os.pathsep.join(shared_path)}.items())),
+        tuple(sorted({*environment.keys() - interpreter_env.keys(), "HOME"})),
+        start_time,
         os.getcwd(),  # by which pyenv chooses
     )
-    order = python.how, python.what, python.arguments, {**environment}, folder, os.path.abspath(log)
+    launch_args = (
+        python.mode,
+        python.target,
+        python.argv,
+        {**environment},
+        work_dir,
+        os.path.abspath(log),
+    )
     with _lock:
-        template = _template(kind)
-        if template.modules is None or template.modules & _names_in(late):
+        server = _get_server(key)
+        if server.modules is None or server.modules & _module_names_in(private_path):
             return None
         try:
-            return Fork(template, template.fork(*order))
+            return ForkedProcess(server, server.fork(*launch_args))
         except ConnectionError:  # somebody has just killed it
-            template = _template(kind)
-            return Fork(template, template.fork(*order))
+            server = _get_server(key)
+            return ForkedProcess(server, server.fork(*launch_args))
 
 
-def _template(kind: Kind) -> Template:
-    template = _templates.pop(kind, None)
-    if template is not None and template.is_lost:
-        template.close()
-        template = None
-    if template is None and (template := Template(kind)).has_compiled:
-        template.close()  # its memory is not as that of all later ones, and sets have their order
-        template = Template(kind)
-    for old in [kind for kind, it in _templates.items() if not it.forks][: 1 - MOST]:
-        _templates.pop(old).close()
-    _templates[kind] = template
-    return template
+def _get_server(key: ForkServerKey) -> ForkServer:
+    server = _servers.pop(key, None)
+    if server is not None and server.has_died:
+        server.close()
+        server = None
+    if server is None and (server := ForkServer(key)).has_compiled:
+        server.close()  # its memory is not as that of all later ones, and sets have their order
+        server = ForkServer(key)
+    for evicted in [key for key, other in _servers.items() if not other.unreaped_forks][
+        : 1 - MAX_FORK_SERVERS
+    ]:
+        _servers.pop(evicted).close()
+    _servers[key] = server
+    return server
 
 
-def _python(command: Sequence[str], path: str, folder: str) -> Python | None:
+def _parse_python_command(command: Sequence[str], path: str, cwd: str) -> PythonCommand | None:
     """The command, if it is Python, or a script that names Python in its first line."""
-    program = os.path.join(folder, command[0]) if "/" in command[0] else command[0]
-    program, words = shutil.which(program, path=path) or "", list(command[1:])
+    program = os.path.join(cwd, command[0]) if "/" in command[0] else command[0]
+    program, args = shutil.which(program, path=path) or "", list(command[1:])
     if not program:
         return None
-    if not PYTHON.fullmatch(os.path.basename(program)):
+    if not PYTHON_NAME_PATTERN.fullmatch(os.path.basename(program)):
         with open(program, "rb") as script:
-            first = script.readline(200).decode(errors="replace")
-        named = first.removeprefix("#!").removeprefix("/usr/bin/env ").split()
-        if not (first.startswith("#!") and named and PYTHON.fullmatch(os.path.basename(named[0]))):
+            first_line = script.readline(200).decode(errors="replace")
+        shebang = first_line.removeprefix("#!").removeprefix("/usr/bin/env ").split()
+        if not (
+            first_line.startswith("#!")
+            and shebang
+            and PYTHON_NAME_PATTERN.fullmatch(os.path.basename(shebang[0]))
+        ):
             return None
-        return _python([*named, program, *words], path, folder)
+        return _parse_python_command([*shebang, program, *args], path, cwd)
     interpreter = [program]
-    while words and OPTION.fullmatch(words[0]):
-        interpreter.append(words.pop(0))
-    if len(words) > 1 and words[0] in ("-m", "-c"):
-        return Python(tuple(interpreter), words[0], words[1], (words[0], *words[2:]))
-    if words and os.path.isfile(os.path.join(folder, words[0])):
-        if not words[0].endswith((".zip", ".pyz", ".pyc")):
-            return Python(tuple(interpreter), "", words[0], tuple(words))
+    while args and INTERPRETER_OPTION.fullmatch(args[0]):
+        interpreter.append(args.pop(0))
+    if len(args) > 1 and args[0] in ("-m", "-c"):
+        return PythonCommand(tuple(interpreter), args[0], args[1], (args[0], *args[2:]))
+    if args and os.path.isfile(os.path.join(cwd, args[0])):
+        if not args[0].endswith((".zip", ".pyz", ".pyc")):
+            return PythonCommand(tuple(interpreter), "", args[0], tuple(args))
     return None
 
 
-def _names_in(folders: Sequence[str]) -> set[str]:
+def _module_names_in(directories: Sequence[str]) -> set[str]:
     """The modules in these folders, which come before those that are installed."""
     return {
         path.stem
-        for folder in folders
-        if os.path.isdir(folder)
-        for path in Path(folder).iterdir()
+        for directory in directories
+        if os.path.isdir(directory)
+        for path in Path(directory).iterdir()
         if path.suffix == ".py" or os.path.exists(path / "__init__.py")
     }
 
@@ -255,78 +281,88 @@ def _names_in(folders: Sequence[str]) -> set[str]:
 # What a program imports before it does anything else, by which it could change what imports do.
 
 
-def _imports(python: Python, script: str, folders: Sequence[str]) -> tuple[str, ...]:
-    """The statements, without the program's own modules in `folders`, but with what these begin
+def _preloadable_imports(
+    python: PythonCommand, script: str, search_path: Sequence[str]
+) -> tuple[str, ...]:
+    """The statements, without the program's own modules in `search_path`, but with what these begin
     with. A module that an argument names counts, too: `uvicorn app:app`."""
     seen: set[Path] = set()
-    if python.how == "-m":
-        own = _own(python.what, folders)
-        first = [*_of_files(own, folders, seen)] if own else [f"before_main({python.what!r})"]
-    elif python.how == "-c":
-        first = [*_of_source(python.what.encode(), folders, seen)]
+    if python.mode == "-m":
+        local_files = _find_local_module_files(python.target, search_path)
+        statements = (
+            [*_imports_in_files(local_files, search_path, seen)]
+            if local_files
+            else [f"before_main({python.target!r})"]
+        )
+    elif python.mode == "-c":
+        statements = [*_imports_in_source(python.target.encode(), search_path, seen)]
     else:
-        first = [*_of_files([Path(script)], folders, seen)]
-    for name in filter(None, map(module_in, python.arguments[1:])):
-        first += _of_files(_own(name, folders), folders, seen)
-    return tuple(dict.fromkeys(first))
+        statements = [*_imports_in_files([Path(script)], search_path, seen)]
+    for name in filter(None, map(parse_module_name, python.argv[1:])):
+        statements += _imports_in_files(
+            _find_local_module_files(name, search_path), search_path, seen
+        )
+    return tuple(dict.fromkeys(statements))
 
 
-def _own(name: str, folders: Sequence[str]) -> list[Path]:
+def _find_local_module_files(name: str, search_path: Sequence[str]) -> list[Path]:
     """The files that are run to import a module, if it is one of the program's own."""
     parts = name.split(".")
-    for folder in folders if parts[0] != "weaklink" else ():
-        places = [Path(folder, *parts[: depth + 1]) for depth in range(len(parts))]
-        files = [it for at in places for it in (at / "__init__.py", Path(f"{at}.py"))]
-        if found := [*filter(os.path.isfile, files)]:
-            return found
+    for directory in search_path if parts[0] != "weaklink" else ():
+        prefixes = [Path(directory, *parts[: depth + 1]) for depth in range(len(parts))]
+        files = [
+            file for prefix in prefixes for file in (prefix / "__init__.py", Path(f"{prefix}.py"))
+        ]
+        if existing := [*filter(os.path.isfile, files)]:
+            return existing
     return []
 
 
-def _of_files(
-    files: Sequence[Path], folders: Sequence[str], seen: set[Path]
+def _imports_in_files(
+    files: Sequence[Path], search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
     """Returns whether they do nothing else."""
     for file in files:
         if file not in seen:
             seen.add(file)
             with suppress(OSError):
-                if (yield from _of_source(file.read_bytes(), folders, seen)):
+                if (yield from _imports_in_source(file.read_bytes(), search_path, seen)):
                     continue
             return False
     return True
 
 
-def _of_source(
-    source: bytes, folders: Sequence[str], seen: set[Path]
+def _imports_in_source(
+    source: bytes, search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
     """Returns whether it does nothing else."""
-    imports, is_all = _leading(source)
+    imports, has_only_imports = _leading_imports(source)
     for name, statement in imports:
-        own = _own(name, folders)
-        if not own:
+        local_files = _find_local_module_files(name, search_path)
+        if not local_files:
             yield statement
-        elif not (yield from _of_files(own, folders, seen)):
+        elif not (yield from _imports_in_files(local_files, search_path, seen)):
             return False
-    return is_all
+    return has_only_imports
 
 
 @functools.lru_cache(64)
-def _leading(source: bytes) -> tuple[list[tuple[str, str]], bool]:
+def _leading_imports(source: bytes) -> tuple[list[tuple[str, str]], bool]:
     """The imports that a file begins with, each with its module, and whether that is all.
 
-    >>> _leading(b"'Doc.'; import a, b.c as d; from e import f; f(); import g")
+    >>> _leading_imports(b"'Doc.'; import a, b.c as d; from e import f; f(); import g")
     ([('a', 'import a'), ('b.c', 'import b.c'), ('e', 'from e import f')], False)
     """
-    found: list[tuple[str, str]] = []
+    imports: list[tuple[str, str]] = []
     try:
         body = ast.parse(source).body
     except (SyntaxError, ValueError):
-        return found, False
+        return imports, False
     for node in body:
         if isinstance(node, ast.Import):
-            found += [(it.name, f"import {it.name}") for it in node.names]
+            imports += [(alias.name, f"import {alias.name}") for alias in node.names]
         elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            found.append((node.module, ast.unparse(node)))
+            imports.append((node.module, ast.unparse(node)))
         elif not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)):
-            return found, False
-    return found, True
+            return imports, False
+    return imports, True

@@ -9,13 +9,13 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.process_sim import seccomp
 from weaklink.harness.drivers.process_sim.guest_requests import (
-    ONLY_PYTHON,
+    ONLY_PYTHON_MESSAGE,
     ProcessControl,
 )
-from weaklink.harness.drivers.process_sim.host import PATIENCE, Process
-from weaklink.harness.drivers.process_sim.workspace import Workspace
+from weaklink.harness.drivers.process_sim.host import TURN_TIMEOUT_S, GuestProcess
+from weaklink.harness.drivers.process_sim.workspace import SimulationWorkspace
 
-CONTROLLER = "the controller"  # The name of the only process that is not under test.
+CONTROLLER_NAME = "the controller"  # The name of the only process that is not under test.
 
 
 class GuestAcceptor:
@@ -26,64 +26,68 @@ class GuestAcceptor:
     """
 
     def __init__(
-        self, simulator: ProcessControl, workspace: Workspace, seed: int | str, fsync: Nanos
+        self,
+        simulator: ProcessControl,
+        workspace: SimulationWorkspace,
+        seed: int | str,
+        fsync: Nanos,
     ) -> None:
         self._simulator = simulator
         self._workspace = workspace
         self._seed = seed
         self._fsync = fsync
-        self.pending: list[Process] = []
+        self.pending: list[GuestProcess] = []
 
     def accept_all(self) -> None:
         """Wait until all new processes have connected, and schedule their first turns."""
         simulator = self._simulator
-        deadline = time.monotonic() + PATIENCE
-        while waiting := [process for process in self.pending if not process.is_in]:
+        deadline = time.monotonic() + TURN_TIMEOUT_S
+        while waiting := [process for process in self.pending if not process.is_connected]:
             if accepted := self._workspace.accept():
-                number, connection = accepted
-                simulator.processes[number].come_in(connection)
+                sim_pid, connection = accepted
+                simulator.processes[sim_pid].attach(connection)
                 continue
             timed_out = time.monotonic() > deadline
             for process in waiting:
-                if process.has_ended or timed_out:
+                if process.has_exited or timed_out:
                     self.pending.remove(process)
                     simulator.remove(process)
                     # Only a parent can handle a child that exits without having run Python.
-                    if timed_out or not (process.parent or process.has_been_in):
+                    if timed_out or not (process.parent_pid or process.has_connected):
                         raise _not_python_error(process, timed_out=timed_out)
         for process in self.pending:
-            simulator.at(simulator.now, self._send_settings, process)
+            simulator.call_at(simulator.now, self._send_settings, process)
         self.pending.clear()
 
-    def _send_settings(self, process: Process) -> None:
+    def _send_settings(self, process: GuestProcess) -> None:
         simulator, host = self._simulator, process.host
         settings = {
             "host": host.name,
-            "folder": host.folder,
+            "folder": host.node_dir,
             "is_kept": host.disk is not None,
-            "watched": host.watched,
+            "watched": host.watch_flags,
             "address": host.address,
             "names": {name: other.address for name, other in simulator.hosts.items()},
-            "wall": host.wall,
+            "wall": host.start_time,
             "fsync": self._fsync,
-            "seed": f"{self._seed}/{process.number}",
-            "parent": process.parent,
-            "is_scheduled": process.name != CONTROLLER,
-            "is_held": simulator.schedule.holds,
+            "seed": f"{self._seed}/{process.sim_pid}",
+            "parent": process.parent_pid,
+            "is_scheduled": process.name != CONTROLLER_NAME,
+            "is_held": simulator.scheduler.delays_actors,
         }
-        simulator.give(process, [settings])  # type: ignore[list-item]
+        simulator.deliver(process, [settings])  # type: ignore[list-item]
 
 
-def _not_python_error(process: Process, *, timed_out: bool) -> InfrastructureError:
+def _not_python_error(process: GuestProcess, *, timed_out: bool) -> InfrastructureError:
     if timed_out:
-        event = f"has not begun any Python in {PATIENCE:g} s"
-    elif process.code == seccomp.ENDED:
+        event = f"has not begun any Python in {TURN_TIMEOUT_S:g} s"
+    elif process.exit_code == seccomp.SIGSYS_EXIT_CODE:
         event = "opened a socket before any Python began"
     else:
-        event = f"ended with code {process.code} before any Python began"
+        event = f"ended with code {process.exit_code} before any Python began"
     return InfrastructureError(
-        f"{process.name} {event}: {ONLY_PYTHON}",
+        f"{process.name} {event}: {ONLY_PYTHON_MESSAGE}",
         code=ErrorCode.SIMULATION_UNSUPPORTED,
         node=process.name,
-        log_tail=process.tail(),
+        log_tail=process.log_tail(),
     )

@@ -10,28 +10,28 @@ from typing import Any, NoReturn, Protocol
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.drivers.process_sim.host import Process, Surroundings
-from weaklink.harness.drivers.process_sim.network import AT_HOME
-from weaklink.harness.drivers.process_sim.scheduler import Schedule
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.drivers.process_sim.host import GuestProcess, SimulatorCore
+from weaklink.harness.drivers.process_sim.network import LOOPBACK_LATENCY
+from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 
-ONLY_PYTHON = (
+ONLY_PYTHON_MESSAGE = (
     "only Python programs can be simulated: 3.9 or newer, without the options -I, -E and -S. "
     "Run others live (--driver live)"
 )
 SIGKILL = 9
-LOCAL_LATENCY = AT_HOME[0]  # Between two processes of one host.
+LOCAL_LATENCY = LOOPBACK_LATENCY[0]  # Between two processes of one host.
 
 
-class ProcessControl(Surroundings, Protocol):
+class ProcessControl(SimulatorCore, Protocol):
     """The part of the simulator that new guests and their requests act on."""
 
-    schedule: Schedule
+    scheduler: SeededScheduler
     notes: dict[RunNote, None]
 
-    def fork(self, parent: Process) -> Process: ...
-    def kill(self, process: Process) -> None: ...
-    def remove(self, process: Process) -> None: ...
+    def fork(self, parent: GuestProcess) -> GuestProcess: ...
+    def kill(self, process: GuestProcess) -> None: ...
+    def remove(self, process: GuestProcess) -> None: ...
 
 
 class GuestRequests:
@@ -49,7 +49,7 @@ class GuestRequests:
         self.handlers: dict[str, Callable[..., Any]] = {
             "choose": self._choose,
             "doomed": self._reach_kill_point,
-            "fork": lambda process: simulator.fork(process).number,
+            "fork": lambda process: simulator.fork(process).sim_pid,
             "kill": self._send_signal,
             "look": self._wake_neighbors,
             "note": self._add_note,
@@ -67,17 +67,17 @@ class GuestRequests:
         if self._terminal_modes:
             termios.tcsetattr(0, termios.TCSADRAIN, self._terminal_modes)
 
-    def reject_real_socket(self, process: Process, program: str = "") -> NoReturn:
+    def reject_real_socket(self, process: GuestProcess, program: str = "") -> NoReturn:
         """Raise an error because a child `program`, or else C code, has opened a real socket."""
         if program:
             message = f"{process.name} has started {program}, which opened a socket"
             raise InfrastructureError(
-                f"{message}: {ONLY_PYTHON}",
+                f"{message}: {ONLY_PYTHON_MESSAGE}",
                 code=ErrorCode.SIMULATION_UNSUPPORTED,
                 node=process.name,
                 program=program,
             )
-        location, imported = process.place(), self._native_libraries.get(process.name, {})
+        location, imported = process.sigsys_location(), self._native_libraries.get(process.name, {})
         suspects = [name for name in imported if f"/{name}/" in location] or [*imported]
         alternatives = " or ".join(filter(None, map(imported.get, suspects)))
         libraries = f" of {' or '.join(suspects)}" if suspects else ""
@@ -89,64 +89,68 @@ class GuestRequests:
             node=process.name,
         )
 
-    def _choose(self, process: Process, label: str, bound: int) -> int:
-        return self._simulator.schedule.vary(f"{label} {process.host.name}", bound)
+    def _choose(self, process: GuestProcess, label: str, bound: int) -> int:
+        return self._simulator.scheduler.choose_jitter(f"{label} {process.host.name}", bound)
 
-    def _thread_delay(self, process: Process, thread: int, location: str) -> Nanos:
+    def _thread_delay(self, process: GuestProcess, thread: int, location: str) -> Nanos:
         """Return how long a thread is suspended before it continues."""
         description = f"a thread of {process.name}{f' in {location}' if location else ''}"
-        return self._simulator.schedule.step((process.number, thread), lambda: description)
+        return self._simulator.scheduler.step_delay((process.sim_pid, thread), lambda: description)
 
-    def _add_note(self, process: Process, text: str) -> None:
+    def _add_note(self, process: GuestProcess, text: str) -> None:
         self._simulator.notes[
             RunNote(NoteCode.SIMULATED_PROCESS_WARNING, f"{process.name}: {text}")
         ] = None
 
-    def _register_native_library(self, process: Process, library: str, alternative: str) -> None:
+    def _register_native_library(
+        self, process: GuestProcess, library: str, alternative: str
+    ) -> None:
         self._native_libraries.setdefault(process.name, {})[library] = alternative
 
-    def _register_pid(self, process: Process, child: int, pid: int) -> None:
-        self._simulator.processes[child].follow(pid)
+    def _register_pid(self, process: GuestProcess, child: int, pid: int) -> None:
+        self._simulator.processes[child].track_pid(pid)
 
     def _send_signal(
-        self, process: Process, number: int, signal: int, to_descendants: bool = False
+        self, process: GuestProcess, sim_pid: int, signal: int, to_descendants: bool = False
     ) -> bool:
         """Signal a process of the same host, and return whether it exists."""
         simulator = self._simulator
-        target = simulator.processes.get(number)
+        target = simulator.processes.get(sim_pid)
         if target is None or target.host is not process.host:
             return False
-        for other in simulator.of(target.host) if to_descendants else ():
-            if other.parent == number:
-                self._send_signal(process, other.number, signal, True)
+        for other in simulator.processes_on(target.host) if to_descendants else ():
+            if other.parent_pid == sim_pid:
+                self._send_signal(process, other.sim_pid, signal, True)
         if signal == SIGKILL:
-            simulator.at(simulator.now, simulator.remove, target)
+            simulator.call_at(simulator.now, simulator.remove, target)
         elif signal:
-            simulator.at(
-                simulator.now + LOCAL_LATENCY, simulator.give, target, [("signal", signal)]
+            simulator.call_at(
+                simulator.now + LOCAL_LATENCY, simulator.deliver, target, [("signal", signal)]
             )
         return True
 
-    def _reach_kill_point(self, process: Process, point: str) -> None:
+    def _reach_kill_point(self, process: GuestProcess, point: str) -> None:
         """Kill the whole node of a process that has reached the point chosen for a kill."""
         simulator = self._simulator
-        while process.parent:
-            process = simulator.processes[process.parent]
-        process.doomed = point
-        simulator.at(simulator.now, simulator.kill, process)
+        while process.parent_pid:
+            process = simulator.processes[process.parent_pid]
+        process.kill_point = point
+        simulator.call_at(simulator.now, simulator.kill, process)
 
-    def _sync(self, process: Process, path: str) -> None:
+    def _sync(self, process: GuestProcess, path: str) -> None:
         if process.host.disk:
             process.host.disk.sync(path)
 
-    def _wake_neighbors(self, process: Process) -> None:
+    def _wake_neighbors(self, process: GuestProcess) -> None:
         """Make the other processes of the host poll the state that they share with this one."""
         simulator = self._simulator
-        for other in simulator.of(process.host):
+        for other in simulator.processes_on(process.host):
             if other is not process:
-                simulator.at(simulator.now + LOCAL_LATENCY, simulator.give, other, [("look",)])
+                simulator.call_at(
+                    simulator.now + LOCAL_LATENCY, simulator.deliver, other, [("look",)]
+                )
 
-    def _claim_terminal(self, process: Process) -> str:
+    def _claim_terminal(self, process: GuestProcess) -> str:
         """Return the path of Weaklink's terminal for use by a debugger, or "" if there is none."""
         if not os.isatty(0):
             return ""
@@ -154,5 +158,5 @@ class GuestRequests:
         self._terminal_modes = self._terminal_modes or termios.tcgetattr(0)
         return os.ttyname(0)
 
-    def _quit_debugger(self, process: Process) -> NoReturn:
+    def _quit_debugger(self, process: GuestProcess) -> NoReturn:
         raise KeyboardInterrupt

@@ -13,337 +13,400 @@ from functools import partial
 from typing import Any
 
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
-from weaklink.harness.drivers.process_sim.host import Host, Item, Port, Process, Surroundings
-from weaklink.harness.drivers.process_sim.scheduler import Schedule
-from weaklink.harness.faults.link_rules import Disturbance, Disturbances, Rules, bent
+from weaklink.harness.drivers.process_sim.host import (
+    BoundPort,
+    GuestMessage,
+    GuestProcess,
+    SimulatorCore,
+    VirtualHost,
+)
+from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
+from weaklink.harness.faults.link_rules import LinkFault, LinkFaults, LinkRules, apply_link_faults
 
-LOCAL = "127.0.0.1"
-AT_HOME = (
-    20 * US,
-    40 * US,
-)  # from process to process of one host: at least, and up to so much more
-AGAIN, LATEST = 200 * MS, 120 * SECOND  # between attempts to send what was lost
-KNOCKS = (1, 2, 4, 8, 16, 32, 64)  # seconds between attempts to connect, as Linux makes them
-LINGERS = 60 * SECOND  # a port is not free before, where its program has closed first
-APART = 4  # of so many parts that follow another at once, one arrives by itself
-LUMP = 1 << 16  # bytes that were read, before the sender is told
-LENT = range(32768, 61000)  # ports for who asks for any
+LOOPBACK = "127.0.0.1"
+# from process to process of one host: at least, and up to so much more
+LOOPBACK_LATENCY = (20 * US, 40 * US)
+# between attempts to send what was lost
+MIN_RETRANSMIT_TIMEOUT, MAX_RETRANSMIT_TIMEOUT = (200 * MS, 120 * SECOND)
+# seconds between attempts to connect, as Linux makes them
+SYN_RETRY_DELAYS_S = (1, 2, 4, 8, 16, 32, 64)
+TIME_WAIT = 60 * SECOND  # a port is not free before, where its program has closed first
+SEGMENT_SPLIT_ODDS = 4  # of so many parts that follow another at once, one arrives by itself
+WINDOW_UPDATE_BYTES = 1 << 16  # bytes that were read, before the sender is told
+EPHEMERAL_PORTS = range(32768, 61000)  # ports for who asks for any
 STREAM, DATAGRAM = "stream", "datagram"
 
 
-class End:
+class TcpEndpoint:
     """One end of a connection: its host, who holds it, and what is on its way there."""
 
-    other: End
+    peer: TcpEndpoint
 
-    def __init__(self, number: int, host: Host, name: tuple[str, Any]) -> None:
-        self.number, self.host, self.name = number, host, name
+    def __init__(self, endpoint_id: int, host: VirtualHost, address: tuple[str, Any]) -> None:
+        self.endpoint_id, self.host, self.address = endpoint_id, host, address
         self.holders: set[int] = set()
-        self.coming: deque[tuple[Nanos, Item]] = deque()
-        self.last: Nanos = 0  # when the last of them arrives: nothing overtakes
-        self.sent: Nanos = 0  # when that was sent
-        self.again: Nanos = 0
-        self.waits = self.is_shut = False  # to be accepted; its program sends no more
-        self.unread = self.read = 0  # bytes: not read yet; read, and the sender not told
-        self.port: Port | None = None  # where it was accepted
+        self.in_flight: deque[tuple[Nanos, GuestMessage]] = deque()
+        self.last_arrival: Nanos = 0  # when the last of them arrives: nothing overtakes
+        self.last_sent: Nanos = 0  # when that was sent
+        self.retransmit_timeout: Nanos = 0
+        # to be accepted; its program sends no more
+        self.awaits_accept = self.is_write_closed = False
+        # bytes: not read yet; read, and the sender not told
+        self.unread_bytes = self.unacked_bytes = 0
+        self.listener: BoundPort | None = None  # where it was accepted
 
 
-class Network(Disturbances):
+class SocketNetwork(LinkFaults):
     """All connections, and what disturbs the links between hosts."""
 
     def __init__(
-        self, world: Surroundings, schedule: Schedule, latency: Nanos, jitter: Nanos
+        self, simulator: SimulatorCore, scheduler: SeededScheduler, latency: Nanos, jitter: Nanos
     ) -> None:
         super().__init__()
-        self._world, self._schedule = world, schedule
+        self._simulator, self._scheduler = simulator, scheduler
         self._latency, self._jitter = latency, jitter
-        self._ends: dict[int, End] = {}
-        self.ports: dict[Any, Host] = {}  # who is reached at 127.0.0.1, from hosts without the port
-        self._lent: dict[int, Host] = {}  # likewise, of ports that were lent
-        self._paths: dict[str | bytes, int] = {}
-        self._arrives: dict[tuple[Host, Host], Nanos] = {}  # when the last packet of a link does
-        self._last = LENT.stop
-        self.passed = 0
-        self.calls: dict[str, Callable[..., Any]] = {
+        self._endpoints: dict[int, TcpEndpoint] = {}
+        # who is reached at 127.0.0.1, from hosts without the port
+        self.loopback_routes: dict[Any, VirtualHost] = {}
+        self._ephemeral_routes: dict[int, VirtualHost] = {}  # likewise, of ports that were lent
+        self._unix_ports: dict[str | bytes, int] = {}
+        # when the last packet of a link does
+        self._last_datagram_arrival: dict[tuple[VirtualHost, VirtualHost], Nanos] = {}
+        self._last_ephemeral_port = EPHEMERAL_PORTS.stop
+        self.message_count = 0
+        self.handlers: dict[str, Callable[..., Any]] = {
             "accept": self._accept,
             "bind": self._bind,
             "close": self._close,
             "connect": self._connect,
-            "data": self._data,
-            "free": self._free,
-            "hold end": self._hold_end,
-            "hold port": self._hold_port,
+            "data": self._send_data,
+            "free": self._release_port,
+            "hold end": self._inherit_endpoint,
+            "hold port": self._inherit_port,
             "listen": self._listen,
-            "packet": self._packet,
-            "port": self._lend,
-            "shut": self._shut,
-            "took": self._took,
+            "packet": self._send_datagram,
+            "port": self._allocate_port,
+            "shut": self._shutdown,
+            "took": self._acknowledge_read,
         }
 
     # Links
 
-    def _usually(self, source: Host, target: Host, actor: Hashable) -> Nanos:
+    def _base_delay(self, source: VirtualHost, target: VirtualHost, actor: Hashable) -> Nanos:
         """How long something is on its way where nothing is wrong."""
-        least, more = AT_HOME if source is target else (self._latency, self._jitter)
-        held = self._schedule.step(actor, lambda: f"a message from {source.name} to {target.name}")
-        return least + held + self._schedule.vary(f"delay {source.name} {target.name}", more)
+        latency, jitter = LOOPBACK_LATENCY if source is target else (self._latency, self._jitter)
+        delay = self._scheduler.step_delay(
+            actor, lambda: f"a message from {source.name} to {target.name}"
+        )
+        return (
+            latency
+            + delay
+            + self._scheduler.choose_jitter(f"delay {source.name} {target.name}", jitter)
+        )
 
-    def _luck(self, source: Host, target: Host) -> Callable[[], float]:
+    def _fault_random(self, source: VirtualHost, target: VirtualHost) -> Callable[[], float]:
         """What decides whom faults strike on a link."""
-        return partial(self._schedule.share, f"fault {source.name} {target.name}")
+        return partial(self._scheduler.choose_fraction, f"fault {source.name} {target.name}")
 
-    def _takes(self, end: End) -> Nanos:
+    def _transit_time(self, endpoint: TcpEndpoint) -> Nanos:
         """How long something is on its way to an end: what is lost is sent again."""
-        source, target = end.other.host, end.host
-        at = self._usually(source, target, end.number)
-        shapes = [it for it in self.link(source, target).shapes if not _loses_all(it)]
-        while shapes:
-            at, copies, _ = bent(shapes, at, self._luck(source, target))
+        source, target = endpoint.peer.host, endpoint.host
+        delay = self._base_delay(source, target, endpoint.endpoint_id)
+        faults = [
+            fault
+            for fault in self.rules_between(source, target).shaping_faults
+            if not _drops_everything(fault)
+        ]
+        while faults:
+            delay, copies, _ = apply_link_faults(faults, delay, self._fault_random(source, target))
             if copies:
                 break
-            at += AGAIN
-        return at
+            delay += MIN_RETRANSMIT_TIMEOUT
+        return delay
 
-    def link(self, source: Host, target: Host) -> Rules:
+    def rules_between(self, source: VirtualHost, target: VirtualHost) -> LinkRules:
         """What is in force between two hosts."""
-        return self.rules(source.name, target.name)
+        return self.rules_for(source.name, target.name)
 
-    def _is_cut(self, source: Host, target: Host) -> bool:
-        rules = self.link(source, target)
-        if rules.cuts:
-            rules.drop()
-        for shape in filter(_loses_all, rules.shapes):
-            shape.lost += 1
+    def _is_unreachable(self, source: VirtualHost, target: VirtualHost) -> bool:
+        rules = self.rules_between(source, target)
+        if rules.drop_faults:
+            rules.count_dropped()
+        for fault in filter(_drops_everything, rules.shaping_faults):
+            fault.lost += 1
             return True
-        return bool(rules.cuts) or not target.is_up
+        return bool(rules.drop_faults) or not target.is_up
 
-    def _host(self, source: Host, kind: str, address: str, port: Any) -> Host | None:
+    def _resolve_host(
+        self, source: VirtualHost, kind: str, address: str, port: Any
+    ) -> VirtualHost | None:
         """Who is meant. At 127.0.0.1 that is the host itself, or else who has this port in the
         plan."""
-        if address == LOCAL:
+        if address == LOOPBACK:
             if (kind, port) in source.ports:
                 return source
-            return self.ports.get(port) or self._lent.get(port, source)
-        return next((h for h in self._world.hosts.values() if h.address == address), None)
+            return self.loopback_routes.get(port) or self._ephemeral_routes.get(port, source)
+        return next((h for h in self._simulator.hosts.values() if h.address == address), None)
 
     # Ports
 
-    def _lend(self, process: Process) -> int:
+    def _allocate_port(self, process: GuestProcess) -> int:
         """A port for who asks for any. No two hosts have the same, so that each is reached at
         127.0.0.1."""
         while True:
-            self._last = self._last + 1 if self._last + 1 in LENT else LENT.start
-            if self._last not in self.ports and (STREAM, self._last) not in process.host.ports:
-                self._lent[self._last] = process.host
-                return self._last
+            self._last_ephemeral_port = (
+                self._last_ephemeral_port + 1
+                if self._last_ephemeral_port + 1 in EPHEMERAL_PORTS
+                else EPHEMERAL_PORTS.start
+            )
+            if (
+                self._last_ephemeral_port not in self.loopback_routes
+                and (STREAM, self._last_ephemeral_port) not in process.host.ports
+            ):
+                self._ephemeral_routes[self._last_ephemeral_port] = process.host
+                return self._last_ephemeral_port
 
-    def _number(self, port: int | str | bytes) -> int:
+    def _port_number(self, port: int | str | bytes) -> int:
         """Paths have numbers too, below 0: their names may differ from run to run."""
         if isinstance(port, int):
             return port
-        return self._paths.setdefault(port, -1 - len(self._paths))
+        return self._unix_ports.setdefault(port, -1 - len(self._unix_ports))
 
-    def _bind(self, process: Process, kind: str, port: Any, reuses: bool, shares: bool) -> Any:
+    def _bind(
+        self, process: GuestProcess, kind: str, port: Any, reuse_addr: bool, reuse_port: bool
+    ) -> Any:
         """Take a port. None where it is taken."""
-        host, port = process.host, self._number(port) or self._lend(process)
-        held = host.ports.get((kind, port))
-        if held is None:
-            until, did_reuse = host.lingering.get(port, (0, True))
-            if kind == STREAM and until > self._world.now and not (reuses and did_reuse):
+        host, port = process.host, self._port_number(port) or self._allocate_port(process)
+        bound = host.ports.get((kind, port))
+        if bound is None:
+            until, did_reuse = host.time_wait.get(port, (0, True))
+            if kind == STREAM and until > self._simulator.now and not (reuse_addr and did_reuse):
                 return None
-            host.ports[kind, port] = Port(process.number, reuses, shares)
-        elif (held.shares and shares) or (held.reuses and reuses and held.room is None):
-            held.holders.append(process.number)
+            host.ports[kind, port] = BoundPort(process.sim_pid, reuse_addr, reuse_port)
+        elif (bound.reuse_port and reuse_port) or (
+            bound.reuse_addr and reuse_addr and bound.backlog is None
+        ):
+            bound.holders.append(process.sim_pid)
         else:
             return None
         return port
 
-    def _free(self, process: Process, kind: str, port: Any) -> None:
+    def _release_port(self, process: GuestProcess, kind: str, port: Any) -> None:
         """Give it back. The last who does so resets who was not accepted."""
-        held = process.host.ports[kind, port]
-        held.holders.remove(process.number)
-        if not held.holders:
+        bound = process.host.ports[kind, port]
+        bound.holders.remove(process.sim_pid)
+        if not bound.holders:
             del process.host.ports[kind, port]
-            for end in held.waiting:
-                end.waits = False
-                self._reset(end)
-                self._drop(end)
+            for endpoint in bound.accept_queue:
+                endpoint.awaits_accept = False
+                self._send_reset(endpoint)
+                self._discard_if_unused(endpoint)
 
-    def _listen(self, process: Process, port: Any, room: int) -> None:
-        process.host.ports[STREAM, port].room = room
+    def _listen(self, process: GuestProcess, port: Any, backlog: int) -> None:
+        process.host.ports[STREAM, port].backlog = backlog
 
-    def _hold_port(self, process: Process, child: int, kind: str, port: Any) -> None:
+    def _inherit_port(self, process: GuestProcess, child: int, kind: str, port: Any) -> None:
         process.host.ports[kind, port].holders.append(child)
 
     # Connections
 
-    def _connect(self, process: Process, number: int, local: Any, target: Any) -> None:
-        address, port = target[0], self._number(target[1])
-        host = self._host(process.host, STREAM, address, port)
-        other = host or Host(address, address)
+    def _connect(self, process: GuestProcess, endpoint_id: int, local: Any, target: Any) -> None:
+        address, port = target[0], self._port_number(target[1])
+        host = self._resolve_host(process.host, STREAM, address, port)
+        target_host = host or VirtualHost(address, address)
         if host is None:
-            other.is_up = False
-        one, two = End(number, process.host, tuple(local)), End(number ^ 1, other, (address, port))
-        one.other, two.other = two, one
-        one.holders.add(process.number)
-        self._ends[one.number], self._ends[two.number] = one, two
-        when = self._world.now + self._takes(two)
-        self._world.at(when, self._knock, one, port, 0)
+            target_host.is_up = False
+        client, server = (
+            TcpEndpoint(endpoint_id, process.host, tuple(local)),
+            TcpEndpoint(endpoint_id ^ 1, target_host, (address, port)),
+        )
+        client.peer, server.peer = server, client
+        client.holders.add(process.sim_pid)
+        self._endpoints[client.endpoint_id], self._endpoints[server.endpoint_id] = client, server
+        when = self._simulator.now + self._transit_time(server)
+        self._simulator.call_at(when, self._send_syn, client, port, 0)
 
-    def _knock(self, end: End, port: Any, tries: int) -> None:
+    def _send_syn(self, endpoint: TcpEndpoint, port: Any, attempt: int) -> None:
         """Try to connect. Who is cut off, or has too many waiting already, says nothing."""
-        if not end.holders:
+        if not endpoint.holders:
             return
-        here, there = end.host, end.other.host
-        held = there.ports.get((STREAM, port))
-        is_full = held is not None and held.room is not None and len(held.waiting) > held.room
-        if self._is_cut(here, there) or self._is_cut(there, here) or is_full:
-            if tries < len(KNOCKS):
-                when = self._world.now + KNOCKS[tries] * SECOND
-                self._world.at(when, self._knock, end, port, tries + 1)
+        source, target = endpoint.host, endpoint.peer.host
+        bound = target.ports.get((STREAM, port))
+        is_full = (
+            bound is not None
+            and bound.backlog is not None
+            and len(bound.accept_queue) > bound.backlog
+        )
+        if self._is_unreachable(source, target) or self._is_unreachable(target, source) or is_full:
+            if attempt < len(SYN_RETRY_DELAYS_S):
+                when = self._simulator.now + SYN_RETRY_DELAYS_S[attempt] * SECOND
+                self._simulator.call_at(when, self._send_syn, endpoint, port, attempt + 1)
             else:
-                self._toward(end, ("fail", end.number, errno.ETIMEDOUT))
+                self._send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ETIMEDOUT))
             return
-        if held is None or held.room is None:
-            self._toward(end, ("fail", end.number, errno.ECONNREFUSED))
+        if bound is None or bound.backlog is None:
+            self._send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ECONNREFUSED))
             return
-        end.other.waits, end.other.port = True, held
-        held.waiting.append(end.other)
-        self._toward(end, ("open", end.number))
-        for number in sorted(set(held.holders)):
-            if process := self._world.processes.get(number):
-                self._world.give(process, [("knock", port)])
+        endpoint.peer.awaits_accept, endpoint.peer.listener = True, bound
+        bound.accept_queue.append(endpoint.peer)
+        self._send_to(endpoint, ("open", endpoint.endpoint_id))
+        for sim_pid in sorted(set(bound.holders)):
+            if process := self._simulator.processes.get(sim_pid):
+                self._simulator.deliver(process, [("knock", port)])
 
-    def _toward(self, end: End, item: Item) -> None:
+    def _send_to(self, endpoint: TcpEndpoint, event: GuestMessage) -> None:
         """Send something to an end. What is sent at one moment ordinarily arrives together."""
-        now = self._world.now
-        is_next = bool(end.coming) and end.sent == now
-        if not is_next or self._schedule.vary("apart", APART) == APART - 1:
-            end.last, end.sent = max(end.last, now + self._takes(end)), now
-        end.coming.append((end.last, item))
-        self.passed += 1
-        if len(end.coming) == 1:
-            self._world.at(end.last, self._flow, end)
+        now = self._simulator.now
+        is_same_batch = bool(endpoint.in_flight) and endpoint.last_sent == now
+        if (
+            not is_same_batch
+            or self._scheduler.choose_jitter("apart", SEGMENT_SPLIT_ODDS) == SEGMENT_SPLIT_ODDS - 1
+        ):
+            endpoint.last_arrival, endpoint.last_sent = (
+                max(endpoint.last_arrival, now + self._transit_time(endpoint)),
+                now,
+            )
+        endpoint.in_flight.append((endpoint.last_arrival, event))
+        self.message_count += 1
+        if len(endpoint.in_flight) == 1:
+            self._simulator.call_at(endpoint.last_arrival, self._deliver_stream, endpoint)
 
-    def _flow(self, end: End) -> None:
+    def _deliver_stream(self, endpoint: TcpEndpoint) -> None:
         """What has arrived by now is handed to who holds the end."""
-        now = self._world.now
-        if not end.coming or end.waits:
+        now = self._simulator.now
+        if not endpoint.in_flight or endpoint.awaits_accept:
             return
-        if end.coming[0][0] > now:
-            self._world.at(end.coming[0][0], self._flow, end)
+        if endpoint.in_flight[0][0] > now:
+            self._simulator.call_at(endpoint.in_flight[0][0], self._deliver_stream, endpoint)
             return
-        if self._is_cut(end.other.host, end.host):
-            end.again = min(max(AGAIN, 2 * end.again), LATEST)
-            self._world.at(now + end.again, self._flow, end)
+        if self._is_unreachable(endpoint.peer.host, endpoint.host):
+            endpoint.retransmit_timeout = min(
+                max(MIN_RETRANSMIT_TIMEOUT, 2 * endpoint.retransmit_timeout), MAX_RETRANSMIT_TIMEOUT
+            )
+            self._simulator.call_at(
+                now + endpoint.retransmit_timeout, self._deliver_stream, endpoint
+            )
             return
-        end.again = 0
-        items: list[Item] = []
-        while end.coming and end.coming[0][0] <= now:
-            items.append(end.coming.popleft()[1])
-        if end.coming:
-            self._world.at(end.coming[0][0], self._flow, end)
-        come = sum(len(item[2]) for item in items if item[0] == "data")
-        end.unread += come
-        if come and not end.holders:
-            self._reset(end)
-        for number in sorted(end.holders):
-            if process := self._world.processes.get(number):
-                self._world.give(process, items)
+        endpoint.retransmit_timeout = 0
+        events: list[GuestMessage] = []
+        while endpoint.in_flight and endpoint.in_flight[0][0] <= now:
+            events.append(endpoint.in_flight.popleft()[1])
+        if endpoint.in_flight:
+            self._simulator.call_at(endpoint.in_flight[0][0], self._deliver_stream, endpoint)
+        size = sum(len(event[2]) for event in events if event[0] == "data")
+        endpoint.unread_bytes += size
+        if size and not endpoint.holders:
+            self._send_reset(endpoint)
+        for sim_pid in sorted(endpoint.holders):
+            if process := self._simulator.processes.get(sim_pid):
+                self._simulator.deliver(process, events)
 
-    def _accept(self, process: Process, port: Any) -> tuple[int, Any] | None:
-        held = process.host.ports[STREAM, port]
-        if not held.waiting:
+    def _accept(self, process: GuestProcess, port: Any) -> tuple[int, Any] | None:
+        bound = process.host.ports[STREAM, port]
+        if not bound.accept_queue:
             return None
-        end = held.waiting.popleft()
-        end.waits = False
-        end.holders.add(process.number)
-        self._world.at(self._world.now, self._flow, end)
-        return end.number, end.other.name
+        endpoint = bound.accept_queue.popleft()
+        endpoint.awaits_accept = False
+        endpoint.holders.add(process.sim_pid)
+        self._simulator.call_at(self._simulator.now, self._deliver_stream, endpoint)
+        return endpoint.endpoint_id, endpoint.peer.address
 
-    def _hold_end(self, process: Process, child: int, end: int) -> None:
-        self._ends[end].holders.add(child)
+    def _inherit_endpoint(self, process: GuestProcess, child: int, endpoint_id: int) -> None:
+        self._endpoints[endpoint_id].holders.add(child)
 
-    def _data(self, process: Process, number: int, data: bytes) -> None:
-        self._toward(self._ends[number].other, ("data", number ^ 1, data))
+    def _send_data(self, process: GuestProcess, endpoint_id: int, data: bytes) -> None:
+        self._send_to(self._endpoints[endpoint_id].peer, ("data", endpoint_id ^ 1, data))
 
-    def _took(self, process: Process, number: int, size: int) -> None:
+    def _acknowledge_read(self, process: GuestProcess, endpoint_id: int, size: int) -> None:
         """It has read so much: there is room again for who sends."""
-        end = self._ends[number]
-        end.unread -= size
-        end.read += size
-        if end.read >= LUMP:
-            self._toward(end.other, ("taken", number ^ 1, end.read))
-            end.read = 0
+        endpoint = self._endpoints[endpoint_id]
+        endpoint.unread_bytes -= size
+        endpoint.unacked_bytes += size
+        if endpoint.unacked_bytes >= WINDOW_UPDATE_BYTES:
+            self._send_to(endpoint.peer, ("taken", endpoint_id ^ 1, endpoint.unacked_bytes))
+            endpoint.unacked_bytes = 0
 
-    def _shut(self, process: Process, number: int, is_closed: bool = False) -> None:
-        end = self._ends[number]
-        if not end.is_shut:
-            end.is_shut = True
-            if end.port is not None and not end.other.is_shut:
-                end.host.lingering[end.name[1]] = self._world.now + LINGERS, end.port.reuses
-            self._toward(end.other, ("over", number ^ 1, is_closed))
+    def _shutdown(self, process: GuestProcess, endpoint_id: int, is_closed: bool = False) -> None:
+        endpoint = self._endpoints[endpoint_id]
+        if not endpoint.is_write_closed:
+            endpoint.is_write_closed = True
+            if endpoint.listener is not None and not endpoint.peer.is_write_closed:
+                endpoint.host.time_wait[endpoint.address[1]] = (
+                    self._simulator.now + TIME_WAIT,
+                    endpoint.listener.reuse_addr,
+                )
+            self._send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
 
-    def _close(self, process: Process, number: int, is_reset: bool = False) -> None:
+    def _close(self, process: GuestProcess, endpoint_id: int, is_reset: bool = False) -> None:
         """A process has closed it. What nobody has read is answered with a reset."""
-        end = self._ends[number]
-        end.holders.discard(process.number)
-        if end.holders:
+        endpoint = self._endpoints[endpoint_id]
+        endpoint.holders.discard(process.sim_pid)
+        if endpoint.holders:
             return
-        if end.unread or is_reset:
-            self._reset(end)
+        if endpoint.unread_bytes or is_reset:
+            self._send_reset(endpoint)
         else:
-            self._shut(process, number, True)
-        self._drop(end)
+            self._shutdown(process, endpoint_id, True)
+        self._discard_if_unused(endpoint)
 
-    def _drop(self, end: End) -> None:
+    def _discard_if_unused(self, endpoint: TcpEndpoint) -> None:
         """Forget a connection that nobody holds any more."""
-        if not (end.holders or end.other.holders or end.other.waits):
-            del self._ends[end.number], self._ends[end.other.number]
+        if not (endpoint.holders or endpoint.peer.holders or endpoint.peer.awaits_accept):
+            del self._endpoints[endpoint.endpoint_id], self._endpoints[endpoint.peer.endpoint_id]
 
-    def _reset(self, end: End) -> None:
-        self._toward(end.other, ("fail", end.number ^ 1, errno.ECONNRESET))
+    def _send_reset(self, endpoint: TcpEndpoint) -> None:
+        self._send_to(endpoint.peer, ("fail", endpoint.endpoint_id ^ 1, errno.ECONNRESET))
 
-    def forget(self, process: Process) -> None:
+    def close_process_sockets(self, process: GuestProcess) -> None:
         """A process is gone, and its host closes what it held."""
-        for (kind, port), held in list(process.host.ports.items()):
-            for _ in range(held.holders.count(process.number)):
-                self._free(process, kind, port)
-        for end in [end for end in self._ends.values() if process.number in end.holders]:
-            self._close(process, end.number)
+        for (kind, port), bound in list(process.host.ports.items()):
+            for _ in range(bound.holders.count(process.sim_pid)):
+                self._release_port(process, kind, port)
+        for endpoint in [
+            endpoint for endpoint in self._endpoints.values() if process.sim_pid in endpoint.holders
+        ]:
+            self._close(process, endpoint.endpoint_id)
 
     # Packets
 
-    def _packet(self, process: Process, port: int, target: Any, data: bytes) -> None:
-        address, other = target
-        here, hosts = process.host, [*self._world.hosts.values()]
+    def _send_datagram(self, process: GuestProcess, port: int, target: Any, data: bytes) -> None:
+        address, target_port = target
+        sender, hosts = process.host, [*self._simulator.hosts.values()]
         if address != "<broadcast>" and not address.endswith(".255"):
-            hosts = [host for host in [self._host(here, DATAGRAM, *target)] if host is not None]
-        source = (LOCAL if address == LOCAL else here.address), port
+            hosts = [
+                host for host in [self._resolve_host(sender, DATAGRAM, *target)] if host is not None
+            ]
+        source = (LOOPBACK if address == LOOPBACK else sender.address), port
         for host in hosts:
-            if self._is_cut(here, host):
+            if self._is_unreachable(sender, host):
                 continue
-            when = self._world.now + self._usually(here, host, (here, host))
-            shapes = self.link(here, host).shapes
-            when, copies, is_overtaken = bent(shapes, when, self._luck(here, host))
-            if copies and not is_overtaken:  # packets keep their order, unless a fault changes it
-                when = self._arrives[here, host] = max(when, self._arrives.get((here, host), 0))
-            for late in copies:
-                item = "packet", other, source, data
-                self._world.at(when + late, self._deliver, here, host, item)
+            when = self._simulator.now + self._base_delay(sender, host, (sender, host))
+            faults = self.rules_between(sender, host).shaping_faults
+            when, copies, may_reorder = apply_link_faults(
+                faults, when, self._fault_random(sender, host)
+            )
+            if copies and not may_reorder:  # packets keep their order, unless a fault changes it
+                when = self._last_datagram_arrival[sender, host] = max(
+                    when, self._last_datagram_arrival.get((sender, host), 0)
+                )
+            for delay in copies:
+                event = "packet", target_port, source, data
+                self._simulator.call_at(when + delay, self._deliver_datagram, sender, host, event)
 
-    def _deliver(self, source: Host, host: Host, item: Item) -> None:
-        if self._is_cut(source, host):
+    def _deliver_datagram(
+        self, source: VirtualHost, host: VirtualHost, event: GuestMessage
+    ) -> None:
+        if self._is_unreachable(source, host):
             return
-        held = host.ports.get((DATAGRAM, item[1]))
-        if held is None:  # who sent it hears so, if it asks
-            host, item = source, ("unheard", item[2][1], item[1])
-            held = host.ports.get((DATAGRAM, item[1]))
-        for number in sorted(set(held.holders if held else ())):
-            if process := self._world.processes.get(number):
-                self._world.give(process, [item])
+        bound = host.ports.get((DATAGRAM, event[1]))
+        if bound is None:  # who sent it hears so, if it asks
+            host, event = source, ("unheard", event[2][1], event[1])
+            bound = host.ports.get((DATAGRAM, event[1]))
+        for sim_pid in sorted(set(bound.holders if bound else ())):
+            if process := self._simulator.processes.get(sim_pid):
+                self._simulator.deliver(process, [event])
 
 
-def _loses_all(shape: Disturbance) -> bool:
+def _drops_everything(fault: LinkFault) -> bool:
     """Whether it is as good as a cut."""
-    return bool(getattr(shape.action, "loss", 0) >= 1)
+    return bool(getattr(fault.action, "loss", 0) >= 1)

@@ -8,10 +8,10 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from weaklink.harness.base.durations import MS, SECOND, US, Nanos, moment
-from weaklink.harness.base.options import Duration, Options, Scalar
+from weaklink.harness.base.durations import MS, SECOND, US, Nanos, parse_timestamp
+from weaklink.harness.base.options import Duration, Options, ScalarType
 from weaklink.harness.contracts.driver import ClockDrift
-from weaklink.harness.drivers.process_sim.scheduler import DEEPEST
+from weaklink.harness.drivers.process_sim.scheduler import MAX_DEPTH
 
 DEFAULT_START_TIME = 1_800_000_000 * SECOND  # 2027-01-15 08:00 UTC
 
@@ -21,7 +21,10 @@ def _format_timestamp(nanos: Nanos) -> str:
 
 
 Timestamp = Annotated[
-    int, Scalar("a date such as 2030-01-31 23:59:50", {"type": "string"}, moment, _format_timestamp)
+    int,
+    ScalarType(
+        "a date such as 2030-01-31 23:59:50", {"type": "string"}, parse_timestamp, _format_timestamp
+    ),
 ]
 
 
@@ -47,5 +50,5 @@ class ProcessSimOptions(Options):
     fsync: Duration = MS
     clock_drift: ClockDrift = 0.0
     start_time: Timestamp = DEFAULT_START_TIME
-    schedule_depth: Annotated[int, Meta(ge=0, le=DEEPEST)] = 0
+    schedule_depth: Annotated[int, Meta(ge=0, le=MAX_DEPTH)] = 0
     schedule_choices: Mapping[str, Annotated[int, Meta(ge=0)]] | None = None

@@ -16,8 +16,9 @@ import os
 import re
 import sys
 
-MOUNTS, USERS, IPC = 0x00020000, 0x10000000, 0x08000000  # CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC
-BIND, PRIVATE = 0x1000 | 0x4000, 0x40000 | 0x4000  # with all mounts below
+# CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC
+CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC = (0x00020000, 0x10000000, 0x08000000)
+RECURSIVE_BIND, RECURSIVE_PRIVATE = 0x1000 | 0x4000, 0x40000 | 0x4000  # with all mounts below
 MOUNT_SETATTR, AT_EMPTY_PATH, MOUNT_ATTR_RDONLY = 442, 0x1000, 1  # the same on all architectures
 KERNEL_DIRECTORIES = ("proc", "sys", "dev")
 OTHER_MOUNTS = "*"  # in place of a directory: the remaining mounts are not read-only
@@ -25,12 +26,12 @@ OTHER_MOUNTS = "*"  # in place of a directory: the remaining mounts are not read
 
 def main() -> None:
     """Set up the view, report problems, and wait."""
-    store, *words = sys.argv[1:]
+    store, *args = sys.argv[1:]
     kept, needed, covered = (
-        [*filter(None, part.split("\0"))] for part in "\0".join([*words, ""]).split("\0--")
+        [*filter(None, part.split("\0"))] for part in "\0".join([*args, ""]).split("\0--")
     )
     try:
-        _cover(store, kept, needed, covered, ",userxattr" if _leave() else "")
+        _mount_overlays(store, kept, needed, covered, ",userxattr" if _unshare_namespaces() else "")
     except OSError as error:
         _report("/", f"this machine gives no namespaces ({error})")
         return
@@ -54,48 +55,61 @@ def list_mounts() -> list[tuple[str, str]]:
     return [(re.sub(r"\\([0-7]{3})", lambda m: chr(int(m[1], 8)), row[1]), row[3]) for row in rows]
 
 
-def _leave() -> bool:
+def _unshare_namespaces() -> bool:
     """Have mounts of our own. Whether that took a user namespace."""
-    user, group, is_user = os.geteuid(), os.getegid(), False
+    uid, gid, has_user_namespace = os.geteuid(), os.getegid(), False
     try:
-        _call("unshare", MOUNTS | IPC)
+        _call_libc("unshare", CLONE_NEWNS | CLONE_NEWIPC)
     except OSError:
-        _call("unshare", USERS | MOUNTS | IPC)
-        is_user = True
-        maps = {"setgroups": "deny", "uid_map": f"{user} {user} 1", "gid_map": f"{group} {group} 1"}
+        _call_libc("unshare", CLONE_NEWUSER | CLONE_NEWNS | CLONE_NEWIPC)
+        has_user_namespace = True
+        maps = {"setgroups": "deny", "uid_map": f"{uid} {uid} 1", "gid_map": f"{gid} {gid} 1"}
         for name, text in maps.items():
             with open(f"/proc/self/{name}", "w") as file:
                 file.write(text)
-    _call("mount", None, b"/", None, PRIVATE, None)
-    return is_user
+    _call_libc("mount", None, b"/", None, RECURSIVE_PRIVATE, None)
+    return has_user_namespace
 
 
-def _cover(store: str, kept: list[str], needed: list[str], covered: list[str], more: str) -> None:
+def _mount_overlays(
+    store: str, kept: list[str], needed: list[str], covered: list[str], extra_options: str
+) -> None:
     real_mounts = _open_all(writable_mounts())
     overlaid = []
-    at = {path: f"/proc/self/fd/{os.open(path, os.O_PATH)}" for path in (store, *kept, *covered)}
-    for number, folder in enumerate(covered):
-        upper, work = f"{at[store]}/{number}", f"{at[store]}/{number}.work"
+    fd_paths = {
+        path: f"/proc/self/fd/{os.open(path, os.O_PATH)}" for path in (store, *kept, *covered)
+    }
+    for i, directory in enumerate(covered):
+        upper, work = f"{fd_paths[store]}/{i}", f"{fd_paths[store]}/{i}.work"
         os.mkdir(work)
         os.mkdir(upper)
-        os.chmod(upper, os.stat(folder).st_mode)
-        options = f"lowerdir={at[folder]},upperdir={upper},workdir={work},volatile{more}"
+        os.chmod(upper, os.stat(directory).st_mode)
+        options = f"lowerdir={fd_paths[directory]},upperdir={upper},workdir={work},volatile{extra_options}"
         try:
-            _call("mount", b"overlay", os.fsencode(folder), b"overlay", 0, options.encode())
+            _call_libc("mount", b"overlay", os.fsencode(directory), b"overlay", 0, options.encode())
         except OSError as error:
-            _report(folder, f"no overlay can be mounted: {error.strerror}")
+            _report(directory, f"no overlay can be mounted: {error.strerror}")
         else:
-            overlaid.append(folder)
-    for folder in needed:
-        if not any(os.path.commonpath([folder, other]) == other for other in overlaid):
-            _call("mount", os.fsencode(folder), os.fsencode(folder), None, BIND, None)
-    for folder in kept:
-        _call("mount", at[folder].encode(), os.fsencode(folder), None, BIND, None)
+            overlaid.append(directory)
+    for directory in needed:
+        if not any(os.path.commonpath([directory, other]) == other for other in overlaid):
+            _call_libc(
+                "mount", os.fsencode(directory), os.fsencode(directory), None, RECURSIVE_BIND, None
+            )
+    for directory in kept:
+        _call_libc(
+            "mount",
+            fd_paths[directory].encode(),
+            os.fsencode(directory),
+            None,
+            RECURSIVE_BIND,
+            None,
+        )
     attributes = (ctypes.c_uint64 * 4)(MOUNT_ATTR_RDONLY)
     size = ctypes.c_size_t(ctypes.sizeof(attributes))
     for path, fd in real_mounts.items():
         try:
-            _call("syscall", MOUNT_SETATTR, fd, b"", AT_EMPTY_PATH, attributes, size)
+            _call_libc("syscall", MOUNT_SETATTR, fd, b"", AT_EMPTY_PATH, attributes, size)
         except OSError as error:
             if error.errno != errno.EINVAL:  # a later mount hides this one
                 _report(OTHER_MOUNTS, f"{path} cannot be made read-only: {error.strerror}")
@@ -115,8 +129,8 @@ def _report(directory: str, reason: str) -> None:
     os.write(1, os.fsencode(f"{directory}\0{reason}\n"))
 
 
-def _call(name: str, *given: object) -> None:
-    if getattr(ctypes.CDLL(None, use_errno=True), name)(*given):
+def _call_libc(name: str, *args: object) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), name)(*args):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), name)
 
 

@@ -12,93 +12,104 @@ from pathlib import Path
 
 from msgspec import Struct
 
-SIZE = 8192  # bytes, of the longest file
-NOWHERE = b"0"  # where a thread waits that runs, is about to, or has ended
+READ_SIZE = 8192  # bytes, of the longest file
+NO_WCHAN = b"0"  # where a thread waits that runs, is about to, or has ended
 
 
-class _Member(Struct, frozen=True):
+class _ServerProcess(Struct, frozen=True):
     """A process of the server: its number to itself, and the open files that say how often each
     of its threads was switched, and where each waits."""
 
-    own: int
-    counts: list[int]
-    places: list[int]
+    namespace_pid: int
+    switch_count_fds: list[int]
+    wchan_fds: list[int]
 
 
-class Rest:
+class QuiescenceDetector:
     """Looks at one server. `pids` are its processes' numbers here, by what they are to itself.
     Whoever makes one must `close` it."""
 
     def __init__(self) -> None:
         self.pids: dict[int, int] = {}
-        self._members: dict[int, _Member] = {}
-        self._slept: dict[int, list[bytes]] = {}  # the counts of each at the last rest
-        self._files: dict[str, int] = {}
+        self._processes: dict[int, _ServerProcess] = {}
+        self._idle_counts: dict[int, list[bytes]] = {}  # the counts of each at the last rest
+        self._fds: dict[str, int] = {}
         # Of two files that count the shorter one, if this kernel counts there.
-        is_counting = any(map(int, Path("/proc/self/schedstat").read_text().split()))
-        self._counts = "schedstat" if is_counting else "status"
+        has_schedstat = any(map(int, Path("/proc/self/schedstat").read_text().split()))
+        self._counts_file = "schedstat" if has_schedstat else "status"
 
-    def has_come(self, first: int) -> bool:
+    def is_quiescent(self, root_pid: int) -> bool:
         """Whether all are at rest that this process has started, which is no part of the server."""
         try:
             while True:
-                self._know([first])
-                before = self._count()
-                have_run = [pid for pid, it in before.items() if it != self._slept.get(pid)]
-                members = self._members.copy()
-                if not all(map(self._examine, have_run)):
+                self._track([root_pid])
+                before = self._read_switch_counts()
+                have_run = [
+                    pid for pid, entry in before.items() if entry != self._idle_counts.get(pid)
+                ]
+                processes = self._processes.copy()
+                if not all(map(self._is_sleeping, have_run)):
                     return False
-                others = (it for pid, it in members.items() if pid not in have_run)
-                if NOWHERE in [os.pread(fd, SIZE, 0) for it in others for fd in it.places]:
+                others = (entry for pid, entry in processes.items() if pid not in have_run)
+                if NO_WCHAN in [
+                    os.pread(fd, READ_SIZE, 0) for entry in others for fd in entry.wchan_fds
+                ]:
                     return False
-                if self._members == members and self._count() == before:
+                if self._processes == processes and self._read_switch_counts() == before:
                     break
         except (FileNotFoundError, ProcessLookupError):  # somebody has ended
             self.close()
             return False
-        self._slept = before
-        self.pids = {it.own: pid for pid, it in self._members.items() if pid != first}
+        self._idle_counts = before
+        self.pids = {
+            entry.namespace_pid: pid for pid, entry in self._processes.items() if pid != root_pid
+        }
         return True
 
     def close(self) -> None:
         """Forget all."""
-        self._members.clear()
-        self._slept.clear()
-        while self._files:
-            os.close(self._files.popitem()[1])
+        self._processes.clear()
+        self._idle_counts.clear()
+        while self._fds:
+            os.close(self._fds.popitem()[1])
 
-    def _count(self) -> dict[int, list[bytes]]:
-        members = self._members.items()
-        return {pid: [os.pread(fd, SIZE, 0) for fd in it.counts] for pid, it in members}
+    def _read_switch_counts(self) -> dict[int, list[bytes]]:
+        processes = self._processes.items()
+        return {
+            pid: [os.pread(fd, READ_SIZE, 0) for fd in entry.switch_count_fds]
+            for pid, entry in processes
+        }
 
-    def _know(self, pids: Iterable[int]) -> None:
+    def _track(self, pids: Iterable[int]) -> None:
         for pid in pids:
-            if pid not in self._members:
+            if pid not in self._processes:
                 status = Path(f"/proc/{pid}/status").read_bytes()
-                own = status[status.index(b"NSpid:") :].split(b"\n", 1)[0].split()[-1]
-                self._members[pid] = _Member(int(own), [], [])
+                namespace_pid = status[status.index(b"NSpid:") :].split(b"\n", 1)[0].split()[-1]
+                self._processes[pid] = _ServerProcess(int(namespace_pid), [], [])
 
-    def _examine(self, pid: int) -> bool:
+    def _is_sleeping(self, pid: int) -> bool:
         """Whether a process that has run sleeps now. It may have new threads and children."""
         threads = [f"/proc/{pid}/task/{name}" for name in os.listdir(f"/proc/{pid}/task")]
-        places = []
+        wchan_fds = []
         for thread in threads:
-            said = self._read(f"{thread}/stat")
-            state = said[said.rindex(b")") + 2]
+            stat = self._read(f"{thread}/stat")
+            state = stat[stat.rindex(b")") + 2]
             if state not in b"Z":
-                places.append(self._open(f"{thread}/wchan"))
+                wchan_fds.append(self._open(f"{thread}/wchan"))
                 # Who was about to sleep and had to make way for others seems asleep.
-                if state not in b"S" or os.pread(places[-1], SIZE, 0) == NOWHERE:
+                if state not in b"S" or os.pread(wchan_fds[-1], READ_SIZE, 0) == NO_WCHAN:
                     return False
-            self._know(map(int, self._read(f"{thread}/children").split()))
-        counts = [self._open(f"{thread}/{self._counts}") for thread in threads]
-        self._members[pid] = _Member(self._members[pid].own, counts, places)
+            self._track(map(int, self._read(f"{thread}/children").split()))
+        count_fds = [self._open(f"{thread}/{self._counts_file}") for thread in threads]
+        self._processes[pid] = _ServerProcess(
+            self._processes[pid].namespace_pid, count_fds, wchan_fds
+        )
         return True
 
     def _open(self, path: str) -> int:
-        if path not in self._files:
-            self._files[path] = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        return self._files[path]
+        if path not in self._fds:
+            self._fds[path] = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        return self._fds[path]
 
     def _read(self, path: str) -> bytes:
-        return os.pread(self._open(path), SIZE, 0)
+        return os.pread(self._open(path), READ_SIZE, 0)

@@ -17,20 +17,21 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping
 
-from weaklink.harness.base.durations import MS, Nanos, show
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.base.rng import stream
+from weaklink.harness.base.durations import MS, Nanos, format_duration
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.base.run_notes import NoteCode, RunNote
 
-ROUND = 250 * MS
-HELD = (4 * MS, 100 * MS, 20 * MS)  # before each step: the first actor, and those of two steps
-DEEPEST = len(HELD)
-HOLD = "hold"  # what these choices are called
-FINE = 10**6  # how many shares there are from 0 to 1
-TOLD = 5  # holds that were given, of which a reader is told
+ROUND_DURATION = 250 * MS
+# before each step: the first actor, and those of two steps
+DELAY_BY_LEVEL = (4 * MS, 100 * MS, 20 * MS)
+MAX_DEPTH = len(DELAY_BY_LEVEL)
+HOLD_LABEL = "hold"  # what these choices are called
+FRACTION_RESOLUTION = 10**6  # how many shares there are from 0 to 1
+MAX_REPORTED_DELAYS = 5  # holds that were given, of which a reader is told
 
 
-class Schedule:
-    """Choices come from the `seed`; or they are `given`, and all others are 0. `made` are those
+class SeededScheduler:
+    """Choices come from the `seed`; or they are `given`, and all others are 0. `choices` are those
     that were not 0, in their order. `now` is the world's time."""
 
     def __init__(
@@ -38,97 +39,125 @@ class Schedule:
         seed: int | str,
         now: Callable[[], Nanos],
         depth: int = 0,
-        given: Mapping[str, int] | None = None,
+        replayed: Mapping[str, int] | None = None,
     ) -> None:
-        self.made: dict[str, int] = {}
-        self.holds = bool(depth) if given is None else any(HOLD in it.split() for it in given)
-        self._now, self._depth, self._given = now, depth, given
-        self._rng = stream(seed, "schedule")
+        self.choices: dict[str, int] = {}
+        self.delays_actors = (
+            bool(depth)
+            if replayed is None
+            else any(HOLD_LABEL in name.split() for name in replayed)
+        )
+        self._now, self._depth, self._replayed = now, depth, replayed
+        self._rng = random_stream(seed, "schedule")
         self._origin: Nanos | None = None
         self._end: float = 0
         self._round = 0
-        self._counts = Counter[str]()  # of this round's choices
-        self._actors: dict[Hashable, Nanos] = {}  # of this round, and for how long each is held
+        self._choice_counts = Counter[str]()  # of this round's choices
+        # of this round, and for how long each is held
+        self._actor_delays: dict[Hashable, Nanos] = {}
         self._steps = 0
-        self._points: list[int] = []  # the first actor's place, and the steps; from 1
-        self._most = (1, 1)  # actors and steps of a round
-        self._searched = 0  # rounds that had no more than were reckoned with
-        self._told: list[str] = []
+        self._change_points: list[int] = []  # the first actor's place, and the steps; from 1
+        self._round_maxima = (1, 1)  # actors and steps of a round
+        self._searched_rounds = 0  # rounds that had no more than were reckoned with
+        self._delay_messages: list[str] = []
 
-    def begin(self, origin: Nanos, lasts: float = float("inf")) -> None:
+    def start_rounds(self, origin: Nanos, duration: float = float("inf")) -> None:
         """Rounds begin at this moment, before which all is round 0. Actors are held only while it
-        `lasts` (ns), so that a system has peace to recover."""
-        self._origin, self._end = origin, origin + lasts
+        `duration` (ns), so that a system has peace to recover."""
+        self._origin, self._end = origin, origin + duration
 
-    def choose(self, what: str, below: int) -> int:
+    def choose(self, label: str, bound: int) -> int:
         """A number from 0 on. One that is given may be any."""
-        self._look_at_the_time()
-        self._counts[what] += 1
-        name = f"{self._round} {what} {self._counts[what]}"
-        if self._given is None:
-            number = int(self._rng.random() * below)
+        self._update_round()
+        self._choice_counts[label] += 1
+        name = f"{self._round} {label} {self._choice_counts[label]}"
+        if self._replayed is None:
+            choice = int(self._rng.random() * bound)
         else:
-            number = self._given.get(name, 0)
-        if number:
-            self.made[name] = number
-        return number
+            choice = self._replayed.get(name, 0)
+        if choice:
+            self.choices[name] = choice
+        return choice
 
-    def vary(self, what: str, below: int) -> int:
+    def choose_jitter(self, label: str, bound: int) -> int:
         """As `choose`, for what differs a little all the time. A search has no need of that."""
-        return self.choose(what, 0 if self._depth else below)
+        return self.choose(label, 0 if self._depth else bound)
 
-    def share(self, what: str) -> float:
+    def choose_fraction(self, label: str) -> float:
         """As `random.random`, for a fault that strikes where that is small."""
-        return 1 - (self.choose(what, FINE) % FINE + 1) / FINE
+        return (
+            1
+            - (self.choose(label, FRACTION_RESOLUTION) % FRACTION_RESOLUTION + 1)
+            / FRACTION_RESOLUTION
+        )
 
-    def step(self, actor: Hashable, who: Callable[[], str]) -> Nanos:
-        """An actor is about to take a step: for how long it is held first. `who` describes it."""
-        if not self.holds or self._origin is None or self._now() >= self._end:
+    def step_delay(self, actor: Hashable, describe_actor: Callable[[], str]) -> Nanos:
+        """An actor is about to take a step: for how long it is held first. `describe_actor` describes it."""
+        if not self.delays_actors or self._origin is None or self._now() >= self._end:
             return 0
-        self._look_at_the_time()
-        if not self._points:
-            self._points = [self._point(level) for level in range(DEEPEST)]
+        self._update_round()
+        if not self._change_points:
+            self._change_points = [self._choose_change_point(level) for level in range(MAX_DEPTH)]
         self._steps += 1
-        levels = [n for n, point in enumerate(self._points) if n and point == self._steps]
-        if actor not in self._actors and len(self._actors) + 1 == self._points[0]:
+        levels = [n for n, point in enumerate(self._change_points) if n and point == self._steps]
+        if (
+            actor not in self._actor_delays
+            and len(self._actor_delays) + 1 == self._change_points[0]
+        ):
             levels.append(0)
-        held = max([self._actors.get(actor, 0), *(HELD[level] for level in levels)])
-        self._actors[actor] = held
-        if levels and self._given and len(self._told) < TOLD:
-            at = show(self._now() - self._origin)
-            self._told.append(f"at {at} {who()} was held for {show(held)}")
-        return held
+        delay = max(
+            [self._actor_delays.get(actor, 0), *(DELAY_BY_LEVEL[level] for level in levels)]
+        )
+        self._actor_delays[actor] = delay
+        if levels and self._replayed and len(self._delay_messages) < MAX_REPORTED_DELAYS:
+            at = format_duration(self._now() - self._origin)
+            self._delay_messages.append(
+                f"at {at} {describe_actor()} was held for {format_duration(delay)}"
+            )
+        return delay
 
     def notes(self) -> list[RunNote]:
         """What a reader of the run should know."""
-        if self._given is not None or not self._depth:
-            return [RunNote(NoteCode.SCHEDULE_DELAY, message) for message in self._told]
-        actors, steps = self._most
+        if self._replayed is not None or not self._depth:
+            return [RunNote(NoteCode.SCHEDULE_DELAY, message) for message in self._delay_messages]
+        actors, steps = self._round_maxima
         odds = actors * steps ** (self._depth - 1)
         message = (
-            f"orders were searched to depth {self._depth}: in each of {self._searched} rounds, a "
+            f"orders were searched to depth {self._depth}: in each of {self._searched_rounds} rounds, a "
             f"race of that depth had a chance of at least 1 in {odds:,} to show"
         )
         return [RunNote(NoteCode.SCHEDULE_SEARCH, message)]
 
-    def _point(self, level: int) -> int:
+    def _choose_change_point(self, level: int) -> int:
         """The actor or step at which one is lowered in this round: any of as many as there have
         been in a round."""
-        name = f"{self._round} {HOLD} {level}"
-        if self._given is not None:
-            point = self._given.get(name, 0)
+        name = f"{self._round} {HOLD_LABEL} {level}"
+        if self._replayed is not None:
+            point = self._replayed.get(name, 0)
         else:
-            point = self._rng.randint(1, self._most[level > 0]) if level < self._depth else 0
+            point = (
+                self._rng.randint(1, self._round_maxima[level > 0]) if level < self._depth else 0
+            )
         if point:
-            self.made[name] = point
+            self.choices[name] = point
         return point
 
-    def _look_at_the_time(self) -> None:
-        number = 0 if self._origin is None else 1 + (self._now() - self._origin) // ROUND
-        if number == self._round:
+    def _update_round(self) -> None:
+        current_round = (
+            0 if self._origin is None else 1 + (self._now() - self._origin) // ROUND_DURATION
+        )
+        if current_round == self._round:
             return
-        most = max(self._most[0], len(self._actors)), max(self._most[1], self._steps)
-        self._searched += bool(self._steps) and most == self._most
-        self._round, self._most, self._steps, self._points = number, most, 0, []
-        self._counts.clear()
-        self._actors.clear()
+        maxima = (
+            max(self._round_maxima[0], len(self._actor_delays)),
+            max(self._round_maxima[1], self._steps),
+        )
+        self._searched_rounds += bool(self._steps) and maxima == self._round_maxima
+        self._round, self._round_maxima, self._steps, self._change_points = (
+            current_round,
+            maxima,
+            0,
+            [],
+        )
+        self._choice_counts.clear()
+        self._actor_delays.clear()

@@ -16,50 +16,54 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from weaklink.harness.drivers.live.hosts.libc import LIBRARY
+from weaklink.harness.drivers.live.hosts.libc import LIBC
 
-ENDED = -signal.SIGSYS  # the code of who tried
-OURS = 1  # as the protocol of a Unix socket: those by which the world hears its processes
-ADDRESSES, KEEP = 0x0040000, 0xFFFFFFFF  # of personality(2): none at random; only tell
+SIGSYS_EXIT_CODE = -signal.SIGSYS  # the code of who tried
+# as the protocol of a Unix socket: those by which the world hears its processes
+ALLOWED_PROTOCOL = 1
+# of personality(2): none at random; only tell
+ADDR_NO_RANDOMIZE, QUERY_PERSONALITY = (0x0040000, 0xFFFFFFFF)
 
 # Numbers of Linux: by machine, that of the architecture and those of seccomp(2) and socket(2).
-_NUMBERS = {"x86_64": (0xC000003E, 317, 41), "aarch64": (0xC00000B7, 277, 198)}
-_NO_NEW_PRIVILEGES, _SET_FILTER, _NO_SLOWER = 38, 1, 4
-_LOAD, _IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
-_ALLOW, _TRAP, _REFUSE = 0x7FFF0000, 0x00030000, 0x00050000 | 13  # EACCES
+_SYSCALLS_BY_MACHINE = {"x86_64": (0xC000003E, 317, 41), "aarch64": (0xC00000B7, 277, 198)}
+_PR_SET_NO_NEW_PRIVS, _SET_MODE_FILTER, _FLAG_SPEC_ALLOW = 38, 1, 4
+_LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
+_ALLOW, _TRAP, _DENY = 0x7FFF0000, 0x00030000, 0x00050000 | 13  # EACCES
 
 
 def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:
     """subprocess.Popen, of a program that is confined. Raises OSError."""
-    with ThreadPoolExecutor(1, "confined", _confine) as thread:
+    with ThreadPoolExecutor(1, "confined", _install_filter) as executor:
         start: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen
-        return thread.submit(start, *args, **kwargs).result()
+        return executor.submit(start, *args, **kwargs).result()
 
 
-def _confine() -> None:
+def _install_filter() -> None:
     """Set the rules for this thread and all that it starts. Their memory is at the same addresses
     each time, too: programs make names of them, and Python's sets an order."""
-    LIBRARY.personality(LIBRARY.personality(KEEP) | ADDRESSES)
-    if platform.machine() not in _NUMBERS:
+    LIBC.personality(LIBC.personality(QUERY_PERSONALITY) | ADDR_NO_RANDOMIZE)
+    if platform.machine() not in _SYSCALLS_BY_MACHINE:
         return
-    machine, seccomp, opening = _NUMBERS[platform.machine()]
-    steps = [  # what is done, with which value, and how many steps are left out if so, and if not
+    audit_arch, sys_seccomp, sys_socket = _SYSCALLS_BY_MACHINE[platform.machine()]
+    instructions = [  # what is done, with which value, and how many steps are left out if so, and if not
         (_LOAD, 4, 0, 0),
-        (_IF_EQUAL, machine, 0, 8),
+        (_JUMP_IF_EQUAL, audit_arch, 0, 8),
         (_LOAD, 0, 0, 0),
-        (_IF_EQUAL, opening, 0, 6),
+        (_JUMP_IF_EQUAL, sys_socket, 0, 6),
         (_LOAD, 16, 0, 0),  # the family
-        (_IF_EQUAL, socket.AF_INET, 5, 0),
-        (_IF_EQUAL, socket.AF_INET6, 4, 0),
-        (_IF_EQUAL, socket.AF_UNIX, 0, 2),
+        (_JUMP_IF_EQUAL, socket.AF_INET, 5, 0),
+        (_JUMP_IF_EQUAL, socket.AF_INET6, 4, 0),
+        (_JUMP_IF_EQUAL, socket.AF_UNIX, 0, 2),
         (_LOAD, 32, 0, 0),  # the protocol
-        (_IF_EQUAL, OURS, 0, 2),
+        (_JUMP_IF_EQUAL, ALLOWED_PROTOCOL, 0, 2),
         (_RETURN, _ALLOW, 0, 0),
         (_RETURN, _TRAP, 0, 0),
-        (_RETURN, _REFUSE, 0, 0),
+        (_RETURN, _DENY, 0, 0),
     ]
-    code = b"".join(struct.pack("HBBI", do, yes, no, value) for do, value, yes, no in steps)
+    code = b"".join(
+        struct.pack("HBBI", opcode, jt, jf, value) for opcode, value, jt, jf in instructions
+    )
     buffer = ctypes.create_string_buffer(code, len(code))
-    program = struct.pack("HxxxxxxP", len(steps), ctypes.addressof(buffer))
-    LIBRARY.prctl(_NO_NEW_PRIVILEGES, 1, 0, 0, 0)
-    LIBRARY.syscall(seccomp, _SET_FILTER, _NO_SLOWER, program)
+    program = struct.pack("HxxxxxxP", len(instructions), ctypes.addressof(buffer))
+    LIBC.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    LIBC.syscall(sys_seccomp, _SET_MODE_FILTER, _FLAG_SPEC_ALLOW, program)

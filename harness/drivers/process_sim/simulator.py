@@ -19,99 +19,102 @@ from typing import Any
 from weaklink.harness.base.durations import MS, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.drivers.live.hosts.local import ReaperProcess
-from weaklink.harness.drivers.live.hosts.process_tree import MARK
-from weaklink.harness.drivers.live.native_build import built
-from weaklink.harness.drivers.live.open_files import allow_files
+from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
+from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.drivers.process_sim import seccomp
-from weaklink.harness.drivers.process_sim.fork_server import INSIDE, VARIABLE
+from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR, SIMULATOR_ENV_VAR
 from weaklink.harness.drivers.process_sim.guest_acceptor import GuestAcceptor
 from weaklink.harness.drivers.process_sim.guest_requests import (
     LOCAL_LATENCY,
-    ONLY_PYTHON,
+    ONLY_PYTHON_MESSAGE,
     GuestRequests,
 )
-from weaklink.harness.drivers.process_sim.host import Host, Item, Process
-from weaklink.harness.drivers.process_sim.network import Network
+from weaklink.harness.drivers.process_sim.host import GuestMessage, GuestProcess, VirtualHost
+from weaklink.harness.drivers.process_sim.network import SocketNetwork
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
-from weaklink.harness.drivers.process_sim.scheduler import Schedule
-from weaklink.harness.drivers.process_sim.workspace import Workspace
+from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
+from weaklink.harness.drivers.process_sim.workspace import SimulationWorkspace
 
 LIBC_SHIM = Path(__file__).with_name("native") / "libc_shim.c"
 # Interpreter flags that prevent the guest code from being loaded.
 ISOLATING_FLAGS = re.compile(r"python[\d.]*(?: -[bBOPsu]+)* (-[bBOPsu]*[IES]\w*)(?: |$)")
-PARTLY = "clocks, sleeps and connections of C code are not simulated"
+PARTIAL_SIMULATION_MESSAGE = "clocks, sleeps and connections of C code are not simulated"
 MIN_OPEN_FILES = 1000  # Guests use descriptors 900 to 999 to talk to the simulator.
 
 
-class World:
+class ProcessSimulator:
     """Runs real processes on simulated hosts. The creator must call `close`.
 
     Args:
         names: The hosts. Clients run on the host CLIENTS.
         date: The initial value of the wall clocks.
-        depth: Passed to `Schedule`, as is `choices`.
+        depth: Passed to `SeededScheduler`, as is `choices`.
 
     Attributes:
-        floor: The path of the libc shim, or "" if it could not be built. `lacks` then says why.
-        ended: Called with each process that has ended.
-        calls: Handlers of additional requests, by name.
+        shim_path: The path of the libc shim, or "" if it could not be built. `shim_error` then says why.
+        on_process_exit: Called with each process that has ended.
+        extra_handlers: Handlers of additional requests, by name.
         notes: An ordered set of remarks for the user.
     """
 
     def __init__(
         self,
         seed: int | str,
-        names: Sequence[str],
+        host_names: Sequence[str],
         *,
         latency: Nanos = 200 * US,
         jitter: Nanos = MS,
         fsync: Nanos = MS,
-        date: Nanos = DEFAULT_START_TIME,
+        start_time: Nanos = DEFAULT_START_TIME,
         depth: int = 0,
         choices: Mapping[str, int] | None = None,
     ) -> None:
-        allow_files(MIN_OPEN_FILES)
+        ensure_open_file_limit(MIN_OPEN_FILES)
         self.seed = seed
         self.now: Nanos = 0
-        self._date = date
-        self.hosts: dict[str, Host] = {}
-        self.processes: dict[int, Process] = {}
-        for name in names:
+        self._start_time = start_time
+        self.hosts: dict[str, VirtualHost] = {}
+        self.processes: dict[int, GuestProcess] = {}
+        for name in host_names:
             self.add_host(name)
-        self.ended: Callable[[Process], None] = lambda process: None
-        self.calls: dict[str, Callable[..., Any]] = {}
-        self.schedule = Schedule(seed, lambda: self.now, depth, choices)
-        self.network = Network(self, self.schedule, latency, jitter)
+        self.on_process_exit: Callable[[GuestProcess], None] = lambda process: None
+        self.extra_handlers: dict[str, Callable[..., Any]] = {}
+        self.scheduler = SeededScheduler(seed, lambda: self.now, depth, choices)
+        self.network = SocketNetwork(self, self.scheduler, latency, jitter)
         self.notes: dict[RunNote, None] = {}
-        self.floor = self.lacks = ""
+        self.shim_path = self.shim_error = ""
         try:
-            self.floor = str(built(LIBC_SHIM, shared=True))
+            self.shim_path = str(ensure_built(LIBC_SHIM, shared=True))
         except InfrastructureError as error:
-            self.lacks = str(error)
-            self.notes[RunNote(NoteCode.PARTIAL_SIMULATION, f"{PARTLY}: {error}")] = None
-        compileall.compile_dir(INSIDE, quiet=2)  # Otherwise the first process differs from others.
+            self.shim_error = str(error)
+            self.notes[
+                RunNote(NoteCode.PARTIAL_SIMULATION, f"{PARTIAL_SIMULATION_MESSAGE}: {error}")
+            ] = None
+        # Otherwise the first process differs from others.
+        compileall.compile_dir(GUEST_DIR, quiet=2)
         self.turns = 0
-        self.is_over = False
+        self.should_stop = False
         self._process_count = self._event_count = 0
         self._queue: list[tuple[Nanos, int, Callable[..., None], tuple[Any, ...]]] = []
         self._trace = hashlib.sha256()
         self._requests = GuestRequests(self)
-        self._handlers = {**self._requests.handlers, **self.network.calls}
-        self._workspace = Workspace()
+        self._handlers = {**self._requests.handlers, **self.network.handlers}
+        self._workspace = SimulationWorkspace()
         self._reaper = ReaperProcess()  # for children that are not simulated
-        self.folder = self._workspace.path
+        self.directory = self._workspace.path
         self._acceptor = GuestAcceptor(self, self._workspace, seed, fsync)
 
-    def at(self, when: Nanos, do: Callable[..., None], *args: Any) -> None:
+    def call_at(self, when: Nanos, callback: Callable[..., None], *args: Any) -> None:
         """Schedule the call `do(*args)`."""
         self._event_count += 1
-        heapq.heappush(self._queue, (when, self._event_count, do, args))
+        heapq.heappush(self._queue, (when, self._event_count, callback, args))
 
     def run(self) -> None:
         """Process events until `is_over` is set. Raise InfrastructureError if no event is left."""
-        while not self.is_over:
+        while not self.should_stop:
             if not self._queue:
                 raise InfrastructureError(
                     "everybody in the simulated world waits for somebody else",
@@ -121,19 +124,19 @@ class World:
             self.now = max(self.now, when)
             callback(*args)
 
-    def fingerprint(self) -> str:
+    def trace_hash(self) -> str:
         """Return a hash of all input that processes have received, and of its timing."""
         return self._trace.hexdigest()[:16]
 
-    def end(self) -> None:
+    def kill_all(self) -> None:
         """Kill every process."""
         for process in list(self.processes.values()):
-            process.bury()
+            process.kill_and_reap()
         self.processes.clear()
 
     def close(self) -> None:
         """Kill every process, and remove `folder`."""
-        self.end()
+        self.kill_all()
         self._reaper.close()
         self._requests.restore_terminal()
         for host in self.hosts.values():
@@ -143,27 +146,27 @@ class World:
 
     # Hosts
 
-    def add_host(self, name: str) -> Host:
+    def add_host(self, name: str) -> VirtualHost:
         """Return the host with this name, creating it if necessary."""
         if name not in self.hosts:
-            host = self.hosts[name] = Host(name, f"10.0.0.{len(self.hosts) + 1}")
-            host.wall = self._date
+            host = self.hosts[name] = VirtualHost(name, f"10.0.0.{len(self.hosts) + 1}")
+            host.start_time = self._start_time
             for process in self.processes.values():  # They know only the older hosts.
-                self.at(self.now, self.give, process, [("host", name, host.address)])
+                self.call_at(self.now, self.deliver, process, [("host", name, host.address)])
         return self.hosts[name]
 
-    def pause(self, host: Host) -> None:
+    def pause(self, host: VirtualHost) -> None:
         """Suspend all processes of a host."""
         host.is_paused = True
 
-    def resume(self, host: Host) -> None:
+    def resume(self, host: VirtualHost) -> None:
         """Resume a host, and deliver the input that arrived while it was paused."""
         host.is_paused = False
-        for process in self.of(host):
-            items, process.waiting = process.waiting, []
-            self.give(process, items or [("look",)])
+        for process in self.processes_on(host):
+            events, process.deferred_events = process.deferred_events, []
+            self.deliver(process, events or [("look",)])
 
-    def of(self, host: Host) -> list[Process]:
+    def processes_on(self, host: VirtualHost) -> list[GuestProcess]:
         """Return the processes of a host."""
         return [process for process in self.processes.values() if process.host is host]
 
@@ -175,37 +178,37 @@ class World:
         command: Sequence[str],
         environment: Mapping[str, str],
         *,
-        folder: str = "",
-        log: str = "",
+        cwd: str = "",
+        log_path: str = "",
         name: str = "",
-        kind: type[Process] = Process,
-    ) -> Process:
+        process_class: type[GuestProcess] = GuestProcess,
+    ) -> GuestProcess:
         """Start a program on a host.
 
         Raises:
-            InfrastructureError: If the program cannot be started or simulated. The default `kind`
+            InfrastructureError: If the program cannot be started or simulated. The default `process_class`
                 requires a Python program.
         """
-        if kind is Process and (flags := ISOLATING_FLAGS.search(" ".join(command))):
+        if process_class is GuestProcess and (flags := ISOLATING_FLAGS.search(" ".join(command))):
             raise InfrastructureError(
-                f"{name or host} is started with {flags[1]}: {ONLY_PYTHON}",
+                f"{name or host} is started with {flags[1]}: {ONLY_PYTHON_MESSAGE}",
                 code=ErrorCode.SIMULATION_UNSUPPORTED,
                 node=name or host,
             )
-        process = self._create(self.hosts[host], 0, name or host, kind)
-        temporary = f"{self.folder}/{host}"
-        os.makedirs(temporary, exist_ok=True)
-        address = f"{self._workspace.socket_path}:{process.number}"
+        process = self._create_process(self.hosts[host], 0, name or host, process_class)
+        temp_dir = f"{self.directory}/{host}"
+        os.makedirs(temp_dir, exist_ok=True)
+        address = f"{self._workspace.socket_path}:{process.sim_pid}"
         environment = {
-            "TMPDIR": temporary,
+            "TMPDIR": temp_dir,
             **environment,
-            VARIABLE: address,
-            MARK: self._reaper.mark,
+            SIMULATOR_ENV_VAR: address,
+            MARK_VARIABLE: self._reaper.mark,
         }
         try:
-            process.launch(command, environment, folder, log, self.floor)
+            process.launch(command, environment, cwd, log_path, self.shim_path)
         except OSError as error:
-            del self.processes[process.number]
+            del self.processes[process.sim_pid]
             raise InfrastructureError(
                 f"{process.name}: {error.strerror}: {error.filename}",
                 code=ErrorCode.SPAWN_FAILED,
@@ -216,65 +219,73 @@ class World:
         self._acceptor.accept_all()
         return process
 
-    def fork(self, parent: Process) -> Process:
+    def fork(self, parent: GuestProcess) -> GuestProcess:
         """Register a child that `parent` is about to start."""
-        child = self._create(parent.host, parent.number, parent.name)
+        child = self._create_process(parent.host, parent.sim_pid, parent.name)
         self._acceptor.pending.append(child)
         return child
 
-    def kill(self, process: Process) -> None:
+    def kill(self, process: GuestProcess) -> None:
         """Kill a process and its descendants, as SIGKILL would."""
         for other in list(self.processes.values()):
-            if other.parent == process.number:
+            if other.parent_pid == process.sim_pid:
                 self.kill(other)
         self.remove(process)
 
-    def remove(self, process: Process) -> None:
+    def remove(self, process: GuestProcess) -> None:
         """Reap a single process, close its connections, and notify its parent."""
-        if self.processes.pop(process.number, None) is None:
+        if self.processes.pop(process.sim_pid, None) is None:
             return
-        process.bury()
-        self.network.forget(process)
-        if parent := self.processes.get(process.parent):
-            self.at(self.now + LOCAL_LATENCY, self.give, parent, [("child", process.number)])
-        self.ended(process)
-        if process.code == seccomp.ENDED and process.has_been_in:
+        process.kill_and_reap()
+        self.network.close_process_sockets(process)
+        if parent := self.processes.get(process.parent_pid):
+            self.call_at(
+                self.now + LOCAL_LATENCY, self.deliver, parent, [("child", process.sim_pid)]
+            )
+        self.on_process_exit(process)
+        if process.exit_code == seccomp.SIGSYS_EXIT_CODE and process.has_connected:
             self._requests.reject_real_socket(process)
 
-    def _create(self, host: Host, parent: int, name: str, kind: type[Process] = Process) -> Process:
+    def _create_process(
+        self,
+        host: VirtualHost,
+        parent_pid: int,
+        name: str,
+        process_class: type[GuestProcess] = GuestProcess,
+    ) -> GuestProcess:
         self._process_count += 1
-        process = kind(self._process_count, host, parent, name)
-        process.schedule = self.schedule
-        self.processes[process.number] = process
+        process = process_class(self._process_count, host, parent_pid, name)
+        process.scheduler = self.scheduler
+        self.processes[process.sim_pid] = process
         return process
 
     # Turns
 
-    def give(self, process: Process, items: Sequence[Item]) -> None:
+    def deliver(self, process: GuestProcess, events: Sequence[GuestMessage]) -> None:
         """Deliver input to a process, and let it run until it blocks."""
-        if process.number not in self.processes:
+        if process.sim_pid not in self.processes:
             return
         if process.host.is_paused:
-            process.waiting += items
+            process.deferred_events += events
             return
         self.turns += 1
-        if not (items and isinstance(items[0], dict)):  # Settings contain temporary paths.
-            self._trace.update(marshal.dumps((self.now, process.number, [*items]), 2))
-        process.say(process.host.shown(self.now), items)
-        self._serve(process)
+        if not (events and isinstance(events[0], dict)):  # Settings contain temporary paths.
+            self._trace.update(marshal.dumps((self.now, process.sim_pid, [*events]), 2))
+        process.send(process.host.to_local_time(self.now), events)
+        self._serve_requests(process)
         if self._acceptor.pending:
             self._acceptor.accept_all()
 
-    def debug(self, process: Process) -> None:
+    def open_debugger(self, process: GuestProcess) -> None:
         """Open a debugger in a process, on this terminal. That does not count as a turn."""
-        process.say(process.host.shown(self.now), [("debug",)])
-        self._serve(process)
+        process.send(process.host.to_local_time(self.now), [("debug",)])
+        self._serve_requests(process)
 
-    def _serve(self, process: Process) -> None:
+    def _serve_requests(self, process: GuestProcess) -> None:
         """Handle the requests of a process until it blocks, calls exec, or exits."""
         while True:
             try:
-                kind, until, requests = process.hear()
+                kind, until, requests = process.receive()
             except EOFError:
                 self._on_disconnect(process)
                 return
@@ -283,33 +294,33 @@ class World:
                 if name in self._handlers:
                     response = self._handlers[name](process, *args)
                 else:
-                    response = self.calls[name](*args)
+                    response = self.extra_handlers[name](*args)
             if kind == "ask":
-                process.say(process.host.shown(self.now), [response])
+                process.send(process.host.to_local_time(self.now), [response])
             elif kind == "exec":
-                process.forget()
+                process.detach()
                 self._acceptor.pending.append(process)
                 return
             elif kind == "wait":
                 process.is_debugged = False
-                if until != process.until:  # An unchanged timer keeps its position in the queue.
-                    process.turns += 1
-                    process.until = until
+                if until != process.wake_at:  # An unchanged timer keeps its position in the queue.
+                    process.timer_generation += 1
+                    process.wake_at = until
                     if until is not None:
-                        when = max(process.host.true(until), self.now)
-                        self.at(when, self._wake, process, process.turns)
+                        when = max(process.host.to_global_time(until), self.now)
+                        self.call_at(when, self._wake, process, process.timer_generation)
                 return
 
-    def _wake(self, process: Process, turn: int) -> None:
-        if process.turns == turn:
-            process.until = None
-            self.give(process, [])
+    def _wake(self, process: GuestProcess, generation: int) -> None:
+        if process.timer_generation == generation:
+            process.wake_at = None
+            self.deliver(process, [])
 
-    def _on_disconnect(self, process: Process) -> None:
+    def _on_disconnect(self, process: GuestProcess) -> None:
         """Handle the exit of an interpreter. A shell that started it may start another."""
-        process.leave(ends=True)
-        if process.has_ended:
+        process.stop_interpreter(is_exiting=True)
+        if process.has_exited:
             self.remove(process)
         else:
-            self.network.forget(process)
+            self.network.close_process_sockets(process)
             self._acceptor.pending.append(process)

@@ -9,15 +9,15 @@ import tempfile
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory, remove_tree
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory, remove_tree
 
-PREFIX = "weaklink-world-"
+WORKSPACE_PREFIX = "weaklink-world-"
 SOCKET_NAME = "door"
 MAX_PARENT_LENGTH = 30  # The path of a Unix socket must be short.
 ACCEPT_TIMEOUT_S = 0.05
 
 
-class Workspace:
+class SimulationWorkspace:
     """A locked temporary directory with a listening socket. The creator must call `close`.
 
     Creating one also removes the workspaces that were left behind when a machine crashed.
@@ -25,7 +25,7 @@ class Workspace:
 
     def __init__(self) -> None:
         _remove_abandoned()
-        self._directory = ScratchDirectory(PREFIX, _parent_directory())
+        self._directory = ScratchDirectory(WORKSPACE_PREFIX, _parent_directory())
         self.path = str(self._directory.path)
         self._lock = os.open(self.path, os.O_RDONLY)
         fcntl.flock(self._lock, fcntl.LOCK_EX)
@@ -41,10 +41,10 @@ class Workspace:
             connection, _ = self._listener.accept()
         except TimeoutError:
             return None
-        if not (number := connection.recv(4)):  # the guest ended during its start-up
+        if not (pid_bytes := connection.recv(4)):  # the guest ended during its start-up
             connection.close()
             return None
-        return int.from_bytes(number, "little"), connection
+        return int.from_bytes(pid_bytes, "little"), connection
 
     def close(self) -> None:
         """Close the socket and remove the directory."""
@@ -63,7 +63,7 @@ def _remove_abandoned() -> None:
 
     A running simulation takes its lock before it creates its socket.
     """
-    for directory in Path(_parent_directory()).glob(f"{PREFIX}*"):
+    for directory in Path(_parent_directory()).glob(f"{WORKSPACE_PREFIX}*"):
         with suppress(OSError), ExitStack() as stack:
             lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             stack.callback(os.close, lock)

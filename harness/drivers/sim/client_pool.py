@@ -6,17 +6,17 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from weaklink.harness.base.durations import US
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import ClientFactory, Setup
-from weaklink.harness.drivers.sim.cluster import Client, Node
-from weaklink.harness.drivers.sim.simulator import Simulator
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.contracts.driver import ClientFactory, DriverConfig
+from weaklink.harness.drivers.sim.cluster import SimClient, SimNode
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op
 
 MIN_LATENCY = 1 * US  # If operations could complete in zero time, simulated time might not advance.
 
 
-class ClientPool:
+class SimClientPool:
     """Creates clients on demand, runs operations on them, and retires them.
 
     The pool also holds the administrator: a client through which the nemesis sends operations,
@@ -30,109 +30,115 @@ class ClientPool:
 
     def __init__(
         self,
-        setup: Setup,
-        sim: Simulator,
-        nodes: Collection[Node],
+        config: DriverConfig,
+        sim: StateMachineSimulator,
+        nodes: Collection[SimNode],
         on_completed: Callable[[Op], None],
         on_observed: Callable[[Op], None],
-        on_administered: Callable[[Op], None],
+        on_admin_completed: Callable[[Op], None],
     ) -> None:
-        self._setup = setup
+        self._config = config
         self._sim = sim
         self._nodes = nodes
         self._on_completed = on_completed
         self._on_observed = on_observed
-        self._on_administered = on_administered
-        self._by_process: dict[Any, Client] = {}
-        self._by_group: dict[int, Client] = {}  # Pipelined threads, by the first of each group.
-        self._administrator: Client | None = None
-        self._administrator_count = 0
+        self._on_admin_completed = on_admin_completed
+        self._by_process: dict[Any, SimClient] = {}
+        self._by_group: dict[int, SimClient] = {}  # Pipelined threads, by the first of each group.
+        self._admin_client: SimClient | None = None
+        self._admin_count = 0
         self._endpoint_count = len(nodes)
 
     def invoke(self, thread: int, op: Op) -> None:
         """Start a workload operation."""
         client = self._by_process.get(op.process)
         if client is None:
-            client = self._by_process[op.process] = self._assign(thread, op.process)
-        assert op.process not in client.open, f"{client.name} has {client.open[op.process]!r} open"
-        assert client.core is not None
+            client = self._by_process[op.process] = self._assign_client(thread, op.process)
+        assert op.process not in client.pending_ops, (
+            f"{client.name} has {client.pending_ops[op.process]!r} open"
+        )
+        assert client.state_machine is not None
         sim = self._sim
-        client.open[op.process] = (op, sim.now)
-        sim.carry_out(client, client.core.invoke(op, sim.local(client)))
+        client.pending_ops[op.process] = (op, sim.now)
+        sim.apply_effects(client, client.state_machine.invoke(op, sim.local_time(client)))
 
-    def administer(self, op: Op, home: NodeId) -> None:
+    def invoke_admin(self, op: Op, home: NodeId) -> None:
         """Start an administrative operation. A new administrator connects to `home` first."""
-        client = self._administrator
+        client = self._admin_client
         if client is None:
-            self._administrator_count += 1
-            name = f"admin{self._administrator_count}"
-            client = self._administrator = self._create(name, home, name, self._setup.system.client)
-        assert client.core is not None
-        client.open[op.process] = (op, self._sim.now)
-        self._sim.carry_out(client, client.core.invoke(op, self._sim.local(client)))
+            self._admin_count += 1
+            name = f"admin{self._admin_count}"
+            client = self._admin_client = self._create_client(
+                name, home, name, self._config.system.client
+            )
+        assert client.state_machine is not None
+        client.pending_ops[op.process] = (op, self._sim.now)
+        self._sim.apply_effects(
+            client, client.state_machine.invoke(op, self._sim.local_time(client))
+        )
 
-    def on_complete(self, client: Client, op: Op) -> None:
+    def on_complete(self, client: SimClient, op: Op) -> None:
         """Handle a client's Complete effect."""
-        assert op.process in client.open, f"{client.name} completes what is not open: {op!r}"
+        assert op.process in client.pending_ops, f"{client.name} completes what is not open: {op!r}"
         sim = self._sim
-        if client is self._administrator:
-            sim.at(sim.now + MIN_LATENCY, self._finish_administration, client, op)
-        elif client.open[op.process][1] == sim.now:
-            sim.at(sim.now + MIN_LATENCY, self._finish, client, op)
+        if client is self._admin_client:
+            sim.schedule(sim.now + MIN_LATENCY, self._finish_admin_op, client, op)
+        elif client.pending_ops[op.process][1] == sim.now:
+            sim.schedule(sim.now + MIN_LATENCY, self._finish, client, op)
         else:
             self._finish(client, op)
 
-    def on_observe(self, client: Client, op: Op) -> None:
+    def on_observe(self, client: SimClient, op: Op) -> None:
         """Handle a client's Observe effect."""
-        if client is not self._administrator:
+        if client is not self._admin_client:
             self._on_observed(op)
 
-    def _assign(self, thread: int, process: Any) -> Client:
+    def _assign_client(self, thread: int, process: Any) -> SimClient:
         """Return the client of a new process: the one that its threads share, or a new one."""
-        pipeline, system = self._setup.pipeline, self._setup.system
+        pipeline, system = self._config.pipeline, self._config.system
         group = thread - thread % pipeline
         client = self._by_group.get(group)
         if client is None:
             home = system.nodes[group // pipeline % len(system.nodes)]
-            client = self._create(
-                f"c{process}", home, f"client/{process}", self._setup.create_client
+            client = self._create_client(
+                f"c{process}", home, f"client/{process}", self._config.create_client
             )
             if pipeline > 1:
                 self._by_group[group] = client
         return client
 
-    def _create(
+    def _create_client(
         self, name: NodeId, home: NodeId, stream_name: str, create: ClientFactory
-    ) -> Client:
+    ) -> SimClient:
         self._endpoint_count += 1
-        client = Client(name, self._endpoint_count & 0x7FFF)
-        client.core = create(name, home, stream(self._setup.seed, stream_name))
+        client = SimClient(name, self._endpoint_count & 0x7FFF)
+        client.state_machine = create(name, home, random_stream(self._config.seed, stream_name))
         self._sim.endpoints[name] = client
         return client
 
-    def _finish(self, client: Client, op: Op) -> None:
-        assert op.process in client.open, f"{client.name} completes what is not open: {op!r}"
-        del client.open[op.process]
+    def _finish(self, client: SimClient, op: Op) -> None:
+        assert op.process in client.pending_ops, f"{client.name} completes what is not open: {op!r}"
+        del client.pending_ops[op.process]
         if op.type == INFO:
             self._retire(client, op.process)
         self._on_completed(op)
 
-    def _finish_administration(self, client: Client, op: Op) -> None:
-        del client.open[op.process]
+    def _finish_admin_op(self, client: SimClient, op: Op) -> None:
+        del client.pending_ops[op.process]
         if op.type == INFO:
-            self._administrator = None
+            self._admin_client = None
             self._disconnect(client)
-        self._on_administered(op)
+        self._on_admin_completed(op)
 
-    def _retire(self, client: Client, process: Any) -> None:
+    def _retire(self, client: SimClient, process: Any) -> None:
         """Retire a process after an indeterminate result, and its client unless that is shared."""
         del self._by_process[process]
-        if self._setup.pipeline == 1:
+        if self._config.pipeline == 1:
             self._disconnect(client)
 
-    def _disconnect(self, client: Client) -> None:
-        client.core = None
-        client.forget_timers()
+    def _disconnect(self, client: SimClient) -> None:
+        client.state_machine = None
+        client.cancel_timers()
         del self._sim.endpoints[client.name]
         for node in self._nodes:
             node.links.pop(client.name, None)

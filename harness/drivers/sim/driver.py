@@ -10,40 +10,51 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorFields, ErrorInfo, InvariantViolated, exception_type
-from weaklink.harness.base.rng import stream
+from weaklink.harness.base.errors import (
+    ErrorFields,
+    ErrorInfo,
+    InvariantViolationError,
+    stable_exception_name,
+)
+from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import (
-    Command,
-    Ending,
-    Inject,
-    Invoke,
-    Setup,
-    Status,
-    Steps,
-    Stop,
-    Wake,
+    DriverCommand,
+    DriverConfig,
+    DriverResult,
+    DriverStatus,
+    InjectCommand,
+    InterpreterPort,
+    InvokeCommand,
+    StopCommand,
+    WakeCommand,
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.contracts.nemesis import ACTIONS, OF_PROGRAMS, Action, Administer, Outcome
-from weaklink.harness.contracts.state_machine import unlike
-from weaklink.harness.contracts.system import NoInvariants, StateMachineSystem
-from weaklink.harness.drivers.sim.client_pool import ClientPool
-from weaklink.harness.drivers.sim.cluster import Network
+from weaklink.harness.contracts.nemesis import (
+    ALL_ACTIONS,
+    EXTERNAL_SYSTEM_ACTIONS,
+    Action,
+    ActionResult,
+    RunAdminOp,
+)
+from weaklink.harness.contracts.state_machine import find_diverged_nodes
+from weaklink.harness.contracts.system import NullInvariantChecker, StateMachineSystem
+from weaklink.harness.drivers.sim.client_pool import SimClientPool
+from weaklink.harness.drivers.sim.cluster import SimNetwork
 from weaklink.harness.drivers.sim.fault_target import SimCluster
-from weaklink.harness.drivers.sim.journal import NodeJournal
 from weaklink.harness.drivers.sim.metrics import collect_metrics
+from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
-from weaklink.harness.drivers.sim.serialization import wire_of
-from weaklink.harness.drivers.sim.simulator import Simulator
+from weaklink.harness.drivers.sim.serialization import make_effect_round_trip
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 from weaklink.harness.faults.injection import (
-    administered,
-    carry_out,
-    home_of_administrator,
-    injection,
-    refusal,
+    admin_op_result,
+    apply_action,
+    choose_admin_node,
+    run_nemesis_op,
+    skip_reason,
 )
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 
 _STATUS_INTERVAL = 8_192  # Events between two calls of `on_status`.
@@ -59,15 +70,20 @@ class SimDriver:
     """Runs one test in the simulator. Writes nothing unless `setup.folder` is given."""
 
     kind = DriverKind.SIM
-    supported_actions = ACTIONS - OF_PROGRAMS
+    supported_actions = ALL_ACTIONS - EXTERNAL_SYSTEM_ACTIONS
 
-    def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
+    def drive(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        on_status: Callable[[DriverStatus], None],
+    ) -> DriverResult:
         """Run a test, as `Driver.drive` specifies.
 
         An exception from a node's state machine counts as a crash of that node, and is reported
         like a violated invariant.
         """
-        run = SimRun(setup, steps)
+        run = SimRun(config, interpreter)
         try:
             with _infrequent_gc():
                 return run.drive(on_status)
@@ -89,57 +105,62 @@ def _infrequent_gc() -> Iterator[None]:
 class SimRun:
     """The main loop of one run. It executes the interpreter's commands and checks invariants."""
 
-    def __init__(self, setup: Setup, steps: Steps) -> None:
-        assert isinstance(setup.system, StateMachineSystem)
-        self._setup = setup
-        self._steps = steps
-        self._options = options = setup.driver_options(SimOptions)
-        self._invariants = setup.system.invariants() if options.invariants else NoInvariants()
-        self._invariant_checks = 0
-        self._commands: list[Command | None] = []  # None ends the run.
-        self._final_dumps: dict[NodeId, Dump] = {}
-        self._wake_id = 0  # Only the latest Wake command takes effect.
-        self._injection: Generator[Sequence[Action], Sequence[Outcome], Op] | None = None
-        self._nemesis_rng = stream(setup.seed, "nemesis")
-        self._streams = streams = RandomStreams(setup.seed)
-        network = Network(streams.create("network"), options.latency, options.jitter)
-        self._sim = sim = Simulator(
-            network, streams.create("disk"), options.fsync, wire=wire_of(setup.system)
+    def __init__(self, config: DriverConfig, interpreter: InterpreterPort) -> None:
+        assert isinstance(config.system, StateMachineSystem)
+        self._config = config
+        self._interpreter = interpreter
+        self._options = options = config.driver_options(SimOptions)
+        self._invariants = (
+            config.system.invariants() if options.invariants else NullInvariantChecker()
         )
-        self.journal = NodeJournal(setup.folder, self.time)
-        self.cluster = SimCluster(setup, options, sim, streams, self.journal)
-        self._clients = ClientPool(
-            setup,
+        self._invariant_checks = 0
+        self._commands: list[DriverCommand | None] = []  # None ends the run.
+        self._final_dumps: dict[NodeId, NodeState] = {}
+        self._wake_id = 0  # Only the latest Wake command takes effect.
+        self._injection: Generator[Sequence[Action], Sequence[ActionResult], Op] | None = None
+        self._nemesis_rng = random_stream(config.seed, "nemesis")
+        self._streams = streams = RandomStreams(config.seed)
+        network = SimNetwork(streams.create("network"), options.latency, options.jitter)
+        self._sim = sim = StateMachineSimulator(
+            network,
+            streams.create("disk"),
+            options.fsync,
+            round_trip=make_effect_round_trip(config.system),
+        )
+        self.journal = SimNodeLogs(config.directory, self.time)
+        self.cluster = SimCluster(config, options, sim, streams, self.journal)
+        self._clients = SimClientPool(
+            config,
             sim,
             self.cluster.nodes.values(),
             self._report_completion,
             self._report_observation,
-            lambda op: self._continue_injection([administered(op)]),
+            lambda op: self._continue_injection([admin_op_result(op)]),
         )
-        sim.completed, sim.observed = self._clients.on_complete, self._clients.on_observe
+        sim.on_complete, sim.on_observe = self._clients.on_complete, self._clients.on_observe
 
     def time(self) -> Nanos:
         """Return the time since the start of the run, which is negative during the warm-up."""
         return self._sim.now - self._options.warmup
 
-    def drive(self, on_status: Callable[[Status], None]) -> Ending:
+    def drive(self, on_status: Callable[[DriverStatus], None]) -> DriverResult:
         """Run until the cluster has settled after Stop, or until an invariant is violated."""
         cluster, violation = self.cluster, None
         try:
             for node in cluster.nodes:
                 cluster.start(node)
-            self._sim.at(self._options.warmup, self._start_workload)
+            self._sim.schedule(self._options.warmup, self._start_workload)
             if self._options.reseed:
-                self._sim.at(self._options.reseed, self._reseed)
+                self._sim.schedule(self._options.reseed, self._reseed)
             self._loop(on_status)
-            self.check()
-            self._final_dumps = self._final_dumps or cluster.dumps()
-        except InvariantViolated as error:
+            self.check_invariants()
+            self._final_dumps = self._final_dumps or cluster.node_states()
+        except InvariantViolationError as error:
             violation = error.info.with_context(time_ns=self.time())
         except (Exception, SystemExit) as error:
             name = self._find_crashed_node(error)
             if name is None:
-                error.add_note(f"simulated time {self.time()} ns, seed {self._setup.seed!r}")
+                error.add_note(f"simulated time {self.time()} ns, seed {self._config.seed!r}")
                 raise
             violation = _describe_crash(name, error).with_context(time_ns=self.time())
             self.journal.record(name, "ends:\n" + "".join(format_exception(error)), {})
@@ -147,16 +168,16 @@ class SimRun:
         if violation:
             self._final_dumps = {}
             with suppress(Exception):  # If `dump` itself raises, that has been reported already.
-                self._final_dumps = cluster.dumps()
+                self._final_dumps = cluster.node_states()
         metrics = collect_metrics(
             self._sim,
             cluster.nodes.values(),
             end=self.time(),
             invariant_checks=self._invariant_checks,
         )
-        return Ending(self._final_dumps, violation, metrics)
+        return DriverResult(self._final_dumps, violation, metrics)
 
-    def check(self) -> None:
+    def check_invariants(self) -> None:
         """Check the invariants over all nodes that are up and not waiting for their disks.
 
         The state of a waiting node may be lost in a crash, and no other node has seen it yet.
@@ -164,9 +185,9 @@ class SimRun:
         self._invariant_checks += 1
         self._invariants.check(
             {
-                name: node.core
+                name: node.state_machine
                 for name, node in self.cluster.nodes.items()
-                if node.core is not None and node.rest is None
+                if node.state_machine is not None and node.pending_effects is None
             }
         )
 
@@ -175,32 +196,34 @@ class SimRun:
         for frame, _ in walk_tb(error.__traceback__):
             if not str(frame.f_globals.get("__name__")).startswith(_DRIVER_MODULES):
                 receiver = next(iter(frame.f_locals.values()), None)  # A method's `self`.
-                cores = ((name, node.core) for name, node in self.cluster.nodes.items())
-                return next((name for name, core in cores if core and core is receiver), None)
+                machines = ((name, node.state_machine) for name, node in self.cluster.nodes.items())
+                return next(
+                    (name for name, machine in machines if machine and machine is receiver), None
+                )
         return None
 
-    def _loop(self, on_status: Callable[[Status], None]) -> None:
+    def _loop(self, on_status: Callable[[DriverStatus], None]) -> None:
         sim, commands, check_interval = self._sim, self._commands, self._options.check_every
         check_at, status_at = check_interval, 0
         last_advance = (sim.now, 0)  # When time last advanced, and the event count then.
         while True:
-            sim.run(check_at - sim.events, commands)
+            sim.run(check_at - sim.event_count, commands)
             if commands and self._execute_commands():
                 return
             assert sim.queue, "nothing is left to happen, and the interpreter has not stopped"
             if sim.now != last_advance[0]:
-                last_advance = (sim.now, sim.events)
-            elif sim.events - last_advance[1] > _LIVELOCK_EVENTS:
-                raise InvariantViolated(
-                    f"time stands still: again and again {sim.upcoming()}",
+                last_advance = (sim.now, sim.event_count)
+            elif sim.event_count - last_advance[1] > _LIVELOCK_EVENTS:
+                raise InvariantViolationError(
+                    f"time stands still: again and again {sim.describe_next_event()}",
                     code=ErrorCode.TIMER_LIVELOCK,
                 )
-            if sim.events >= check_at:
-                self.check()
-                check_at = sim.events + check_interval
-            if sim.events >= status_at:
-                on_status(Status(self.time(), self.cluster.view()))
-                status_at = sim.events + _STATUS_INTERVAL
+            if sim.event_count >= check_at:
+                self.check_invariants()
+                check_at = sim.event_count + check_interval
+            if sim.event_count >= status_at:
+                on_status(DriverStatus(self.time(), self.cluster.view()))
+                status_at = sim.event_count + _STATUS_INTERVAL
 
     def _execute_commands(self) -> bool:
         """Execute all pending commands, and return whether the run is over."""
@@ -210,16 +233,18 @@ class SimRun:
             command: Any = commands[i]
             i += 1
             kind = type(command)
-            if kind is Invoke:
+            if kind is InvokeCommand:
                 self._clients.invoke(command.thread, command.op)
-            elif kind is Wake:
+            elif kind is WakeCommand:
                 self._wake_id += 1
-                sim.at(max(command.at + self._options.warmup, sim.now), self._wake, self._wake_id)
-            elif kind is Inject:
+                sim.schedule(
+                    max(command.time + self._options.warmup, sim.now), self._wake, self._wake_id
+                )
+            elif kind is InjectCommand:
                 self._inject(command.op)
-            elif kind is Stop:
+            elif kind is StopCommand:
                 self._wake_id += 1
-                sim.at(sim.now + self._options.cooldown, self._finish, _DUMP_RETRIES)
+                sim.schedule(sim.now + self._options.cooldown, self._finish, _DUMP_RETRIES)
             else:
                 return True
         commands.clear()
@@ -228,42 +253,46 @@ class SimRun:
     # Simulator events, which always take two arguments
 
     def _start_workload(self, _a: None, _b: None) -> None:
-        self.cluster.roles.begin(self._report_observation)
-        self._commands.extend(self._steps.start(0))
+        self.cluster.roles.start_reporting(self._report_observation)
+        self._commands.extend(self._interpreter.start(0))
 
     def _wake(self, wake_id: int, _b: None) -> None:
         if wake_id == self._wake_id:
-            self._commands.extend(self._steps.woken(self.time()))
+            self._commands.extend(self._interpreter.on_wake(self.time()))
 
     def _reseed(self, _a: None, _b: None) -> None:
         self._streams.reseed(self._sim.now)
-        self._sim.at(self._sim.now + self._options.reseed, self._reseed)
+        self._sim.schedule(self._sim.now + self._options.reseed, self._reseed)
 
     def _finish(self, retries: int, _b: None) -> None:
         """End the run, or retry later if replicas differ.
 
         Some nodes may still be working: managers are, and so are the servers that they write to.
         """
-        self._final_dumps = self.cluster.dumps()
-        if retries and unlike(self._final_dumps):
-            self._sim.at(self._sim.now + _DUMP_RETRY_DELAY, self._finish, retries - 1)
+        self._final_dumps = self.cluster.node_states()
+        if retries and find_diverged_nodes(self._final_dumps):
+            self._sim.schedule(self._sim.now + _DUMP_RETRY_DELAY, self._finish, retries - 1)
         else:
             self._commands.append(None)
 
     def _report_completion(self, op: Op, _b: None = None) -> None:
-        self._commands.extend(self._steps.completed(op, self._sim.now - self._options.warmup))
+        self._commands.extend(
+            self._interpreter.on_completion(op, self._sim.now - self._options.warmup)
+        )
 
     def _report_observation(self, op: Op) -> None:
-        self._commands.extend(self._steps.observed(op, self.time()))
+        self._commands.extend(self._interpreter.on_observation(op, self.time()))
 
     # Nemesis operations
 
     def _inject(self, op: Op) -> None:
         assert self._injection is None, f"{op} comes before the last one is done"
-        self._injection = injection(op, self._setup.nemesis, self.cluster.view(), self._nemesis_rng)
+        self._injection = run_nemesis_op(
+            op, self._config.nemesis, self.cluster.view(), self._nemesis_rng
+        )
         self._continue_injection(None)
 
-    def _continue_injection(self, outcomes: list[Outcome] | None) -> None:
+    def _continue_injection(self, outcomes: list[ActionResult] | None) -> None:
         """Apply the actions of the current nemesis operation, up to one that takes time."""
         assert self._injection is not None
         try:
@@ -275,20 +304,22 @@ class SimRun:
                     return
         except StopIteration as stop:
             self._injection = None
-            self.check()
-            self._sim.at(self._sim.now + _FAULT_DURATION, self._report_completion, stop.value)
+            self.check_invariants()
+            self._sim.schedule(self._sim.now + _FAULT_DURATION, self._report_completion, stop.value)
 
-    def _apply(self, action: Action) -> Outcome | None:
+    def _apply(self, action: Action) -> ActionResult | None:
         """Apply an action and return its outcome, or None if the outcome arrives later."""
         view = self.cluster.view()
-        if reason := refusal(action, view, self._sim.network.in_force, self._setup.system.supports):
-            return Outcome(False, reason)
-        if isinstance(action, Administer):
-            self._clients.administer(action.op, home_of_administrator(view))
+        if reason := skip_reason(
+            action, view, self._sim.network.active, self._config.system.supports
+        ):
+            return ActionResult(False, reason)
+        if isinstance(action, RunAdminOp):
+            self._clients.invoke_admin(action.op, choose_admin_node(view))
             return None
-        outcome = carry_out(action, self.cluster)
-        if outcome.done:
-            self.cluster.ills.note(action)
+        outcome = apply_action(action, self.cluster)
+        if outcome.applied:
+            self.cluster.node_faults.record(action)
         return outcome
 
 
@@ -300,6 +331,6 @@ def _describe_crash(node: NodeId, error: BaseException) -> ErrorInfo:
     output = "".join(str(error).splitlines()[:1])
     message = f"{node} ended by itself with {name} in {function}, line {line}"
     fields = ErrorFields(
-        node=node, exception=exception_type(error), function=function, output=output
+        node=node, exception=stable_exception_name(error), function=function, output=output
     )
     return ErrorInfo(ErrorCode.NODE_CRASHED, f"{message}: {output}" if output else message, fields)

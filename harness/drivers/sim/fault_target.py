@@ -4,37 +4,37 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import AN_HOUR, MS, Nanos
+from weaklink.harness.base.durations import HOUR, MS, Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.driver import Setup
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import (
-    FULL,
+    DISK_FULL,
+    ActionResult,
     BumpClock,
-    ClockFault,
-    Corrupt,
-    Cut,
-    DiskFault,
+    ClockAction,
+    ClusterView,
+    CorruptRecord,
+    DiskAction,
+    DropLinks,
+    ExternalSystemAction,
     FillDisk,
-    OfPrograms,
-    Outcome,
-    Shape,
+    ShapeLinks,
     SlowDisk,
     StrobeClock,
-    View,
-    moves_clocks,
+    has_clock_faults,
 )
-from weaklink.harness.contracts.service_time import services
-from weaklink.harness.contracts.state_machine import Note
-from weaklink.harness.contracts.system import StateMachineSystem, everyone
-from weaklink.harness.drivers.sim.cluster import Clock, Endpoint, Node, Work
-from weaklink.harness.drivers.sim.journal import NodeJournal
+from weaklink.harness.contracts.service_time import build_node_service_times
+from weaklink.harness.contracts.state_machine import ReportState
+from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids
+from weaklink.harness.drivers.sim.cluster import ServiceState, SimClock, SimEndpoint, SimNode
+from weaklink.harness.drivers.sim.node_logs import SimNodeLogs
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.drivers.sim.random_streams import RandomStreams
-from weaklink.harness.drivers.sim.simulator import Simulator
-from weaklink.harness.faults.injection import Ills, Members, Roles
-from weaklink.harness.faults.triggers import OF_CORES, Awaited
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.faults.injection import MembershipTracker, NodeFaults, RoleTracker
+from weaklink.harness.faults.triggers import STATE_MACHINE_VERBS, TriggerSet
+from weaklink.harness.history.node_state import NodeId, NodeState
 
 
 class SimCluster:
@@ -42,30 +42,30 @@ class SimCluster:
 
     def __init__(
         self,
-        setup: Setup,
+        config: DriverConfig,
         options: SimOptions,
-        sim: Simulator,
+        sim: StateMachineSimulator,
         streams: RandomStreams,
-        journal: NodeJournal,
+        journal: SimNodeLogs,
     ) -> None:
-        assert isinstance(setup.system, StateMachineSystem)
-        self._system = setup.system
+        assert isinstance(config.system, StateMachineSystem)
+        self._system = config.system
         self._sim = sim
         self._streams = streams
         self._journal = journal
         self._crash_rng = streams.create("crash")
-        self.roles = Roles()
-        self.ills = Ills()
-        triggers = Awaited(setup.moments, self.roles.begins)
-        self._members = Members(setup.system.nodes, triggers)
+        self.roles = RoleTracker()
+        self.node_faults = NodeFaults()
+        triggers = TriggerSet(config.triggers, self.roles.report_trigger)
+        self._members = MembershipTracker(config.system.nodes, triggers)
         self.nodes = {
-            name: Node(name, index) for index, name in enumerate(everyone(setup.system), 1)
+            name: SimNode(name, index) for index, name in enumerate(all_node_ids(config.system), 1)
         }
         sim.endpoints.update(self.nodes)
-        sim.noted, sim.cannot_write = self._on_note, self._on_disk_full
-        sim.awaited = triggers if triggers.has(*OF_CORES) else None
-        self._true_clock = Clock(AN_HOUR if moves_clocks(setup.nemesis) else 0)
-        clock_rng = stream(setup.seed, "clocks")
+        sim.on_report, sim.on_disk_full = self._on_note, self._on_disk_full
+        sim.triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
+        self._true_clock = SimClock(HOUR if has_clock_faults(config.nemesis) else 0)
+        clock_rng = random_stream(config.seed, "clocks")
         for node in self.nodes.values() if options.clock_drift or self._true_clock.offset else ():
             drift = options.clock_drift * clock_rng.choice((-1, 0, 1))
             node.clock = replace(self._true_clock, drift=drift)
@@ -74,91 +74,95 @@ class SimCluster:
             node.clock = replace(
                 clock, offset=clock.offset + clock_rng.randrange(options.clock_skew)
             )
-        for name, service in services(setup.costs, setup.system).items():
-            self.nodes[name].work = Work(service)
+        for name, service_time in build_node_service_times(
+            config.service_times, config.system
+        ).items():
+            self.nodes[name].service = ServiceState(service_time)
 
-    def view(self) -> View:
+    def view(self) -> ClusterView:
         """Return a snapshot of the cluster's state."""
-        return View(
+        return ClusterView(
             self._system.nodes,
             self._system.managers,
-            frozenset(name for name, node in self.nodes.items() if node.core is not None),
+            frozenset(name for name, node in self.nodes.items() if node.state_machine is not None),
             frozenset(name for name, node in self.nodes.items() if node.paused),
-            self.roles.copy(),
-            self._members.now,
-            self.ills.now,
+            self.roles.snapshot(),
+            self._members.current,
+            self.node_faults.active,
         )
 
-    def dumps(self) -> dict[NodeId, Dump]:
+    def node_states(self) -> dict[NodeId, NodeState]:
         """Return the state of each node that is up and reports one."""
-        dumps = {
-            name: node.core.dump() for name, node in self.nodes.items() if node.core is not None
+        states = {
+            name: node.state_machine.dump()
+            for name, node in self.nodes.items()
+            if node.state_machine is not None
         }
-        return {name: dump for name, dump in dumps.items() if dump is not None}
+        return {name: state for name, state in states.items() if state is not None}
 
-    def start(self, name: NodeId, *, serves: bool = False) -> Outcome:
+    def start(self, name: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Start a node from its disk. A state machine serves as soon as it has started."""
         node = self.nodes[name]
         try:
             stored = node.disk.load()
         except InfrastructureError as error:
             self._journal.record(name, "refuses to start:", {"why": error})
-            return Outcome(False, f"{name} cannot start: {error}", {"refused": 1})
+            return ActionResult(False, f"{name} cannot start: {error}", {"refused": 1})
         node.incarnation += 1
-        node.ended = False
+        node.exited = False
         rng = self._streams.create(name, f"{name}/{node.incarnation}")
         self._journal.record(name, "start", {"records": len(stored)})
-        core = node.core = self._system.node(name, rng)
-        self._sim.begin(node, core.start(stored, self._sim.local(node)))
-        return Outcome(True)
+        machine = node.state_machine = self._system.node(name, rng)
+        self._sim.start_node(node, machine.start(stored, self._sim.local_time(node)))
+        return ActionResult(True)
 
-    def terminate(self, name: NodeId, grace: Nanos) -> Outcome:
+    def terminate(self, name: NodeId, grace: Nanos) -> ActionResult:
         """Stop a node. State machines have no shutdown procedure, so this is like `kill`."""
         return self.kill(name, signal=15)
 
-    def crash(self, name: NodeId, *, torn: bool) -> Outcome:
+    def crash(self, name: NodeId, *, torn: bool) -> ActionResult:
         """Kill a node and discard its unsynced writes, or only some of them if `torn`."""
         return self.kill(name, torn)
 
-    def kill(self, name: NodeId, torn: bool | None = None, signal: int = 9) -> Outcome:
+    def kill(self, name: NodeId, torn: bool | None = None, signal: int = 9) -> ActionResult:
         """Kill a node. Unless `torn` is None, its unsynced writes are lost, as in `crash`."""
         node = self.nodes[name]
-        unsent = self._sim.lose_tail(node, self._crash_rng)
+        unsent = self._sim.drop_last_sends(node, self._crash_rng)
         if torn is None:
             details, evidence = node.disk.crash(self._crash_rng), {}
         else:
-            details = evidence = node.disk.lose(self._crash_rng, torn=torn)
+            details = evidence = node.disk.lose_unsynced(self._crash_rng, torn=torn)
         node.stop()
         self.roles.clear(name)
         self._journal.record(
             name, "kill" if torn is None else "crash", {"unsent": unsent, **details}
         )
-        return Outcome(True, "", {"signal": signal, **evidence})
+        return ActionResult(True, "", {"signal": signal, **evidence})
 
-    def pause(self, name: NodeId) -> Outcome:
+    def pause(self, name: NodeId) -> ActionResult:
         """Suspend a node, which keeps its state."""
         self._sim.pause(self.nodes[name])
         self._journal.record(name, "pause", {})
-        return Outcome(True, "", {"state": "stopped"})
+        return ActionResult(True, "", {"state": "stopped"})
 
-    def resume(self, name: NodeId) -> Outcome:
+    def resume(self, name: NodeId) -> ActionResult:
         """Resume a node, and deliver the input that arrived while it was paused."""
         self._journal.record(name, "resume", {"waiting": len(self.nodes[name].inbox)})
         self._sim.resume(self.nodes[name])
-        return Outcome(True)
+        return ActionResult(True)
 
-    def wipe(self, name: NodeId) -> Outcome:
+    def wipe(self, name: NodeId) -> ActionResult:
         """Erase the disk of a node that is down."""
         evidence = {"records": self.nodes[name].disk.clear()}
         self._journal.record(name, "wipe", evidence)
-        return Outcome(True, "", evidence)
+        return ActionResult(True, "", evidence)
 
-    def set_clock(self, action: ClockFault) -> Outcome:
+    def set_clock(self, action: ClockAction) -> ActionResult:
         """Shift or reset a node's clock."""
         node = self.nodes[action.node]
         old, now = node.clock or self._true_clock, self._sim.now
         if isinstance(action, BumpClock):
-            new = replace(old, offset=old.offset + action.by)
+            new = replace(old, offset=old.offset + action.delta)
             evidence = {"moved_ms": abs(new.read(now) - old.read(now)) // MS}
         elif isinstance(action, StrobeClock):
             new = replace(old, delta=action.delta, period=action.period)
@@ -169,59 +173,59 @@ class SimCluster:
             evidence = {"off_ms": abs(new.read(now) - old.read(now)) // MS}
         node.clock = new
         self._journal.record(node.name, "clock", evidence)
-        return Outcome(True, "", evidence)
+        return ActionResult(True, "", evidence)
 
-    def touch_disk(self, action: DiskFault) -> Outcome:
+    def apply_disk_fault(self, action: DiskAction) -> ActionResult:
         """Slow down, fill, corrupt or heal a node's disk."""
         node = self.nodes[action.node]
         disk, evidence = node.disk, {}
         if isinstance(action, SlowDisk):
-            disk.delay = action.delay
+            disk.sync_delay = action.delay
         elif isinstance(action, FillDisk):
             disk.full = True
-        elif isinstance(action, Corrupt):
+        elif isinstance(action, CorruptRecord):
             count = len(disk.records) - (not action.last)
             if count < 1:
-                return Outcome(False, f"{node.name} has too few records")
-            disk.damaged = count - 1 if action.last else int(action.place * count)
+                return ActionResult(False, f"{node.name} has too few records")
+            disk.damaged_index = count - 1 if action.last else int(action.position * count)
             evidence = {"damaged": 1}
-        elif action.what == FULL:
-            evidence = {"refused": disk.refused, "ended": int(node.ended)}
-            disk.full, disk.refused = False, 0
+        elif action.fault == DISK_FULL:
+            evidence = {"refused": disk.rejected_writes, "ended": int(node.exited)}
+            disk.full, disk.rejected_writes = False, 0
         else:
-            evidence = {"slowed": disk.slowed}
-            disk.delay = disk.slowed = 0
+            evidence = {"slowed": disk.slowed_syncs}
+            disk.sync_delay = disk.slowed_syncs = 0
         self._journal.record(node.name, type(action).__name__, evidence)
-        return Outcome(True, "", {name: count for name, count in evidence.items() if count})
+        return ActionResult(True, "", {name: count for name, count in evidence.items() if count})
 
-    def disturb(self, action: Cut | Shape) -> Outcome:
+    def apply_link_fault(self, action: DropLinks | ShapeLinks) -> ActionResult:
         """Apply a link fault."""
-        self._sim.network.disturb(action)
-        return Outcome(True)
+        self._sim.network.add(action)
+        return ActionResult(True)
 
-    def mend(self, tag: str) -> Outcome:
+    def heal_link_fault(self, tag: str) -> ActionResult:
         """Heal a link fault. The evidence counts the messages that it affected."""
-        return Outcome(True, "", self._sim.network.mend(tag))
+        return ActionResult(True, "", self._sim.network.heal(tag))
 
-    def operate(self, action: OfPrograms) -> Outcome:
+    def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Reject an administrative action. Only external programs support these."""
         raise AssertionError(f"{action!r} is for external programs")
 
-    def _on_note(self, source: Endpoint, note: Note) -> None:
+    def _on_note(self, source: SimEndpoint, report: ReportState) -> None:
         if not source.is_node:
             return
-        if note.what == "role":
-            self.roles.note(source.name, note.data)
-        elif note.what == "state":
-            self.roles.begins(source.name, note.data["state"])
-        elif note.what == "members":
-            self._members.note(note.data)
-        self._journal.record(source.name, note.what, note.data)
+        if report.kind == "role":
+            self.roles.on_role_report(source.name, report.data)
+        elif report.kind == "state":
+            self.roles.report_trigger(source.name, report.data["state"])
+        elif report.kind == "members":
+            self._members.on_membership_report(report.data)
+        self._journal.record(source.name, report.kind, report.data)
 
-    def _on_disk_full(self, node: Node) -> None:
+    def _on_disk_full(self, node: SimNode) -> None:
         """Stop a node that cannot write. Its earlier writes survive."""
         node.disk.sync()
         node.stop()
-        node.ended = True
+        node.exited = True
         self.roles.clear(node.name)
         self._journal.record(node.name, "ends: no space left on its disk", {})

@@ -6,22 +6,24 @@ from collections.abc import Collection
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.drivers.sim.cluster import Node
-from weaklink.harness.drivers.sim.simulator import Simulator
+from weaklink.harness.drivers.sim.cluster import SimNode
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 
 
 def collect_metrics(
-    sim: Simulator, nodes: Collection[Node], *, end: Nanos, invariant_checks: int
+    sim: StateMachineSimulator, nodes: Collection[SimNode], *, end: Nanos, invariant_checks: int
 ) -> dict[str, Any]:
     """Return the run's totals, and the load of each node that has service times."""
     metrics: dict[str, Any] = {
-        "messages": sim.messages,
-        "events": sim.events,
+        "messages": sim.message_count,
+        "events": sim.event_count,
         "simulated_end": end,
         "trace_hash": sim.trace_hash(),
         "invariants_checked": invariant_checks,
     }
-    if loads := {node.name: node.work for node in nodes if node.work is not None}:
-        metrics["busy_s"] = {name: work.busy / SECOND for name, work in loads.items()}
-        metrics["longest_queue"] = {name: work.longest for name, work in loads.items()}
+    if loads := {node.name: node.service for node in nodes if node.service is not None}:
+        metrics["busy_s"] = {name: service.busy_time / SECOND for name, service in loads.items()}
+        metrics["longest_queue"] = {
+            name: service.max_queue_length for name, service in loads.items()
+        }
     return metrics

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.base.rng import stream
+from weaklink.harness.base.rng import random_stream
 
 
 class RandomStreams:
@@ -18,8 +18,8 @@ class RandomStreams:
     def create(self, owner: str, name: str = "") -> Random:
         """Return a new stream that replaces the owner's previous one. `name` defaults to it."""
         name = name or owner
-        rng = stream(self._seed, name)
-        self._streams[owner] = rng, stream(self._seed, name).getrandbits(64)
+        rng = random_stream(self._seed, name)
+        self._streams[owner] = rng, random_stream(self._seed, name).getrandbits(64)
         return rng
 
     def reseed(self, now: Nanos) -> None:

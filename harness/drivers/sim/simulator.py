@@ -20,133 +20,143 @@ from typing import Any
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
-    Compact,
-    Complete,
+    CompactWal,
+    CompleteOp,
     Effect,
     Message,
-    Note,
-    Observe,
     Persist,
+    PersistSnapshot,
+    RecordObservation,
+    ReportState,
     Send,
     SetTimer,
-    Snapshot,
 )
-from weaklink.harness.drivers.sim.cluster import Endpoint, Link, Network, Node, Timer, Work, Written
-from weaklink.harness.drivers.sim.serialization import Wire
-from weaklink.harness.faults.triggers import RECEIVES, Awaited
+from weaklink.harness.drivers.sim.cluster import (
+    DiskWrite,
+    ServiceState,
+    SimEndpoint,
+    SimLink,
+    SimNetwork,
+    SimNode,
+    SimTimer,
+)
+from weaklink.harness.drivers.sim.serialization import EffectRoundTrip
+from weaklink.harness.faults.triggers import RECEIVES, TriggerSet
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
-Event = tuple[Nanos, int, Callable[[Any, Any], None], Any, Any]
+SimEvent = tuple[Nanos, int, Callable[[Any, Any], None], Any, Any]
 
 
-class Simulator:
-    """Time, the queue, and the endpoints. `completed`, `noted` and `observed` are told of Complete,
-    Note and Observe; `cannot_write` of a node whose disk is full, and which must end. What nodes
-    receive, send and persist goes to `awaited`, where a fault waits for such a moment."""
+class StateMachineSimulator:
+    """Time, the queue, and the endpoints. `on_complete`, `on_report` and `on_observe` are told of Complete,
+    Note and Observe; `on_disk_full` of a node whose disk is full, and which must end. What nodes
+    receive, send and persist goes to `triggers`, where a fault waits for such a moment."""
 
     __slots__ = (
         "_hash",
-        "awaited",
-        "cannot_write",
-        "completed",
-        "deliver_",
+        "bound_deliver",
+        "disk_rng",
         "endpoints",
-        "events",
-        "fsync",
-        "messages",
+        "event_count",
+        "fsync_time",
+        "message_count",
         "network",
-        "noted",
         "now",
-        "observed",
+        "on_complete",
+        "on_disk_full",
+        "on_observe",
+        "on_report",
         "queue",
-        "random_disk",
+        "round_trip",
         "seq",
         "trace",
-        "wire",
+        "triggers",
     )
 
     def __init__(
         self,
-        network: Network,
-        disk: Random,
-        fsync: Nanos,
-        completed: Callable[[Any, Op], None] = lambda who, op: None,
-        noted: Callable[[Endpoint, Note], None] = lambda who, note: None,
-        observed: Callable[[Any, Op], None] = lambda who, op: None,
-        cannot_write: Callable[[Any], None] = lambda who: None,
-        wire: Wire | None = None,
-        awaited: Awaited | None = None,
+        network: SimNetwork,
+        disk_rng: Random,
+        fsync_time: Nanos,
+        on_complete: Callable[[Any, Op], None] = lambda who, op: None,
+        on_report: Callable[[SimEndpoint, ReportState], None] = lambda who, note: None,
+        on_observe: Callable[[Any, Op], None] = lambda who, op: None,
+        on_disk_full: Callable[[Any], None] = lambda who: None,
+        round_trip: EffectRoundTrip | None = None,
+        triggers: TriggerSet | None = None,
     ) -> None:
         self.network = network
-        self.random_disk = disk
-        self.fsync = fsync
-        self.deliver_ = self.deliver  # bound once
-        self.completed = completed
-        self.noted = noted
-        self.observed = observed
-        self.cannot_write = cannot_write
-        self.wire = wire
-        self.awaited = awaited
+        self.disk_rng = disk_rng
+        self.fsync_time = fsync_time
+        self.bound_deliver = self.deliver  # bound once
+        self.on_complete = on_complete
+        self.on_report = on_report
+        self.on_observe = on_observe
+        self.on_disk_full = on_disk_full
+        self.round_trip = round_trip
+        self.triggers = triggers
         self.now: Nanos = 0
         self.seq = 0
-        self.queue: list[Event] = []
-        self.endpoints: dict[NodeId, Endpoint] = {}
-        self.events = 0
-        self.messages = 0
+        self.queue: list[SimEvent] = []
+        self.endpoints: dict[NodeId, SimEndpoint] = {}
+        self.event_count = 0
+        self.message_count = 0
         self.trace: list[int] = []
         self._hash = blake2b(digest_size=8)
 
     # The queue
 
-    def at(
-        self, time: Nanos, act: Callable[[Any, Any], None], a: Any = None, b: Any = None
+    def schedule(
+        self, time: Nanos, callback: Callable[[Any, Any], None], a: Any = None, b: Any = None
     ) -> None:
         """Call `act(a, b)` at this time."""
         self.seq += 1
-        heappush(self.queue, (time, self.seq, act, a, b))
+        heappush(self.queue, (time, self.seq, callback, a, b))
 
-    def run(self, count: int, todo: list[Any]) -> None:
-        """Handle at most `count` events, until there is something in `todo` or none is left."""
+    def run(self, max_events: int, pending_commands: list[Any]) -> None:
+        """Handle at most `max_events` events, until there is something in `pending_commands` or none is left."""
         queue, pop = self.queue, heappop
-        left = count
-        while queue and left:
+        remaining = max_events
+        while queue and remaining:
             event = pop(queue)
             self.now = event[0]
             event[2](event[3], event[4])
-            left -= 1
-            if todo:
+            remaining -= 1
+            if pending_commands:
                 break
-        self.events += count - left
+        self.event_count += max_events - remaining
         if len(self.trace) > 4096:
-            self._fold()
+            self._flush_trace()
 
-    def upcoming(self) -> str:
+    def describe_next_event(self) -> str:
         """What comes next, in words."""
-        _, _, act, who, what = self.queue[0]
-        if act == self.fire:
-            return f"the timer {what.name!r} of {who.name}"
-        return f"a message to {who.target.name}" if act == self.deliver_ else "an event"
+        _, _, callback, subject, payload = self.queue[0]
+        if callback == self.fire_timer:
+            return f"the timer {payload.name!r} of {subject.name}"
+        return (
+            f"a message to {subject.target.name}" if callback == self.bound_deliver else "an event"
+        )
 
     def trace_hash(self) -> str:
         """A hash over (time, who) of every input that any core was given."""
-        self._fold()
+        self._flush_trace()
         return self._hash.hexdigest()
 
-    def _fold(self) -> None:
+    def _flush_trace(self) -> None:
         self._hash.update(array("q", self.trace).tobytes())
         self.trace.clear()
 
     # Inputs
 
-    def deliver(self, link: Link, message: Message) -> None:
+    def deliver(self, link: SimLink, message: Message) -> None:
         """Hand a message that has come to the end of its link to its target."""
-        if link.rules.cuts:
-            link.rules.drop()
+        if link.rules.drop_faults:
+            link.rules.count_dropped()
             return
         target = link.target
-        core = target.core
-        if core is None:
+        machine = target.state_machine
+        if machine is None:
             return
         if target.blocked:
             target.inbox.append((link.source, message))
@@ -154,263 +164,285 @@ class Simulator:
                 self.unblock(target)  # type: ignore[arg-type]
             return
         now = self.now
-        self.trace.append(now << 16 | link.code)
-        if self.awaited and target.is_node:
-            self.awaited.named(target.name, RECEIVES, type(message).__name__)
+        self.trace.append(now << 16 | link.trace_id)
+        if self.triggers and target.is_node:
+            self.triggers.on_typed_event(target.name, RECEIVES, type(message).__name__)
         clock = target.clock
-        effects = core.receive(link.source, message, now if clock is None else clock.read(now))
-        if effects or self.wire:  # which finds what is no list of effects
-            self.carry_out(target, effects)
+        effects = machine.receive(link.source, message, now if clock is None else clock.read(now))
+        if effects or self.round_trip:  # which finds what is no list of effects
+            self.apply_effects(target, effects)
 
-    def fire(self, target: Endpoint, timer: Timer) -> None:
+    def fire_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
         """The event of a timer has come; its deadline may have moved on or gone meanwhile."""
-        if timer.queued != self.now:
+        if timer.queued_at != self.now:
             return  # an earlier event took its place
-        timer.queued = -1
+        timer.queued_at = -1
         deadline = timer.deadline
         if deadline > self.now:
             self._queue_timer(target, timer, deadline)
-        elif deadline >= 0 and target.core is not None:
+        elif deadline >= 0 and target.state_machine is not None:
             if target.blocked:
                 target.inbox.append((None, timer))
                 if target.idle:
                     self.unblock(target)  # type: ignore[arg-type]
             else:
-                self._fire_now(target, timer)
+                self._run_timer(target, timer)
         else:
-            self._tidy(target, timer)
+            self._discard_idle_timer(target, timer)
 
-    def _fire_now(self, target: Endpoint, timer: Timer) -> None:
+    def _run_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
         timer.deadline = -1
         now = self.now
         self.trace.append(now << 16 | target.index | 0x8000)
         clock = target.clock
-        self.carry_out(
-            target, target.core.timer(timer.name, now if clock is None else clock.read(now))
+        self.apply_effects(
+            target,
+            target.state_machine.on_timer(timer.name, now if clock is None else clock.read(now)),
         )
-        self._tidy(target, timer)
+        self._discard_idle_timer(target, timer)
 
-    def _tidy(self, target: Endpoint, timer: Timer) -> None:
+    def _discard_idle_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
         """Forget a timer that is not set and has no event."""
-        if timer.deadline < 0 and timer.queued < 0 and target.timers.get(timer.name) is timer:
+        if timer.deadline < 0 and timer.queued_at < 0 and target.timers.get(timer.name) is timer:
             del target.timers[timer.name]
 
-    def unblock(self, node: Node) -> None:
+    def unblock(self, node: SimNode) -> None:
         """Go on with what waited: the rest of the effects, then the inbox."""
-        work = node.work
-        if node.paused or node.syncing or node.core is None or (work and work.ends >= 0):
+        service = node.service
+        if (
+            node.paused
+            or node.syncing
+            or node.state_machine is None
+            or (service and service.ends_at >= 0)
+        ):
             return
         node.blocked = node.idle = False
-        if node.rest is not None:
-            rest, node.rest = node.rest, None
-            self.carry_out(node, rest)
+        if node.pending_effects is not None:
+            effects, node.pending_effects = node.pending_effects, None
+            self.apply_effects(node, effects)
         inbox = node.inbox
         while inbox and not node.blocked:
             source, item = inbox.popleft()
             if source is not None:
                 self._receive(node, source, item)
             elif 0 <= item.deadline <= self.now:
-                self._fire_now(node, item)
-        if work and not node.blocked and node.core is not None:
+                self._run_timer(node, item)
+        if service and not node.blocked and node.state_machine is not None:
             node.blocked = node.idle = True
 
-    def _receive(self, node: Node, source: NodeId, message: Message) -> None:
-        assert node.core is not None
+    def _receive(self, node: SimNode, source: NodeId, message: Message) -> None:
+        assert node.state_machine is not None
         now = self.now
         self.trace.append(now << 16 | node.index)
-        if self.awaited:
-            self.awaited.named(node.name, RECEIVES, type(message).__name__)
+        if self.triggers:
+            self.triggers.on_typed_event(node.name, RECEIVES, type(message).__name__)
         clock = node.clock
-        effects = node.core.receive(source, message, now if clock is None else clock.read(now))
-        if node.work is None:
-            self.carry_out(node, effects)
+        effects = node.state_machine.receive(
+            source, message, now if clock is None else clock.read(now)
+        )
+        if node.service is None:
+            self.apply_effects(node, effects)
         else:
-            self._work(node, node.work, message, list(effects))
+            self._start_service(node, node.service, message, list(effects))
 
     # Work, where messages have costs
 
-    def _work(self, node: Node, work: Work, message: Message, effects: list[Effect]) -> None:
+    def _start_service(
+        self, node: SimNode, service: ServiceState, message: Message, effects: list[Effect]
+    ) -> None:
         """The node has decided what follows from a message; that leaves when the time is over that
         the message takes, and what is sent for it."""
         sent = (effect.message for effect in effects if type(effect) is Send)
-        took = work.service.handling(message) + work.service.sending(sent)
-        work.longest = max(work.longest, len(node.inbox) + 1)
-        if not took:
-            self.carry_out(node, effects)
+        duration = service.service_time.receive_time(message) + service.service_time.send_time(sent)
+        service.max_queue_length = max(service.max_queue_length, len(node.inbox) + 1)
+        if not duration:
+            self.apply_effects(node, effects)
             return
-        work.busy += took
-        node.rest = iter(effects)
+        service.busy_time += duration
+        node.pending_effects = iter(effects)
         node.blocked = True
-        self._end_work(node, work, self.now + took)
+        self._schedule_service_end(node, service, self.now + duration)
 
-    def _end_work(self, node: Node, work: Work, at: Nanos) -> None:
-        work.ends = at
-        work.turn += 1
-        self.at(at, self._worked, node, work.turn)
+    def _schedule_service_end(self, node: SimNode, service: ServiceState, ends_at: Nanos) -> None:
+        service.ends_at = ends_at
+        service.generation += 1
+        self.schedule(ends_at, self._on_service_end, node, service.generation)
 
-    def _worked(self, node: Node, turn: int) -> None:
-        work = node.work
-        if work is None or work.turn != turn or work.ends < 0:
+    def _on_service_end(self, node: SimNode, generation: int) -> None:
+        service = node.service
+        if service is None or service.generation != generation or service.ends_at < 0:
             return  # it was killed or paused meanwhile
-        work.ends = -1
+        service.ends_at = -1
         self.unblock(node)
 
-    def pause(self, node: Node) -> None:
+    def pause(self, node: SimNode) -> None:
         """Stop the node's process: it handles nothing, and its work stops."""
         node.paused = node.blocked = True
         node.idle = False
-        work = node.work
-        if work and work.ends >= 0:
-            work.left = work.ends - self.now
-            work.turn += 1
+        service = node.service
+        if service and service.ends_at >= 0:
+            service.remaining = service.ends_at - self.now
+            service.generation += 1
 
-    def resume(self, node: Node) -> None:
+    def resume(self, node: SimNode) -> None:
         """Let a paused node go on where it was."""
         node.paused = False
-        work = node.work
-        if work and work.ends >= 0:
-            self._end_work(node, work, self.now + work.left)
+        service = node.service
+        if service and service.ends_at >= 0:
+            self._schedule_service_end(node, service, self.now + service.remaining)
         self.unblock(node)
 
-    def begin(self, node: Node, effects: Iterable[Effect]) -> None:
+    def start_node(self, node: SimNode, effects: Iterable[Effect]) -> None:
         """A node has started: carry out what it asks for first, which costs nothing."""
-        self.carry_out(node, effects)
+        self.apply_effects(node, effects)
         self.unblock(node)
 
-    def local(self, target: Endpoint) -> Nanos:
+    def local_time(self, target: SimEndpoint) -> Nanos:
         """The time on this endpoint's clock."""
         return self.now if target.clock is None else target.clock.read(self.now)
 
     # Effects
 
-    def carry_out(self, me: Endpoint, effects: Iterable[Effect]) -> None:
+    def apply_effects(self, endpoint: SimEndpoint, effects: Iterable[Effect]) -> None:
         """Carry out effects in order, up to one that has to wait for the disk."""
-        if self.wire:
-            effects = self.wire(me.name, effects)
-        if self.awaited and me.is_node:
+        if self.round_trip:
+            effects = self.round_trip(endpoint.name, effects)
+        if self.triggers and endpoint.is_node:
             effects = list(effects)
-            for one in _at_once(effects):
-                self.awaited.effect(me.name, one)
-        me.mark = self.seq
-        links = me.links
-        rest: Iterator[Any] = iter(effects)
-        for effect in rest:
+            for immediate in _effects_before_sync(effects):
+                self.triggers.on_effect(endpoint.name, immediate)
+        endpoint.last_input_seq = self.seq
+        links = endpoint.links
+        remaining: Iterator[Any] = iter(effects)
+        for effect in remaining:
             kind = type(effect)
             if kind is Send:
                 link = links.get(effect.to)
-                if link is None or not link.rules.plain:
-                    self._send(me, effect.to, effect.message)
+                if link is None or not link.rules.is_healthy:
+                    self._send(endpoint, effect.to, effect.message)
                     continue
                 network = self.network  # in line, since most effects come this way
-                at = self.now + network.latency + int(network.random() * network.jitter)
-                if at < link.last:
-                    at = link.last
+                arrival = self.now + network.latency + int(network.random() * network.jitter)
+                if arrival < link.last_arrival:
+                    arrival = link.last_arrival
                 else:
-                    link.last = at
-                self.messages += 1
+                    link.last_arrival = arrival
+                self.message_count += 1
                 self.seq = seq = self.seq + 1
-                heappush(self.queue, (at, seq, self.deliver_, link, effect.message))
+                heappush(self.queue, (arrival, seq, self.bound_deliver, link, effect.message))
             elif kind is SetTimer:
-                self._set_timer(me, effect.name, effect.delay)
+                self._set_timer(endpoint, effect.name, effect.delay)
             elif kind is CancelTimer:
-                timer = me.timers.get(effect.name)
+                timer = endpoint.timers.get(effect.name)
                 if timer is not None:
                     timer.deadline = -1
-            elif kind is Complete:
-                self.completed(me, effect.op)
-            elif kind is Observe:
-                self.observed(me, effect.op)
-            elif kind is Note:
-                self.noted(me, effect)
-            elif kind is Compact:
-                assert isinstance(me, Node), f"{me.name} is a client, and has no disk: {effect!r}"
-                if self._has_no_room(me):
+            elif kind is CompleteOp:
+                self.on_complete(endpoint, effect.op)
+            elif kind is RecordObservation:
+                self.on_observe(endpoint, effect.op)
+            elif kind is ReportState:
+                self.on_report(endpoint, effect)
+            elif kind is CompactWal:
+                assert isinstance(endpoint, SimNode), (
+                    f"{endpoint.name} is a client, and has no disk: {effect!r}"
+                )
+                if self._exit_if_disk_full(endpoint):
                     return
-                me.disk.write(effect)  # durable with the next record that is synced
+                endpoint.disk.write(effect)  # durable with the next record that is synced
             else:
-                self._persist(me, effect, rest)
-                if me.blocked or me.core is None:
+                self._persist(endpoint, effect, remaining)
+                if endpoint.blocked or endpoint.state_machine is None:
                     return
 
-    def _send(self, me: Endpoint, to: NodeId, message: Message) -> None:
+    def _send(self, endpoint: SimEndpoint, to: NodeId, message: Message) -> None:
         """Send a message over a link that is new or disturbed."""
-        link = me.links.get(to)
+        link = endpoint.links.get(to)
         if link is None:
             target = self.endpoints.get(to)
             if target is None:
                 return  # a client that has retired
-            link = me.links[to] = self.network.connect(me, target)
-        self.messages += 1
-        for at in self.network.arrivals(link, self.now):
-            self.at(at, self.deliver_, link, message)
+            link = endpoint.links[to] = self.network.connect(endpoint, target)
+        self.message_count += 1
+        for arrival in self.network.arrival_times(link, self.now):
+            self.schedule(arrival, self.bound_deliver, link, message)
 
-    def _set_timer(self, me: Endpoint, name: str, delay: Nanos) -> None:
-        timer = me.timers.get(name)
+    def _set_timer(self, endpoint: SimEndpoint, name: str, delay: Nanos) -> None:
+        timer = endpoint.timers.get(name)
         if timer is None:
-            timer = me.timers[name] = Timer(name)
-        clock = me.clock
-        at = self.now + (delay if clock is None else clock.wait(delay))
-        timer.deadline = at
-        if timer.queued < 0 or timer.queued > at:
-            self._queue_timer(me, timer, at)
+            timer = endpoint.timers[name] = SimTimer(name)
+        clock = endpoint.clock
+        deadline = self.now + (delay if clock is None else clock.to_true_duration(delay))
+        timer.deadline = deadline
+        if timer.queued_at < 0 or timer.queued_at > deadline:
+            self._queue_timer(endpoint, timer, deadline)
 
-    def _queue_timer(self, me: Endpoint, timer: Timer, at: Nanos) -> None:
-        timer.queued = at
+    def _queue_timer(self, endpoint: SimEndpoint, timer: SimTimer, deadline: Nanos) -> None:
+        timer.queued_at = deadline
         self.seq = seq = self.seq + 1
-        heappush(self.queue, (at, seq, self.fire, me, timer))
+        heappush(self.queue, (deadline, seq, self.fire_timer, endpoint, timer))
 
-    def _persist(self, me: Endpoint, first: Written, rest: Iterator[Effect]) -> None:
+    def _persist(
+        self, endpoint: SimEndpoint, first: DiskWrite, remaining: Iterator[Effect]
+    ) -> None:
         """Write this record and those right after it, and block the node until they are synced."""
-        assert isinstance(me, Node), f"{me.name} is a client, and has no disk: {first!r}"
-        if self._has_no_room(me):
+        assert isinstance(endpoint, SimNode), (
+            f"{endpoint.name} is a client, and has no disk: {first!r}"
+        )
+        if self._exit_if_disk_full(endpoint):
             return
-        me.disk.write(first)
-        for effect in rest:
-            if isinstance(effect, Written):
-                me.disk.write(effect)
+        endpoint.disk.write(first)
+        for effect in remaining:
+            if isinstance(effect, DiskWrite):
+                endpoint.disk.write(effect)
             else:
-                rest = chain((effect,), rest)
+                remaining = chain((effect,), remaining)
                 break
-        me.rest = rest
-        me.blocked = me.syncing = True
-        took = self.fsync // 2 + int(self.random_disk.random() * self.fsync) + me.disk.delay
-        me.disk.slowed += bool(me.disk.delay)
-        self.at(self.now + took, self._synced, me, me.incarnation)
+        endpoint.pending_effects = remaining
+        endpoint.blocked = endpoint.syncing = True
+        duration = (
+            self.fsync_time // 2
+            + int(self.disk_rng.random() * self.fsync_time)
+            + endpoint.disk.sync_delay
+        )
+        endpoint.disk.slowed_syncs += bool(endpoint.disk.sync_delay)
+        self.schedule(self.now + duration, self._on_synced, endpoint, endpoint.incarnation)
 
-    def _has_no_room(self, node: Node) -> bool:
+    def _exit_if_disk_full(self, node: SimNode) -> bool:
         """Whether the node cannot write, and hence has ended: it must not go on as if it had."""
         if not node.disk.full:
             return False
-        node.disk.refused += 1
-        self.cannot_write(node)
+        node.disk.rejected_writes += 1
+        self.on_disk_full(node)
         return True
 
-    def _synced(self, node: Node, incarnation: int) -> None:
-        if node.incarnation != incarnation or node.core is None:
+    def _on_synced(self, node: SimNode, incarnation: int) -> None:
+        if node.incarnation != incarnation or node.state_machine is None:
             return
         node.disk.sync()
         node.syncing = False
         self.unblock(node)
 
-    def lose_tail(self, node: Node, rng: Random) -> int:
+    def drop_last_sends(self, node: SimNode, rng: Random) -> int:
         """A crash may fall between any two effects: drop some of the last messages of the last
         input's effects, if they have not arrived yet. Returns how many were dropped."""
-        flying = [e for e in self.queue if e[1] > node.mark and e[2] is self.deliver_]
-        flying = [e for e in flying if e[3].source == node.name]
-        if not flying:
+        in_flight = [
+            e for e in self.queue if e[1] > node.last_input_seq and e[2] is self.bound_deliver
+        ]
+        in_flight = [e for e in in_flight if e[3].source == node.name]
+        if not in_flight:
             return 0
-        flying.sort()
-        lost = {e[1] for e in flying[rng.randint(0, len(flying)) :]}
+        in_flight.sort()
+        lost = {e[1] for e in in_flight[rng.randint(0, len(in_flight)) :]}
         self.queue[:] = [e for e in self.queue if e[1] not in lost]
         heapify(self.queue)
         return len(lost)
 
 
-def _at_once(effects: Iterable[Effect]) -> Iterator[Effect]:
+def _effects_before_sync(effects: Iterable[Effect]) -> Iterator[Effect]:
     """The effects that a node carries out before it has to wait for its disk."""
-    waits = False
+    needs_sync = False
     for effect in effects:
-        if waits and not isinstance(effect, Written):
+        if needs_sync and not isinstance(effect, DiskWrite):
             return
-        waits = waits or isinstance(effect, Persist | Snapshot)
+        needs_sync = needs_sync or isinstance(effect, Persist | PersistSnapshot)
         yield effect

@@ -18,280 +18,320 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, Nanos
-from weaklink.harness.contracts.driver import Ending, Setup, Steps
-from weaklink.harness.contracts.state_machine import ClientCore, Core, Effect, Send
+from weaklink.harness.contracts.driver import DriverConfig, DriverResult, InterpreterPort
+from weaklink.harness.contracts.state_machine import (
+    ClientStateMachine,
+    Effect,
+    NodeStateMachine,
+    Send,
+)
 from weaklink.harness.contracts.system import (
     DelegatingSystem,
-    Invariants,
+    InvariantChecker,
     StateMachineSystem,
 )
 from weaklink.harness.drivers.sim.driver import SimRun
 from weaklink.harness.history.history import Call
-from weaklink.harness.history.node_state import Dump, NodeId
+from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.causal_trace import (
     INVOKE,
+    MAX_TRACED_OPS,
     MESSAGE,
-    OPERATIONS,
     START,
     TIMER,
-    Length,
-    Traced,
-    Trail,
-    in_words,
-    to_invariant,
-    to_operations,
+    CausalTrace,
+    CollectionSize,
+    RecordedStep,
+    describe_steps,
+    select_invariant_steps,
+    select_operation_steps,
 )
 
-EVENTS = 8_000  # about so many before the failure are watched
-DEEP = 4  # levels of a core's parts whose fields are compared
-SMALL = 12  # items of a collection that are compared one by one
-FLIGHT = 50 * MS  # a message that takes longer counts as not received
-FLYING = 200  # messages on one link whose senders are remembered
+TRACED_EVENTS = 8_000  # about so many before the failure are watched
+MAX_FIELD_DEPTH = 4  # levels of a core's parts whose fields are compared
+MAX_COMPARED_ITEMS = 12  # items of a collection that are compared one by one
+MAX_FLIGHT_TIME = 50 * MS  # a message that takes longer counts as not received
+MAX_IN_FLIGHT = 200  # messages on one link whose senders are remembered
 
-Fields = dict[str, Any]  # by their paths: "raft.log.base"
+FieldSnapshot = dict[str, Any]  # by their paths: "raft.log.base"
 
 
-class _Enough(BaseException):
+class _StopTracing(BaseException):
     """Ends the run; no core may catch it."""
 
 
-def retrace(
-    setup: Setup, steps: Steps, first: Ending, calls: Sequence[Call], seen: Sequence[Op]
-) -> Trail | None:
-    """Run a test again whose `first` run broke an invariant, or else had these contradicting
-    operations, on which these `seen` lines bear. Returns the steps that led there; None where the
+def replay_with_trace(
+    config: DriverConfig,
+    interpreter: InterpreterPort,
+    first_run: DriverResult,
+    calls: Sequence[Call],
+    observations: Sequence[Op],
+) -> CausalTrace | None:
+    """Run a test again whose `first_run` run broke an invariant, or else had these contradicting
+    operations, on which these `observations` lines bear. Returns the steps that led there; None where the
     invariant held this time."""
-    end = first.figures["simulated_end"]
-    before = (end + 1) * EVENTS // max(first.figures["events"], 1)
-    spans = [(end - before, end)]
-    if not first.violation:
-        ends = [(call.completion or call.invoke).time for call in calls[:OPERATIONS]]
-        spans = [(max(c.invoke.time, t - before), t) for c, t in zip(calls, ends, strict=False)]
-        spans.append((ends[0] - before, ends[0]))
-        spans += [(op.time - before // 4, op.time) for op in seen]
-    tracer = _Tracer(setup, steps, spans)
+    end = first_run.metrics["simulated_end"]
+    lookback = (end + 1) * TRACED_EVENTS // max(first_run.metrics["events"], 1)
+    windows = [(end - lookback, end)]
+    if not first_run.violation:
+        ends = [(call.completion or call.invoke).time for call in calls[:MAX_TRACED_OPS]]
+        windows = [(max(c.invoke.time, t - lookback), t) for c, t in zip(calls, ends, strict=False)]
+        windows.append((ends[0] - lookback, ends[0]))
+        windows += [(op.time - lookback // 4, op.time) for op in observations]
+    tracer = _TracingSystem(config, interpreter, windows)
     try:
         violation = tracer.run.drive(lambda status: None).violation
-    except _Enough:
+    except _StopTracing:
         violation = None
     except (Exception, SystemExit):  # what a core raised in the first run, too
-        if not first.violation:
+        if not first_run.violation:
             raise
-        violation = first.violation
+        violation = first_run.violation
     traced = tracer.steps
-    if first.violation and not violation:
+    if first_run.violation and not violation:
         return None
     if violation and traced:
-        chosen = to_invariant(traced, tracer.suspect, violation.message)
+        chosen = select_invariant_steps(traced, tracer.suspect, violation.message)
         for step in traced:  # it may have ended sooner, since it was checked more often
-            step.is_late |= step.time > traced[-1].time - FLIGHT
+            step.is_near_end |= step.time > traced[-1].time - MAX_FLIGHT_TIME
     else:
-        chosen = to_operations(traced, calls, seen)
-    return Trail(in_words(traced, chosen))
+        chosen = select_operation_steps(traced, calls, observations)
+    return CausalTrace(describe_steps(traced, chosen))
 
 
-class _Tracer(DelegatingSystem):
+class _TracingSystem(DelegatingSystem):
     """Stands in for a system and its invariants. Within `spans` of time it keeps the `steps` of all
     cores, and checks the invariants after each. `suspect` is the last step that they saw."""
 
-    def __init__(self, setup: Setup, steps: Steps, spans: Sequence[tuple[Nanos, Nanos]]) -> None:
-        assert isinstance(setup.system, StateMachineSystem)
-        super().__init__(setup.system)
-        self._wrap_client = setup.wrap_client
-        self._invariants = setup.system.invariants()
-        self._spans, self._end = spans, max(end for _, end in spans)
-        self.steps: list[Traced] = []
+    def __init__(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        windows: Sequence[tuple[Nanos, Nanos]],
+    ) -> None:
+        assert isinstance(config.system, StateMachineSystem)
+        super().__init__(config.system)
+        self._wrap_client = config.wrap_client
+        self._invariants = config.system.invariants()
+        self._windows, self._end = windows, max(end for _, end in windows)
+        self.steps: list[RecordedStep] = []
         self.suspect = 0
         self._unchecked: dict[NodeId, int] = {}  # the last step of each node
-        self._cores: dict[NodeId, Any] = {}  # the last incarnation of each
-        self._fields: dict[NodeId, Fields] = {}  # after its last step, if that was watched
-        self._flying: dict[tuple[NodeId, NodeId], deque[tuple[int, int]]] = {}  # step and effect
-        self._names: dict[CodeType, str] = {}
-        traced = replace(setup, system=self, wrap_client=self._tap_client, folder=None)
-        self.run = SimRun(traced, steps)
+        self._machines: dict[NodeId, Any] = {}  # the last incarnation of each
+        # after its last step, if that was watched
+        self._snapshots: dict[NodeId, FieldSnapshot] = {}
+        self._in_flight: dict[tuple[NodeId, NodeId], deque[tuple[int, int]]] = {}  # step and effect
+        self._function_names: dict[CodeType, str] = {}
+        traced_config = replace(config, system=self, wrap_client=self._trace_client, directory=None)
+        self.run = SimRun(traced_config, interpreter)
 
-    def node(self, me: NodeId, rng: Random) -> _Tap:
+    def node(self, node_id: NodeId, rng: Random) -> _TracedMachine:
         """See System."""
-        return _Tap(self, me, self.inner.node(me, rng))
+        return _TracedMachine(self, node_id, self.inner.node(node_id, rng))
 
-    def _tap_client(self, client: ClientCore, name: NodeId, rng: Random) -> _Tap:
-        return _Tap(
+    def _trace_client(
+        self, client: ClientStateMachine, name: NodeId, rng: Random
+    ) -> _TracedMachine:
+        return _TracedMachine(
             self, name, self._wrap_client(client, name, rng) if self._wrap_client else client
         )
 
-    def invariants(self) -> Invariants:
+    def invariants(self) -> InvariantChecker:
         """See System."""
         return self
 
-    def check(self, cores: Mapping[NodeId, Core]) -> None:
+    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """See Invariants. A node that waits for its disk is not among the cores, so several steps
         may be new at once. They are added one by one: the latest first, since it did not wait."""
-        fresh = sorted(cores.keys() & self._unchecked, key=self._unchecked.__getitem__)
+        unchecked = sorted(state_machines.keys() & self._unchecked, key=self._unchecked.__getitem__)
         while True:
-            if fresh:
-                self.suspect = self._unchecked.pop(fresh.pop())
-            seen = {name: cast(_Tap, tap).core for name, tap in cores.items() if name not in fresh}
-            self._invariants.check(seen)
-            if not fresh:
+            if unchecked:
+                self.suspect = self._unchecked.pop(unchecked.pop())
+            visible = {
+                name: cast(_TracedMachine, wrapper).machine
+                for name, wrapper in state_machines.items()
+                if name not in unchecked
+            }
+            self._invariants.check(visible)
+            if not unchecked:
                 return
 
-    def step(self, tap: _Tap, step: Traced, now: Nanos, call: Callable[[], Any]) -> Any:
+    def run_step(
+        self, wrapper: _TracedMachine, step: RecordedStep, now: Nanos, call: Callable[[], Any]
+    ) -> Any:
         """Call a core, and return its effects. Restarts are always watched."""
-        me, step.time = tap.me, self.run.time()
+        node_id, step.time = wrapper.node_id, self.run.time()
         if step.time > self._end:
-            self.run.check()
-            raise _Enough
-        old, self._cores[me] = self._cores.get(me), tap.core
-        if step.kind != START and not any(a <= step.time <= b for a, b in self._spans):
-            self._fields.pop(me, None)
+            self.run.check_invariants()
+            raise _StopTracing
+        previous, self._machines[node_id] = self._machines.get(node_id), wrapper.machine
+        if step.kind != START and not any(
+            start <= step.time <= end for start, end in self._windows
+        ):
+            self._snapshots.pop(node_id, None)
             return call()
         if step.kind != START and self._unchecked:
-            self.run.check()
-        step.is_late = not any(a <= step.time <= b - FLIGHT for a, b in self._spans)
-        core = (
-            tap.core if me in self.run.cluster.nodes else None
-        )  # a client's fields only repeat its op
-        before = self._fields.get(me) or _fields(old if step.kind == START else core)
-        step.cause = self._sender(step) if step.kind == MESSAGE else None
-        number = len(self.steps)
+            self.run.check_invariants()
+        step.is_near_end = not any(
+            start <= step.time <= end - MAX_FLIGHT_TIME for start, end in self._windows
+        )
+        # a client's fields only repeat its op
+        machine = wrapper.machine if node_id in self.run.cluster.nodes else None
+        before = self._snapshots.get(node_id) or _snapshot_fields(
+            previous if step.kind == START else machine
+        )
+        step.cause = self._find_sending_step(step) if step.kind == MESSAGE else None
+        step_index = len(self.steps)
         self.steps.append(step)
         try:
-            effects = self._profiled(step, call)
+            effects = self._call_with_profiler(step, call)
         except BaseException:
-            self.suspect = number
+            self.suspect = step_index
             raise
-        after = self._fields[me] = _fields(core)
-        step.changes = _changes(before, after, now) if before else {}
-        if me in self.run.cluster.nodes:
-            self._unchecked[me] = number
-        for place, effect in enumerate(step.effects):
+        after = self._snapshots[node_id] = _snapshot_fields(machine)
+        step.changes = _diff_fields(before, after, now) if before else {}
+        if node_id in self.run.cluster.nodes:
+            self._unchecked[node_id] = step_index
+        for index, effect in enumerate(step.effects):
             if type(effect) is Send:
-                link = self._flying.setdefault((me, effect.to), deque(maxlen=FLYING))
-                link.append((number, place))
+                link = self._in_flight.setdefault((node_id, effect.to), deque(maxlen=MAX_IN_FLIGHT))
+                link.append((step_index, index))
         return effects
 
-    def _sender(self, step: Traced) -> int | None:
+    def _find_sending_step(self, step: RecordedStep) -> int | None:
         """The step that sent this one's message. Bundled systems get the very object that was sent;
         others get a copy, which is taken for that of the oldest equal message still on its way."""
-        link = self._flying.get((step.source, step.node), ())
-        sent = [(i, place, cast(Send, self.steps[i].effects[place]).message) for i, place in link]
-        found = [(i, place) for i, place, message in sent if message is step.given]
-        found = found or [(i, place) for i, place, message in sent if message == step.given]
-        if not found:
+        link = self._in_flight.get((step.source, step.node), ())
+        sent = [(i, index, cast(Send, self.steps[i].effects[index]).message) for i, index in link]
+        matches = [(i, index) for i, index, message in sent if message is step.input]
+        matches = matches or [(i, index) for i, index, message in sent if message == step.input]
+        if not matches:
             return None
-        i, place = next((f for f in found if f[1] not in self.steps[f[0]].arrived), found[-1])
-        self.steps[i].arrived.add(place)
+        i, index = next(
+            (m for m in matches if m[1] not in self.steps[m[0]].delivered_effects), matches[-1]
+        )
+        self.steps[i].delivered_effects.add(index)
         return i
 
-    def _profiled(self, step: Traced, call: Callable[[], Any]) -> Any:
+    def _call_with_profiler(self, step: RecordedStep, call: Callable[[], Any]) -> Any:
         """Call a core, and note its effects and the functions that it runs."""
-        ran: dict[str, None] = {}
-        names = self._names
+        called: dict[str, None] = {}
+        names = self._function_names
 
-        def note(frame: FrameType, event: str, _: Any) -> None:
+        def record_call(frame: FrameType, event: str, _: Any) -> None:
             if event == "call":
                 code = frame.f_code
-                ran[names[code] if code in names else names.setdefault(code, _name(frame))] = None
+                called[
+                    names[code]
+                    if code in names
+                    else names.setdefault(code, _system_function_name(frame))
+                ] = None
 
-        profile = sys.getprofile()
-        sys.setprofile(note)
+        old_profiler = sys.getprofile()
+        sys.setprofile(record_call)
         try:
             effects = call()
             if isinstance(effects, Iterable):  # the driver says what is wrong with others
                 effects = step.effects = list(effects)
             return effects
         finally:
-            sys.setprofile(profile)
-            step.functions = [name for name in ran if name]
+            sys.setprofile(old_profiler)
+            step.functions = [name for name in called if name]
 
 
-class _Tap:
+class _TracedMachine:
     """A node's or a client's core, called through the tracer."""
 
-    def __init__(self, tracer: _Tracer, me: NodeId, core: Any) -> None:
-        self._tracer, self.me, self.core = tracer, me, core
+    def __init__(self, tracer: _TracingSystem, node_id: NodeId, machine: Any) -> None:
+        self._tracer, self.node_id, self.machine = tracer, node_id, machine
 
-    def start(self, stored: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+    def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
         """See Core."""
-        return self._call(START, stored, now, lambda: self.core.start(stored, now))
+        return self._call(START, records, now, lambda: self.machine.start(records, now))
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         """See ClientCore."""
-        return self._call(INVOKE, op, now, lambda: self.core.invoke(op, now))
+        return self._call(INVOKE, op, now, lambda: self.machine.invoke(op, now))
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """See Core."""
-        core = self.core
-        return self._call(MESSAGE, message, now, lambda: core.receive(source, message, now), source)
+        machine = self.machine
+        return self._call(
+            MESSAGE, message, now, lambda: machine.receive(source, message, now), source
+        )
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
         """See Core."""
-        return self._call(TIMER, name, now, lambda: self.core.timer(name, now))
+        return self._call(TIMER, name, now, lambda: self.machine.on_timer(name, now))
 
-    def dump(self) -> Dump | None:
+    def dump(self) -> NodeState | None:
         """See Core."""
-        return cast(Core, self.core).dump()
+        return cast(NodeStateMachine, self.machine).dump()
 
     def _call(
-        self, kind: str, given: Any, now: Nanos, call: Callable[[], Any], source: NodeId = ""
+        self, kind: str, payload: Any, now: Nanos, call: Callable[[], Any], source: NodeId = ""
     ) -> Iterable[Effect]:
-        step = Traced(0, self.me, kind, given, source)
-        return cast(Iterable[Effect], self._tracer.step(self, step, now, call))
+        step = RecordedStep(0, self.node_id, kind, payload, source)
+        return cast(Iterable[Effect], self._tracer.run_step(self, step, now, call))
 
 
-def _name(frame: FrameType) -> str:
+def _system_function_name(frame: FrameType) -> str:
     """What a function of the system is called; "" for properties, and for other people's code."""
     code, module = frame.f_code, str(frame.f_globals.get("__name__"))
-    is_ours = module.startswith("weaklink.harness.") or "site-packages" in code.co_filename
-    is_ours = is_ours and not module.startswith(("weaklink.systems.", "weaklink.workloads."))
-    if is_ours or module.partition(".")[0] in sys.stdlib_module_names or "<" in code.co_qualname:
+    is_library = module.startswith("weaklink.harness.") or "site-packages" in code.co_filename
+    is_library = is_library and not module.startswith(("weaklink.systems.", "weaklink.workloads."))
+    if is_library or module.partition(".")[0] in sys.stdlib_module_names or "<" in code.co_qualname:
         return ""
     owner = frame.f_globals.get(code.co_qualname.partition(".")[0])
-    is_plain = code.co_name.startswith("__") or isinstance(
+    is_trivial = code.co_name.startswith("__") or isinstance(
         getattr(owner, code.co_name, None), property
     )
-    return "" if is_plain else code.co_qualname
+    return "" if is_trivial else code.co_qualname
 
 
-def _fields(core: Any) -> Fields:
+def _snapshot_fields(machine: Any) -> FieldSnapshot:
     """What a core holds, as far as it can be compared cheaply. Of a long collection that is its
     length."""
-    fields: Fields = {}
-    seen = {id(core)}
-    parts = deque([("", core, 0)] if core is not None else [])
-    while parts:
-        path, part, depth = parts.popleft()
-        for name, value in _attributes(part):
-            where = f"{path}[{name}]" if type(part) is dict else f"{path}.{name}"
+    fields: FieldSnapshot = {}
+    visited = {id(machine)}
+    queue = deque([("", machine, 0)] if machine is not None else [])
+    while queue:
+        path, obj, depth = queue.popleft()
+        for name, value in _list_attributes(obj):
+            field_path = f"{path}[{name}]" if type(obj) is dict else f"{path}.{name}"
             if value is None or isinstance(value, int | str | float | bytes | tuple | frozenset):
-                fields[where] = value
+                fields[field_path] = value
             elif isinstance(value, Struct) and value.__struct_config__.frozen:
-                fields[where] = value
-            elif isinstance(value, set) and len(value) <= SMALL:
-                fields[where] = frozenset(value)
+                fields[field_path] = value
+            elif isinstance(value, set) and len(value) <= MAX_COMPARED_ITEMS:
+                fields[field_path] = frozenset(value)
             elif isinstance(value, list | deque | array | set):
-                fields[where] = Length(len(value))
-            elif isinstance(value, dict) and (len(value) > SMALL or depth >= DEEP):
-                fields[where] = Length(len(value))
-            elif depth < DEEP and not callable(value) and id(value) not in seen:
-                seen.add(id(value))
-                parts.append((where, value, depth + 1))
+                fields[field_path] = CollectionSize(len(value))
+            elif isinstance(value, dict) and (
+                len(value) > MAX_COMPARED_ITEMS or depth >= MAX_FIELD_DEPTH
+            ):
+                fields[field_path] = CollectionSize(len(value))
+            elif depth < MAX_FIELD_DEPTH and not callable(value) and id(value) not in visited:
+                visited.add(id(value))
+                queue.append((field_path, value, depth + 1))
     return fields
 
 
-def _attributes(part: Any) -> Iterable[tuple[Any, Any]]:
-    if isinstance(part, dict):
-        return part.items()
-    if isinstance(part, Random):
+def _list_attributes(obj: Any) -> Iterable[tuple[Any, Any]]:
+    if isinstance(obj, dict):
+        return obj.items()
+    if isinstance(obj, Random):
         return ()
     with suppress(TypeError):
-        return list(vars(part).items())
-    names = getattr(part, "__struct_fields__", None) or getattr(part, "__slots__", ())
-    return [(name, getattr(part, name, None)) for name in names]
+        return list(vars(obj).items())
+    names = getattr(obj, "__struct_fields__", None) or getattr(obj, "__slots__", ())
+    return [(name, getattr(obj, name, None)) for name in names]
 
 
-def _changes(before: Fields, after: Fields, now: Nanos) -> dict[str, tuple[Any, Any]]:
+def _diff_fields(
+    before: FieldSnapshot, after: FieldSnapshot, now: Nanos
+) -> dict[str, tuple[Any, Any]]:
     """The fields that differ, with both values; but not those that only note the time."""
     changes = {}
     for name in {**before, **after}:

@@ -7,11 +7,11 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.base.errors import UserError, nearest
-from weaklink.harness.history.op import TYPES
+from weaklink.harness.base.errors import UserError, suggest_spelling
+from weaklink.harness.history.op import OP_TYPES
 
 # What a column can hold, with the names by which it is found if the user gives none.
-USUAL = {
+DEFAULT_COLUMN_NAMES = {
     "process": ("process", "process_id", "client", "client_id", "worker"),
     "f": ("f", "op", "operation", "span.name"),
     "key": ("key",),
@@ -25,58 +25,62 @@ USUAL = {
     "error": ("error", "span.message"),
     "node": ("node",),
 }
-UNITS = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
+NANOS_PER_UNIT = {"s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}
 
-_CHOICES = {"unit": tuple(UNITS), "values": ("text",)}
-_GROUPS = ("f", "type", "only", "skip")
+_OPTION_CHOICES = {"unit": tuple(NANOS_PER_UNIT), "values": ("text",)}
+_PATTERN_GROUPS = ("f", "type", "only", "skip")
 
 
-class Names:
+class ColumnMapping:
     """Pairs `NAME=TEXT`, separated by commas; or the path of a file with one on each line.
 
-    `given` has the columns by what they hold, and the options `unit` and `values`. `groups` has the
+    `settings` has the columns by what they hold, and the options `unit` and `values`. `pattern_groups` has the
     patterns of `f.NAME`, `type.NAME`, `only.COLUMN` and `skip.COLUMN`. Raises UserError.
 
-    >>> names = Names("f=verb, f.read=GET*, f.read=HEAD")
-    >>> names.given, names.meaning("f", "GET /a"), names.meaning("f", "PUT /a")
+    >>> names = ColumnMapping("f=verb, f.read=GET*, f.read=HEAD")
+    >>> names.settings, names.translate("f", "GET /a"), names.translate("f", "PUT /a")
     ({'f': 'verb'}, 'read', None)
     """
 
     def __init__(self, text: str | Path = "") -> None:
-        self.given: dict[str, str] = {}
-        self.groups: dict[str, dict[str, list[str]]] = {group: {} for group in _GROUPS}
-        for place, pair in _pairs(text):
-            name, is_pair, said = (part.strip() for part in pair.partition("="))
+        self.settings: dict[str, str] = {}
+        self.pattern_groups: dict[str, dict[str, list[str]]] = {
+            group: {} for group in _PATTERN_GROUPS
+        }
+        for location, pair in _read_pairs(text):
+            name, is_pair, value = (part.strip() for part in pair.partition("="))
             group, _, member = name.partition(".")
             if not is_pair:
-                raise UserError(f"{place}: expected NAME=COLUMN, got {pair.strip()!r}")
-            if member and group in _GROUPS:
-                _ask(member, TYPES if group == "type" else (member,), f"{place}: type")
-                self.groups[group].setdefault(member, []).append(said)
+                raise UserError(f"{location}: expected NAME=COLUMN, got {pair.strip()!r}")
+            if member and group in _PATTERN_GROUPS:
+                _require_known(
+                    member, OP_TYPES if group == "type" else (member,), f"{location}: type"
+                )
+                self.pattern_groups[group].setdefault(member, []).append(value)
                 continue
-            _ask(name, (*USUAL, *_CHOICES), place)
-            _ask(said, _CHOICES.get(name, (said,)), f"{place}: {name}")
-            if self.given.setdefault(name, said) != said:
-                raise UserError(f"{place}: {name} is given twice")
+            _require_known(name, (*DEFAULT_COLUMN_NAMES, *_OPTION_CHOICES), location)
+            _require_known(value, _OPTION_CHOICES.get(name, (value,)), f"{location}: {name}")
+            if self.settings.setdefault(name, value) != value:
+                raise UserError(f"{location}: {name} is given twice")
 
-    def meaning(self, group: str, cell: Any) -> str | None:
+    def translate(self, group: str, cell: Any) -> str | None:
         """The `f` or `type` that the user gave to this word."""
-        members = self.groups[group].items()
-        return next((name for name, patterns in members if _matches(cell, patterns)), None)
+        members = self.pattern_groups[group].items()
+        return next((name for name, patterns in members if _matches_any(cell, patterns)), None)
 
-    def wants(self, cells: Mapping[str, Any]) -> bool:
+    def accepts_row(self, cells: Mapping[str, Any]) -> bool:
         """Whether a row passes `only` and `skip`."""
         only, skip = (
             [
-                _matches(cells.get(column), patterns)
-                for column, patterns in self.groups[group].items()
+                _matches_any(cells.get(column), patterns)
+                for column, patterns in self.pattern_groups[group].items()
             ]
             for group in ("only", "skip")
         )
         return all(only) and not any(skip)
 
 
-def _pairs(text: str | Path) -> list[tuple[str, str]]:
+def _read_pairs(text: str | Path) -> list[tuple[str, str]]:
     """Each pair, after the place where it stands."""
     if isinstance(text, str) and ("=" in text or not text):
         return [("--columns", pair) for pair in text.split(",") if pair.strip()]
@@ -90,11 +94,13 @@ def _pairs(text: str | Path) -> list[tuple[str, str]]:
     return [(f"{text}:{number}", line) for number, line in numbered if line[:1] not in ("", "#")]
 
 
-def _ask(word: str, known: tuple[str, ...], place: str) -> None:
-    if word not in known:
-        raise UserError(f"{place}: unknown {word!r}: {nearest(word, known)}")
+def _require_known(name: str, choices: tuple[str, ...], location: str) -> None:
+    if name not in choices:
+        raise UserError(f"{location}: unknown {name!r}: {suggest_spelling(name, choices)}")
 
 
-def _matches(cell: Any, patterns: list[str]) -> bool:
+def _matches_any(cell: Any, patterns: list[str]) -> bool:
     text = "" if cell is None else str(cell).lower()
-    return any(text == each.lower() or fnmatchcase(text, each.lower()) for each in patterns)
+    return any(
+        text == pattern.lower() or fnmatchcase(text, pattern.lower()) for pattern in patterns
+    )

@@ -34,11 +34,11 @@ _PLAIN_MAP = re.compile(
 )
 _PLAIN_TOKEN = re.compile(r"""[^\s,"\[\]{}]+|"[^"]*"|\[[^\]]*\]""")
 _NUMBER = re.compile(r"[+-]?\d")
-_CLOSER = {"[": "]", "(": ")", "{": "}", "#{": "}"}
+_CLOSING_DELIMITERS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _NAMED_CHARS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r"}
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f", '"': '"', "\\": "\\", "/": "/"}
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)", re.DOTALL)
-_WORDS: dict[str, Any] = {
+_LITERALS: dict[str, Any] = {
     "nil": None,
     "true": True,
     "false": False,
@@ -46,195 +46,205 @@ _WORDS: dict[str, Any] = {
     "##-Inf": float("-inf"),
     "##NaN": float("nan"),
 }
-_INFINITE = {"inf": "##Inf", "-inf": "##-Inf", "nan": "##NaN"}
+_NON_FINITE_FLOATS = {"inf": "##Inf", "-inf": "##-Inf", "nan": "##NaN"}
 
 
-class Keyword(str):
+class EdnKeyword(str):
     """A keyword, without its colon; otherwise a string like any other."""
 
     __slots__ = ()
 
 
-class Reader:
+class EdnReader:
     """Reads forms out of a text, keeping track of where each began."""
 
     def __init__(self, text: str, source: str = "edn", first_line: int = 1) -> None:
         self._text = text
         self._source = source
-        self._first = first_line
-        self._at = 0
-        self._breaks: list[int] | None = None
-        self._known: dict[str, Any] = {}
+        self._first_line = first_line
+        self._offset = 0
+        self._newline_offsets: list[int] | None = None
+        self._atom_cache: dict[str, Any] = {}
 
-    def line(self, at: int) -> int:
+    def line_number(self, offset: int) -> int:
         """The number of the line that holds this place of the text."""
-        if self._breaks is None:
-            self._breaks = [m.start() for m in re.finditer("\n", self._text)]
-        return self._first + bisect_right(self._breaks, at - 1)
+        if self._newline_offsets is None:
+            self._newline_offsets = [m.start() for m in re.finditer("\n", self._text)]
+        return self._first_line + bisect_right(self._newline_offsets, offset - 1)
 
-    def forms(self) -> Iterator[tuple[int, Any]]:
+    def iter_forms(self) -> Iterator[tuple[int, Any]]:
         """Every form at the top level, with the place where it began."""
-        while (token := self._next()) is not None:
-            if not self._is_discard(token):
-                yield self._whole(token)
+        while (token := self._next_token()) is not None:
+            if not self._skip_discard(token):
+                yield self._read_form_with_offset(token)
 
-    def members(self) -> Iterator[tuple[int, Any]]:
+    def iter_records(self) -> Iterator[tuple[int, Any]]:
         """The forms of a file of ops: its top level, or the members of the one list it is."""
-        token = self._next()
+        token = self._next_token()
         if token is None or token.group() is None:
             return
         if token.lastgroup != "open" or token["open"] not in ("[", "("):
-            self._at = 0
-            yield from self.forms()
+            self._offset = 0
+            yield from self.iter_forms()
             return
-        opened, closer = self._start, _CLOSER[token["open"]]
-        while (inner := self._inside(opened)).lastgroup != "close":
-            if not self._is_discard(inner):
-                yield self._whole(inner)
-        self._expect(inner, closer, opened)
-        if self._next() is not None:
-            raise self._error(self._start, "something follows the end of the list of operations")
+        open_offset, closer = self._token_start, _CLOSING_DELIMITERS[token["open"]]
+        while (inner := self._next_nested_token(open_offset)).lastgroup != "close":
+            if not self._skip_discard(inner):
+                yield self._read_form_with_offset(inner)
+        self._expect_closer(inner, closer, open_offset)
+        if self._next_token() is not None:
+            raise self._syntax_error(
+                self._token_start, "something follows the end of the list of operations"
+            )
 
-    def _next(self) -> re.Match[str] | None:
+    def _next_token(self) -> re.Match[str] | None:
         """The next token, or None at the end of the text."""
-        match = _TOKEN.match(self._text, self._at)
+        match = _TOKEN.match(self._text, self._offset)
         assert match is not None  # every part of the pattern is optional
-        self._at = match.end()
+        self._offset = match.end()
         if match.lastgroup is None:
             return None
-        self._start = match.start(match.lastgroup)
+        self._token_start = match.start(match.lastgroup)
         if match.lastgroup == "bad":
             if match["bad"] == '"':
-                raise self._error(self._start, "a string is not closed: the file is cut short")
-            raise self._error(self._start, f"unexpected {match['bad']!r}")
+                raise self._syntax_error(
+                    self._token_start, "a string is not closed: the file is cut short"
+                )
+            raise self._syntax_error(self._token_start, f"unexpected {match['bad']!r}")
         return match
 
-    def _inside(self, opened: int) -> re.Match[str]:
-        """The next token of a collection that began at `opened`."""
-        token = self._next()
+    def _next_nested_token(self, open_offset: int) -> re.Match[str]:
+        """The next token of a collection that began at `open_offset`."""
+        token = self._next_token()
         if token is None:
-            raise self._error(
-                opened, f"the file ends inside what begins here: {self._glimpse(opened)}"
+            raise self._syntax_error(
+                open_offset, f"the file ends inside what begins here: {self._excerpt(open_offset)}"
             )
         return token
 
-    def _is_discard(self, token: re.Match[str]) -> bool:
+    def _skip_discard(self, token: re.Match[str]) -> bool:
         """Whether this is `#_`, whose form is then read and thrown away."""
         if token.lastgroup != "open" or token["open"] != "#_":
             return False
-        self._whole(self._inside(self._start))
+        self._read_form_with_offset(self._next_nested_token(self._token_start))
         return True
 
-    def _whole(self, token: re.Match[str]) -> tuple[int, Any]:
+    def _read_form_with_offset(self, token: re.Match[str]) -> tuple[int, Any]:
         """The form that begins with this token, with the place where it began."""
-        began = self._start
+        start = self._token_start
         try:
-            return began, self._form(token)
+            return start, self._read_form(token)
         except RecursionError:
-            raise self._error(began, f"nested too deeply: {self._glimpse(began)}") from None
+            raise self._syntax_error(start, f"nested too deeply: {self._excerpt(start)}") from None
 
-    def _form(self, token: re.Match[str]) -> Any:
+    def _read_form(self, token: re.Match[str]) -> Any:
         kind = token.lastgroup
         if kind == "word":
-            return self._word(token["word"])
+            return self._read_atom(token["word"])
         if kind == "string":
             return _unescape(token["string"][1:-1])
         if kind == "char":
-            return _char(token["char"][1:])
+            return _parse_char(token["char"][1:])
         if kind == "close":
-            raise self._error(self._start, f"unexpected {token['close']!r}")
-        return self._collection(token["open"])
+            raise self._syntax_error(self._token_start, f"unexpected {token['close']!r}")
+        return self._read_collection(token["open"])
 
-    def _collection(self, opener: str) -> Any:
-        opened, closer = self._start, _CLOSER.get(opener, "")
-        if opener == "{" and (plain := _PLAIN_MAP.match(self._text, opened)):
-            return self._plain_map(plain)
+    def _read_collection(self, opener: str) -> Any:
+        open_offset, closer = self._token_start, _CLOSING_DELIMITERS.get(opener, "")
+        if opener == "{" and (plain := _PLAIN_MAP.match(self._text, open_offset)):
+            return self._read_plain_map(plain)
         if opener == "#_":  # discard where a value is wanted: the value is the form after it
-            self._form(self._inside(opened))
-            return self._form(self._inside(opened))
+            self._read_form(self._next_nested_token(open_offset))
+            return self._read_form(self._next_nested_token(open_offset))
         items: list[Any] = []
-        while (token := self._inside(opened)).lastgroup != "close":
-            if not self._is_discard(token):
-                items.append(self._form(token))
-        self._expect(token, closer, opened)
+        while (token := self._next_nested_token(open_offset)).lastgroup != "close":
+            if not self._skip_discard(token):
+                items.append(self._read_form(token))
+        self._expect_closer(token, closer, open_offset)
         if opener == "{":
-            return self._map(items, opened)
+            return self._build_map(items, open_offset)
         if opener == "#{":
-            return frozenset(_hashable(item) for item in items)
+            return frozenset(_to_hashable(item) for item in items)
         return items
 
-    def _expect(self, token: re.Match[str], closer: str, opened: int) -> None:
+    def _expect_closer(self, token: re.Match[str], closer: str, open_offset: int) -> None:
         if token["close"] != closer:
-            raise self._error(
-                self._start,
+            raise self._syntax_error(
+                self._token_start,
                 f"{token['close']!r} where {closer!r} should close what line "
-                f"{self.line(opened)} opens",
+                f"{self.line_number(open_offset)} opens",
             )
 
-    def _map(self, items: list[Any], opened: int) -> dict[Any, Any]:
+    def _build_map(self, items: list[Any], open_offset: int) -> dict[Any, Any]:
         if len(items) % 2:
-            raise self._error(
-                opened, f"a map with a key that has no value: {self._glimpse(opened)}"
+            raise self._syntax_error(
+                open_offset, f"a map with a key that has no value: {self._excerpt(open_offset)}"
             )
-        return {_hashable(key): value for key, value in zip(items[::2], items[1::2], strict=True)}
+        return {
+            _to_hashable(key): value for key, value in zip(items[::2], items[1::2], strict=True)
+        }
 
-    def _plain_map(self, match: re.Match[str]) -> dict[Any, Any]:
+    def _read_plain_map(self, match: re.Match[str]) -> dict[Any, Any]:
         """Read a map of plain values with one regular expression: three times as fast as token by
         token."""
-        self._at = match.end()
+        self._offset = match.end()
         items = []
         for token in _PLAIN_TOKEN.findall(match.group(), 1):
             first = token[0]
             if first == '"':
                 items.append(token[1:-1])
             elif first == "[":
-                items.append([self._cached(w) for w in token[1:-1].replace(",", " ").split()])
+                items.append(
+                    [self._read_cached_atom(w) for w in token[1:-1].replace(",", " ").split()]
+                )
             else:
-                items.append(self._cached(token))
-        return self._map(items, match.start())
+                items.append(self._read_cached_atom(token))
+        return self._build_map(items, match.start())
 
-    def _cached(self, word: str) -> Any:
+    def _read_cached_atom(self, atom: str) -> Any:
         """A word's value, remembered: most words of a history come again and again."""
-        value = self._known.get(word, self)
+        value = self._atom_cache.get(atom, self)
         if value is self:
-            value = self._word(word)
-            if len(self._known) < 100_000:
-                self._known[word] = value
+            value = self._read_atom(atom)
+            if len(self._atom_cache) < 100_000:
+                self._atom_cache[atom] = value
         return value
 
-    def _word(self, word: str) -> Any:
-        first = word[0]
+    def _read_atom(self, atom: str) -> Any:
+        first = atom[0]
         if first == ":":
-            if len(word) == 1:
-                raise self._error(self._start, "a keyword without a name")
-            return Keyword(word[1:])
+            if len(atom) == 1:
+                raise self._syntax_error(self._token_start, "a keyword without a name")
+            return EdnKeyword(atom[1:])
         if first.isdigit() or first in "+-":
-            if _NUMBER.match(word):
-                return self._number(word)
-        elif first == "#" and word not in _WORDS:  # a tag: read what it holds
-            return self._form(self._inside(self._start))
+            if _NUMBER.match(atom):
+                return self._parse_number(atom)
+        elif first == "#" and atom not in _LITERALS:  # a tag: read what it holds
+            return self._read_form(self._next_nested_token(self._token_start))
         elif first == "^":  # metadata: drop it
-            self._form(self._inside(self._start)) if len(word) == 1 else None
-            return self._form(self._inside(self._start))
-        return _WORDS[word] if word in _WORDS else word
+            self._read_form(self._next_nested_token(self._token_start)) if len(atom) == 1 else None
+            return self._read_form(self._next_nested_token(self._token_start))
+        return _LITERALS[atom] if atom in _LITERALS else atom
 
-    def _number(self, word: str) -> Any:
+    def _parse_number(self, atom: str) -> Any:
         try:
-            if "/" in word:
-                top, bottom = word.split("/")
-                return int(top) / int(bottom)
-            if any(c in word for c in ".eEM"):
-                return float(word.rstrip("M"))
-            return int(word.rstrip("N"))
+            if "/" in atom:
+                numerator, denominator = atom.split("/")
+                return int(numerator) / int(denominator)
+            if any(c in atom for c in ".eEM"):
+                return float(atom.rstrip("M"))
+            return int(atom.rstrip("N"))
         except (ValueError, ZeroDivisionError):
-            raise self._error(self._start, f"not a number: {word!r}") from None
+            raise self._syntax_error(self._token_start, f"not a number: {atom!r}") from None
 
-    def _glimpse(self, at: int) -> str:
-        return repr(self._text[at : at + 60].split("\n")[0])
+    def _excerpt(self, offset: int) -> str:
+        return repr(self._text[offset : offset + 60].split("\n")[0])
 
-    def _error(self, at: int, what: str) -> HistoryError:
+    def _syntax_error(self, offset: int, message: str) -> HistoryError:
         return HistoryError(
-            f"{self._source}:{self.line(at)}: {what}", path=self._source, line=self.line(at)
+            f"{self._source}:{self.line_number(offset)}: {message}",
+            path=self._source,
+            line=self.line_number(offset),
         )
 
 
@@ -246,7 +256,7 @@ def loads(text: str, source: str = "edn", first_line: int = 1) -> list[Any]:
 
     Raises HistoryError, naming the line, for what is not EDN.
     """
-    return [form for _, form in Reader(text, source, first_line).forms()]
+    return [form for _, form in EdnReader(text, source, first_line).iter_forms()]
 
 
 def _unescape(text: str) -> str:
@@ -257,22 +267,22 @@ def _unescape(text: str) -> str:
     )
 
 
-def _char(name: str) -> str:
+def _parse_char(name: str) -> str:
     if len(name) == 5 and name[0] == "u":
         return chr(int(name[1:], 16))
     return _NAMED_CHARS.get(name, name)
 
 
-def _hashable(value: Any) -> Any:
+def _to_hashable(value: Any) -> Any:
     """A value as a key of a map: lists become tuples, maps tuples of pairs."""
     if isinstance(value, list):
-        return tuple(_hashable(item) for item in value)
+        return tuple(_to_hashable(item) for item in value)
     if isinstance(value, dict):
-        return tuple((key, _hashable(item)) for key, item in value.items())
+        return tuple((key, _to_hashable(item)) for key, item in value.items())
     return value
 
 
-_OWN_FIELDS = ("key", "node", "session", "seq", "position", "observed")
+_EXTENSION_FIELDS = ("key", "node", "session", "seq", "position", "observed")
 
 
 def encode_edn(op: Op) -> str:
@@ -281,40 +291,40 @@ def encode_edn(op: Op) -> str:
     >>> encode_edn(Op(0, 5, 3, "invoke", "write", 7, key="x"))
     '{:process 3, :type :invoke, :f :write, :value ["x" 7], :time 5, :index 0, :key "x"}'
     """
-    value = show(op.value)
+    value = format_edn(op.value)
     if op.key is not UNSET:
-        value = f"[{show(op.key)} {value}]"
+        value = f"[{format_edn(op.key)} {value}]"
     process = f":{op.process}" if isinstance(op.process, str) else op.process
-    extras = "" if op.error is UNSET else f", :error {_error_text(op.error)}"
-    for name in _OWN_FIELDS:
+    extras = "" if op.error is UNSET else f", :error {_format_error(op.error)}"
+    for name in _EXTENSION_FIELDS:
         field = getattr(op, name)
         if field is not UNSET:
-            extras += f", :{name} {show(field)}"
+            extras += f", :{name} {format_edn(field)}"
     return (
-        f"{{:process {process}, :type :{op.type}, :f {_keyword(op.f)}, :value {value}, "
+        f"{{:process {process}, :type :{op.type}, :f {_format_keyword(op.f)}, :value {value}, "
         f":time {op.time}, :index {op.index}{extras}}}"
     )
 
 
-def _error_text(error: Any) -> str:
+def _format_error(error: Any) -> str:
     """A code is a keyword, as in Jepsen; [code, detail] a vector that begins with one."""
     if isinstance(error, (list, tuple)) and error and isinstance(error[0], str):
-        return "[" + " ".join([_keyword(error[0]), *map(show, error[1:])]) + "]"
-    return _keyword(error) if isinstance(error, str) else show(error)
+        return "[" + " ".join([_format_keyword(error[0]), *map(format_edn, error[1:])]) + "]"
+    return _format_keyword(error) if isinstance(error, str) else format_edn(error)
 
 
-_PLAIN = re.compile(r"[A-Za-z*!_?<>=][\w*!?<>=.+-]*")
+_VALID_KEYWORD = re.compile(r"[A-Za-z*!_?<>=][\w*!?<>=.+-]*")
 
 
 @lru_cache(1_024)
-def _keyword(text: str) -> str:
-    return f":{text}" if _PLAIN.fullmatch(text) else show(text)
+def _format_keyword(text: str) -> str:
+    return f":{text}" if _VALID_KEYWORD.fullmatch(text) else format_edn(text)
 
 
-def show(value: Any) -> str:
+def format_edn(value: Any) -> str:
     """A JSON-able value as EDN.
 
-    >>> show({"a": [1, None, True, 'x"y']})
+    >>> format_edn({"a": [1, None, True, 'x"y']})
     '{"a" [1 nil true "x\\\\"y"]}'
     """
     if type(value) is int:  # most are
@@ -324,16 +334,16 @@ def show(value: Any) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, (int, float)):
-        return _INFINITE.get(repr(value)) or repr(value)
+        return _NON_FINITE_FLOATS.get(repr(value)) or repr(value)
     if isinstance(value, str):
         text = value.replace("\\", "\\\\").replace('"', '\\"')
         return '"' + text.replace("\n", "\\n").replace("\t", "\\t").replace("\r", "\\r") + '"'
     if isinstance(value, Mapping):
-        return "{" + ", ".join(f"{show(k)} {show(v)}" for k, v in value.items()) + "}"
+        return "{" + ", ".join(f"{format_edn(k)} {format_edn(v)}" for k, v in value.items()) + "}"
     if isinstance(value, (list, tuple)):
-        return "[" + " ".join(map(show, value)) + "]"
+        return "[" + " ".join(map(format_edn, value)) + "]"
     if isinstance(value, (set, frozenset)):
-        return "#{" + " ".join(sorted(map(show, value))) + "}"
+        return "#{" + " ".join(sorted(map(format_edn, value))) + "}"
     raise TypeError(f"no EDN for a {type(value).__name__}")
 
 

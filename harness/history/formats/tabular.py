@@ -22,13 +22,17 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.column_mapping import UNITS, USUAL, Names
-from weaklink.harness.history.formatting import few
-from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, UNREADABLE
+from weaklink.harness.history.formats.column_mapping import (
+    DEFAULT_COLUMN_NAMES,
+    NANOS_PER_UNIT,
+    ColumnMapping,
+)
+from weaklink.harness.history.formatting import join_truncated
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK
 
-Row = tuple[int, dict[str, Any]]  # of a file: the number of the line, and its fields
+EventRow = tuple[int, dict[str, Any]]  # of a file: the number of the line, and its fields
 
-_TYPES = {
+_TYPE_SYNONYMS = {
     word: type_
     for type_, words in {
         INVOKE: "invoke call start begin",
@@ -38,153 +42,175 @@ _TYPES = {
     }.items()
     for word in words.split()
 }
-_READS = frozenset({"read", "get", "dequeue", "pop", "extract-min", "generate"})
-_WITHOUT_VALUE = _READS | {"acquire", "release", "delete"}
-_NULLS = r",null,NULL,\N,nil,(nil),<nil>,None,undefined,nan,NaN,NaT,<NA>"
+_READ_OPS = frozenset({"read", "get", "dequeue", "pop", "extract-min", "generate"})
+_VALUELESS_OPS = _READ_OPS | {"acquire", "release", "delete"}
+_NULL_SPELLINGS = r",null,NULL,\N,nil,(nil),<nil>,None,undefined,nan,NaN,NaT,<NA>"
 _BOOLEANS = {"True": True, "TRUE": True, "False": False, "FALSE": False}
-_WORDS = dict.fromkeys(_NULLS.split(",")) | _BOOLEANS
-_YES = {"true": True, "t": True, "false": False, "f": False}
+_LITERALS = dict.fromkeys(_NULL_SPELLINGS.split(",")) | _BOOLEANS
+_BOOLEAN_SPELLINGS = {"true": True, "t": True, "false": False, "f": False}
 _NUMBER = re.compile(r"-?\d{1,30}(?:\.\d*)?(?:[eE][-+]?\d\d?)?")
 _FRACTION = re.compile(r"(?:(?<=:\d\d)|(?<=\d{6}))[.,](\d+)")
-_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
-_UNIT = re.compile(r"_(s|ms|us|ns)$")
-_NO_PYTHON = SyntaxError, ValueError, TypeError, MemoryError  # what `literal_eval` raises
-_OUTPUT = "--columns output=NAME"
-_SINCE_1970 = 10**17  # ns: later than 1973, which no test lasts
+_TIME_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
+_UNIT_SUFFIX = re.compile(r"_(s|ms|us|ns)$")
+_LITERAL_EVAL_ERRORS = SyntaxError, ValueError, TypeError, MemoryError  # what `literal_eval` raises
+_OUTPUT_HINT = "--columns output=NAME"
+_EPOCH_TIMESTAMP_THRESHOLD = 10**17  # ns: later than 1973, which no test lasts
 
 
-class Record(Struct, frozen=True):
-    """A row of a table: its line, how errors name it, and its cells by column. `texts` has
+class TableRecord(Struct, frozen=True):
+    """A row of a table: its line, how errors name it, and its cells by column. `unstripped` has
     those with blanks at their ends once more, as they were written."""
 
     line: int
-    place: str
+    location: str
     cells: dict[str, Any]
-    texts: dict[str, str] = {}
+    unstripped: dict[str, str] = {}
 
 
-class Table(Struct, frozen=True):
+class HistoryTable(Struct, frozen=True):
     """The rows of a file, and what was assumed when they were read."""
 
     source: str
-    records: list[Record]
+    records: list[TableRecord]
     notes: tuple[str, ...] = ()
-    of_spans: bool = False
+    is_spans: bool = False
 
 
 def is_csv(text: str) -> bool:
     """Whether a text begins with the names of columns."""
     first, second, *_ = [*text[:65536].lstrip().splitlines(), "", ""]
-    mark = _delimiter(first)
-    names = [_plain_name(name.strip('" ')) for name in first.split(mark)]
+    delimiter = _guess_delimiter(first)
+    names = [_normalize_column_name(name.strip('" ')) for name in first.split(delimiter)]
     if len(names) < 3 or not all(re.fullmatch(r"(?:[^\W\d][^:\[]*)?", name) for name in names):
         return False
-    is_usual = any(name in usual for name in names for usual in USUAL.values())
-    return is_usual or second.count(mark) >= first.count(mark)
+    has_known_column = any(
+        name in defaults for name in names for defaults in DEFAULT_COLUMN_NAMES.values()
+    )
+    return has_known_column or second.count(delimiter) >= first.count(delimiter)
 
 
-def read_csv(text: str, source: str) -> Table:
+def read_csv(text: str, source: str) -> HistoryTable:
     """The rows below a line of names. Raises HistoryError."""
     first = text.lstrip().partition("\n")[0]
-    mark = _delimiter(first)
-    is_padded = f"{mark} " in first or f" {mark}" in first  # else a blank belongs to its value
+    delimiter = _guess_delimiter(first)
+    # else a blank belongs to its value
+    is_padded = f"{delimiter} " in first or f" {delimiter}" in first
     csv.field_size_limit(max(len(text), csv.field_size_limit()))  # a read of a whole set is long
     lines = io.StringIO(text, newline="")
-    reader = csv.reader(lines, delimiter=mark, skipinitialspace=is_padded, strict=True)
+    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=is_padded, strict=True)
     names: list[str] = []
     records, line = [], 1
     try:
         for row in reader:
             cells = [cell.strip() for cell in row]
-            if mark == ";":  # where the comma is the decimal point
+            if delimiter == ";":  # where the comma is the decimal point
                 cells = [re.sub(r"^(-?\d+),(\d+)$", r"\1.\2", cell) for cell in cells]
             if any(cells) and not names:
                 names = cells
-                if twice := [name for name in names if name and names.count(name) > 1]:
-                    raise csv.Error(f"two columns are named {twice[0]!r}")
+                if duplicates := [name for name in names if name and names.count(name) > 1]:
+                    raise csv.Error(f"two columns are named {duplicates[0]!r}")
             elif any(cells) and cells != names:  # files that were joined repeat the names
                 if len(cells) != len(names):
                     raise csv.Error(f"{len(cells)} cells, but {len(names)} columns")
                 named = {name: cell for name, cell in zip(names, cells, strict=True) if name}
                 raw = zip(names, cells if is_padded else row, cells, strict=True)
-                texts = {name: text for name, text, cell in raw if text != cell}
-                records.append(Record(line, f"{source}:{line}", named, texts))
+                unstripped = {name: text for name, text, cell in raw if text != cell}
+                records.append(TableRecord(line, f"{source}:{line}", named, unstripped))
             line = reader.line_num + 1
     except csv.Error as error:
         raise HistoryError(f"{source}:{line}: {error}", path=source, line=line) from None
-    return Table(source, records)
+    return HistoryTable(source, records)
 
 
-def rows_of(table: Table, names: Names) -> tuple[list[Row], list[str]]:
+def table_to_events(
+    table: HistoryTable, mapping: ColumnMapping
+) -> tuple[list[EventRow], list[str]]:
     """The calls and answers in a table in the order of their times, and what was assumed. Raises
     HistoryError."""
     if not table.records:
         raise HistoryError(
             f"{table.source}:1: no operation in this file", path=table.source, line=1
         )
-    reader = _Reader(table, names)
-    return reader.rows(), reader.notes
+    reader = _TableReader(table, mapping)
+    return reader.read_events(), reader.notes
 
 
-class _Reader:
-    """Reads one table. `column` has the name of the column that holds each field."""
+class _TableReader:
+    """Reads one table. `field_columns` has the name of the column that holds each field."""
 
-    def __init__(self, table: Table, names: Names) -> None:
-        self.table, self.names = table, names
+    def __init__(self, table: HistoryTable, mapping: ColumnMapping) -> None:
+        self.table, self.mapping = table, mapping
         self.notes = list(table.notes)
-        self.all = list({name: None for record in table.records for name in record.cells})
-        self.column: dict[str, str] = {}
+        self.column_names = list({name: None for record in table.records for name in record.cells})
+        self.field_columns: dict[str, str] = {}
         self._find_columns()
-        taken = {*self.column.values(), *names.groups["only"], *names.groups["skip"]}
-        own = ("span.", "service.", "telemetry.") if table.of_spans else ()
-        self.unused = [name for name in self.all if name not in taken and not name.startswith(own)]
-        guessed = [f"{field}={c}" for field, c in self.column.items() if field not in names.given]
-        said = [f"read as --columns {','.join(guessed)}"] if guessed else []
-        said += [f"not used: {', '.join(self.unused)}"] if self.unused else []
-        self.notes += ["; ".join(said)] if said else []
-        if not {"type", "error"} & {*self.column}:
+        used = {
+            *self.field_columns.values(),
+            *mapping.pattern_groups["only"],
+            *mapping.pattern_groups["skip"],
+        }
+        builtin_prefixes = ("span.", "service.", "telemetry.") if table.is_spans else ()
+        self.unused_columns = [
+            name
+            for name in self.column_names
+            if name not in used and not name.startswith(builtin_prefixes)
+        ]
+        guessed = [
+            f"{field}={c}"
+            for field, c in self.field_columns.items()
+            if field not in mapping.settings
+        ]
+        remarks = [f"read as --columns {','.join(guessed)}"] if guessed else []
+        remarks += [f"not used: {', '.join(self.unused_columns)}"] if self.unused_columns else []
+        self.notes += ["; ".join(remarks)] if remarks else []
+        if not {"type", "error"} & {*self.field_columns}:
             self.notes.append("no column is the `type`: an operation with an end counts as ok")
 
-    def rows(self) -> list[Row]:
-        records = self._wanted()
-        are_events = "start" not in self.column
-        times = self._times(records, ("time",) if are_events else ("start", "end"))
-        processes = self._processes(records)
+    def read_events(self) -> list[EventRow]:
+        records = self._select_records()
+        are_events = "start" not in self.field_columns
+        times = self._read_times(records, ("time",) if are_events else ("start", "end"))
+        processes = self._read_processes(records)
         order = list(range(len(records)))
         if times[0][0] is not None:
-            order = self._in_order(records, processes, [(t[0], t[-1] or t[0]) for t in times])
-        read = self._events if are_events else self._operations
+            order = self._order_by_time(records, processes, [(t[0], t[-1] or t[0]) for t in times])
+        read = self._read_event_rows if are_events else self._read_operation_rows
         rows = read((records[i], processes[i], times[i]) for i in order)
-        self._ask_for_values(rows)
+        self._require_value_columns(rows)
         if not are_events and rows[2:] and len({row["time"] for _, row in rows}) == 1:
             raise HistoryError(
                 f"{self.table.source}:1: all operations have the same time",
                 path=self.table.source,
                 line=1,
             )
-        if unknown := sum(row["type"] == INFO for _, row in rows):
-            self.notes.append(f"operations that may or may not have taken effect: {unknown:,}")
+        if indeterminate := sum(row["type"] == INFO for _, row in rows):
+            self.notes.append(
+                f"operations that may or may not have taken effect: {indeterminate:,}"
+            )
         return rows if are_events else sorted(rows, key=lambda row: row[1]["time"])
 
-    def _in_order(
-        self, records: Sequence[Record], processes: Sequence[int], times: Sequence[tuple[int, int]]
+    def _order_by_time(
+        self,
+        records: Sequence[TableRecord],
+        processes: Sequence[int],
+        times: Sequence[tuple[int, int]],
     ) -> list[int]:
         """The places of the rows by their times. The file's order settles a process's ties, and it
         may have the newest first. Raises HistoryError for such a tie in a file without an order."""
-        last: dict[int, int] = {}
-        rises, falls = False, False
+        last_start: dict[int, int] = {}
+        increases, decreases = False, False
         for process, (start, _) in zip(processes, times, strict=True):
-            rises |= last.get(process, start) < start
-            falls |= last.get(process, start) > start
-            last[process] = start
-        if not rises and not falls:
-            falls = times[0] != times[-1] and all(a >= b for a, b in pairwise(times))
+            increases |= last_start.get(process, start) < start
+            decreases |= last_start.get(process, start) > start
+            last_start[process] = start
+        if not increases and not decreases:
+            decreases = times[0] != times[-1] and all(a >= b for a, b in pairwise(times))
         order = sorted(
-            range(len(times))[:: -1 if falls and not rises else 1], key=times.__getitem__
+            range(len(times))[:: -1 if decreases and not increases else 1], key=times.__getitem__
         )
-        seen: dict[tuple[int, int, int], int] = {}
-        for i in order if rises and falls and "start" in self.column else ():
-            other = seen.setdefault((processes[i], *times[i]), i)
+        first_by_interval: dict[tuple[int, int, int], int] = {}
+        for i in order if increases and decreases and "start" in self.field_columns else ():
+            other = first_by_interval.setdefault((processes[i], *times[i]), i)
             if other != i and times[i][0] == times[i][1]:
                 raise self._record_error(
                     records[i],
@@ -196,265 +222,321 @@ class _Reader:
     # Which columns, and which rows.
 
     def _find_columns(self) -> None:
-        given = {field: name for field, name in self.names.given.items() if field in USUAL}
-        for name in (*given.values(), *self.names.groups["only"], *self.names.groups["skip"]):
-            if name and name not in self.all:
-                raise self._error(f"there is no {name!r}")
-        free = {_plain_name(name): name for name in self.all if name not in given.values()}
-        column = self.column
-        for field, usual in USUAL.items():
-            found = [name for name in usual if name in free and self._fits(field, free[name])]
-            if given.get(field) or (found and field not in given):
-                column[field] = given.get(field) or free.pop(found[0])
-        needed = ("f", "start", "end")
+        explicit = {
+            field: name
+            for field, name in self.mapping.settings.items()
+            if field in DEFAULT_COLUMN_NAMES
+        }
+        for name in (
+            *explicit.values(),
+            *self.mapping.pattern_groups["only"],
+            *self.mapping.pattern_groups["skip"],
+        ):
+            if name and name not in self.column_names:
+                raise self._table_error(f"there is no {name!r}")
+        unassigned = {
+            _normalize_column_name(name): name
+            for name in self.column_names
+            if name not in explicit.values()
+        }
+        column = self.field_columns
+        for field, defaults in DEFAULT_COLUMN_NAMES.items():
+            candidates = [
+                name
+                for name in defaults
+                if name in unassigned and self._can_hold_field(field, unassigned[name])
+            ]
+            if explicit.get(field) or (candidates and field not in explicit):
+                column[field] = explicit.get(field) or unassigned.pop(candidates[0])
+        required = ("f", "start", "end")
         if not {"start", "end"} & {*column} and "type" in column:
-            needed = ("f", "process", "type")
-        for field in needed:
+            required = ("f", "process", "type")
+        for field in required:
             if field not in column:
-                raise self._error(f"which is `{field}`? Say so with --columns {field}=NAME")
+                raise self._table_error(f"which is `{field}`? Say so with --columns {field}=NAME")
         if "start" in column:
             column.pop("time", None)
 
-    def _fits(self, field: str, name: str) -> bool:
+    def _can_hold_field(self, field: str, name: str) -> bool:
         """Whether a column may hold this field: a `result` is an outcome, or what was returned."""
-        if field != "type" or _plain_name(name) != "result":
+        if field != "type" or _normalize_column_name(name) != "result":
             return True
-        results = [(self._f(record), record.cells.get(name)) for record in self.table.records]
-        if any(f == "contains" and isinstance(_yes_or_no(cell), bool) for f, cell in results):
+        results = [(self._read_f(record), record.cells.get(name)) for record in self.table.records]
+        if any(f == "contains" and isinstance(_parse_boolean(cell), bool) for f, cell in results):
             return False
-        reads = [cell for f, cell in results if f in _READS]
+        reads = [cell for f, cell in results if f in _READ_OPS]
         if reads and all(map(_is_null, reads)):  # they found nothing
             return False
-        return all(_is_null(cell) or self._meaning(cell) for _, cell in results)
+        return all(_is_null(cell) or self._translate_type(cell) for _, cell in results)
 
-    def _wanted(self) -> list[Record]:
+    def _select_records(self) -> list[TableRecord]:
         """The rows that are operations. A note counts the others."""
-        records = [record for record in self.table.records if self.names.wants(record.cells)]
-        if self.table.of_spans:
-            records = self._related(records)
+        records = [
+            record for record in self.table.records if self.mapping.accepts_row(record.cells)
+        ]
+        if self.table.is_spans:
+            records = self._select_operation_spans(records)
         if not records:
-            raise self._error("no operation is left")
+            raise self._table_error("no operation is left")
         kept = set(map(id, records))
-        others = (record for record in self.table.records if id(record) not in kept)
-        left = Counter(str(r.cells.get("span.name") or self._cell(r, "f")) for r in others)
-        if left:
-            counts = (f"{name} ({count:,})" for name, count in left.most_common())
-            self.notes.append(f"left out: {few(counts, 20)}")
+        dropped = (record for record in self.table.records if id(record) not in kept)
+        dropped_counts = Counter(
+            str(r.cells.get("span.name") or self._cell(r, "f")) for r in dropped
+        )
+        if dropped_counts:
+            counts = (f"{name} ({count:,})" for name, count in dropped_counts.most_common())
+            self.notes.append(f"left out: {join_truncated(counts, 20)}")
         return records
 
-    def _related(self, spans: Sequence[Record]) -> list[Record]:
+    def _select_operation_spans(self, spans: Sequence[TableRecord]) -> list[TableRecord]:
         """The spans whose name comes with a key or value somewhere, or was given a meaning. An HTTP
         library's `GET` is no `get`. Raises HistoryError for an operation without a name."""
-        named = [(str(self._cell(span, "f")), span) for span in spans if self._has(span, "f")]
+        named = [(str(self._cell(span, "f")), span) for span in spans if self._has_cell(span, "f")]
         for span in spans:
-            if not self._has(span, "f") and (self._has(span, "value") or self._has(span, "output")):
+            if not self._has_cell(span, "f") and (
+                self._has_cell(span, "value") or self._has_cell(span, "output")
+            ):
                 raise self._record_error(
                     span,
-                    f"it has a value, but no {self.column['f']}. If it is no "
+                    f"it has a value, but no {self.field_columns['f']}. If it is no "
                     f"operation, say --columns skip.span.name={span.cells['span.name']}",
                 )
         fields = "key", "value", "output"
-        ours = {name for name, span in named if any(self._has(span, each) for each in fields)}
-        ours |= {name for name, _ in named if self.names.meaning("f", name)}
-        if "key" not in self.column:
-            every = {name for name, _ in named}
-            bare = {name for name in every - {"GET", "DELETE"} if name.lower() in _WITHOUT_VALUE}
-            ours |= bare if ours else every
-        return [span for name, span in named if name in ours]
+        op_names = {
+            name for name, span in named if any(self._has_cell(span, field) for field in fields)
+        }
+        op_names |= {name for name, _ in named if self.mapping.translate("f", name)}
+        if "key" not in self.field_columns:
+            all_names = {name for name, _ in named}
+            valueless = {
+                name for name in all_names - {"GET", "DELETE"} if name.lower() in _VALUELESS_OPS
+            }
+            op_names |= valueless if op_names else all_names
+        return [span for name, span in named if name in op_names]
 
-    def _error(self, what: str) -> HistoryError:
-        kind = "attributes" if self.table.of_spans else "columns"
+    def _table_error(self, message: str) -> HistoryError:
+        kind = "attributes" if self.table.is_spans else "columns"
         return HistoryError(
-            f"{self.table.source}:1: {what}. The {kind}: {', '.join(self.all)}",
+            f"{self.table.source}:1: {message}. The {kind}: {', '.join(self.column_names)}",
             path=self.table.source,
             line=1,
         )
 
-    def _ask_for_values(self, rows: Sequence[Row]) -> None:
+    def _require_value_columns(self, rows: Sequence[EventRow]) -> None:
         """Raises HistoryError where what was written or read may be in an unused column."""
-        is_said = "value" in self.column or "value" in self.names.given
-        if self.unused and not is_said and any(row["f"] not in _WITHOUT_VALUE for _, row in rows):
-            raise self._error("which is `value`? Say so with --columns value=NAME")
-        reads = [row["value"] for _, row in rows if row["type"] == OK and row["f"] in _READS]
-        if self.unused and "output" not in self.column and reads and reads == [None] * len(reads):
-            raise self._error(f"no read has a value. Say where it is with {_OUTPUT}")
+        has_value_column = "value" in self.field_columns or "value" in self.mapping.settings
+        if (
+            self.unused_columns
+            and not has_value_column
+            and any(row["f"] not in _VALUELESS_OPS for _, row in rows)
+        ):
+            raise self._table_error("which is `value`? Say so with --columns value=NAME")
+        reads = [row["value"] for _, row in rows if row["type"] == OK and row["f"] in _READ_OPS]
+        if (
+            self.unused_columns
+            and "output" not in self.field_columns
+            and reads
+            and reads == [None] * len(reads)
+        ):
+            raise self._table_error(f"no read has a value. Say where it is with {_OUTPUT_HINT}")
 
     # Calls and answers.
 
-    def _operations(self, ordered: Iterable[tuple[Record, int, list[Any]]]) -> list[Row]:
-        rows: list[Row] = []
-        last: dict[int, Row] = {}  # the answer to each process's latest call
+    def _read_operation_rows(
+        self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
+    ) -> list[EventRow]:
+        rows: list[EventRow] = []
+        last_completion: dict[int, EventRow] = {}  # the answer to each process's latest call
         for record, process, (start, end) in ordered:
-            type_ = self._type(record) if end is not None else INFO
+            type_ = self._read_type(record) if end is not None else INFO
             type_ = INFO if type_ == INVOKE else type_
             if end is not None and end < start:
                 raise self._record_error(record, "it ends before it starts")
-            line, before = last.get(process, (0, {"time": start}))
-            if before["time"] > start and before["type"] != INFO:
+            line, previous = last_completion.get(process, (0, {"time": start}))
+            if previous["time"] > start and previous["type"] != INFO:
                 raise self._record_error(
                     record,
-                    f"{self.column['process']} {self._cell(record, 'process')} is "
+                    f"{self.field_columns['process']} {self._cell(record, 'process')} is "
                     f"still busy with line {line}. If it does several things at once, leave it "
                     "unnamed with --columns process=",
                 )
-            before["time"] = min(before["time"], start)
-            call = self._call(record) | {"process": process, "time": start}
-            answer = self._answer(record, call, type_) | {"time": start if end is None else end}
-            last[process] = record.line, answer
-            rows += (record.line, call), last[process]
+            previous["time"] = min(previous["time"], start)
+            invocation = self._build_invocation(record) | {"process": process, "time": start}
+            completion = self._build_completion(record, invocation, type_) | {
+                "time": start if end is None else end
+            }
+            last_completion[process] = record.line, completion
+            rows += (record.line, invocation), last_completion[process]
         return rows
 
-    def _events(self, ordered: Iterable[tuple[Record, int, list[Any]]]) -> list[Row]:
-        rows: list[Row] = []
-        calls: dict[int, dict[str, Any]] = {}
+    def _read_event_rows(
+        self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
+    ) -> list[EventRow]:
+        rows: list[EventRow] = []
+        pending: dict[int, dict[str, Any]] = {}
         for record, process, (time,) in ordered:
-            type_ = self._type(record)
+            type_ = self._read_type(record)
             if type_ == INVOKE:
-                row = calls[process] = self._call(record)
-            elif process in calls:
-                row = self._answer(record, calls.pop(process), type_)
-                row |= self._where(record)
+                row = pending[process] = self._build_invocation(record)
+            elif process in pending:
+                row = self._build_completion(record, pending.pop(process), type_)
+                row |= self._read_node_and_key(record)
             else:
                 raise self._record_error(
                     record,
                     f"an answer without a call. If each row is a whole operation, "
-                    f"say --columns start=NAME,end=NAME. The columns: {', '.join(self.all)}",
+                    f"say --columns start=NAME,end=NAME. The columns: {', '.join(self.column_names)}",
                 )
             rows.append((record.line, row | {"process": process, "time": time}))
         return rows
 
-    def _call(self, record: Record) -> dict[str, Any]:
-        f, value = self._f(record), self._value(record, "value")
+    def _build_invocation(self, record: TableRecord) -> dict[str, Any]:
+        f, value = self._read_f(record), self._read_value(record, "value")
         if not f:
-            raise self._record_error(record, f"{self.column['f']} is empty")
-        if f in _READS:
+            raise self._record_error(record, f"{self.field_columns['f']} is empty")
+        if f in _READ_OPS:
             value = None
-        elif f == "cas" and "old" in self.column:
-            value = [self._value(record, "old"), value]
-        call = {"type": INVOKE, "f": f, "value": value, **self._where(record)}
-        if "key" not in call and "key" in self.column and f != "txn" and self._has_keys():
-            raise self._record_error(record, f"no {self.column['key']}, though others have one")
-        return call
+        elif f == "cas" and "old" in self.field_columns:
+            value = [self._read_value(record, "old"), value]
+        invocation = {"type": INVOKE, "f": f, "value": value, **self._read_node_and_key(record)}
+        if (
+            "key" not in invocation
+            and "key" in self.field_columns
+            and f != "txn"
+            and self._has_keys()
+        ):
+            raise self._record_error(
+                record, f"no {self.field_columns['key']}, though others have one"
+            )
+        return invocation
 
-    def _where(self, record: Record) -> dict[str, Any]:
+    def _read_node_and_key(self, record: TableRecord) -> dict[str, Any]:
         """The node and the key, as far as a row has them."""
-        where: dict[str, Any] = {
+        fields: dict[str, Any] = {
             field: str(self._cell(record, field))
             for field in ("node", "key")
-            if self._has(record, field)
+            if self._has_cell(record, field)
         }
-        if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", where.get("key", "")):
-            where["key"] = int(where["key"])
-        return where
+        if re.fullmatch(r"0|-?[1-9][0-9]{0,17}", fields.get("key", "")):
+            fields["key"] = int(fields["key"])
+        return fields
 
     def _has_keys(self) -> bool:
-        if not any(self._has(record, "key") for record in self.table.records):
-            del self.column["key"]
-        return "key" in self.column
+        if not any(self._has_cell(record, "key") for record in self.table.records):
+            del self.field_columns["key"]
+        return "key" in self.field_columns
 
-    def _answer(self, record: Record, call: dict[str, Any], type_: str) -> dict[str, Any]:
-        f = self._f(record) or call["f"]
-        answer = call | {"type": type_, "f": f}
+    def _build_completion(
+        self, record: TableRecord, invocation: dict[str, Any], type_: str
+    ) -> dict[str, Any]:
+        f = self._read_f(record) or invocation["f"]
+        completion = invocation | {"type": type_, "f": f}
         if self._has_error(record):
-            answer["error"] = self._cell(record, "error")
+            completion["error"] = self._cell(record, "error")
         if type_ != OK:
-            return answer
-        value, output = self._value(record, "value"), self._value(record, "output")
-        if f == "cas" and isinstance(did := _yes_or_no(output), bool):
-            return answer | {"type": OK if did else FAIL}
+            return completion
+        value, output = self._read_value(record, "value"), self._read_value(record, "output")
+        if f == "cas" and isinstance(swapped := _parse_boolean(output), bool):
+            return completion | {"type": OK if swapped else FAIL}
         if f == "contains":
-            output = _yes_or_no(output)
-        if f in _READS:
-            return answer | {"value": self._seen(record, value, output)}
+            output = _parse_boolean(output)
+        if f in _READ_OPS:
+            return completion | {"value": self._resolve_read_result(record, value, output)}
         if output not in (None, "OK", "ok"):
-            return answer | {"value": output}
-        return answer if value is None or f == "cas" else answer | {"value": value}
+            return completion | {"value": output}
+        return completion if value is None or f == "cas" else completion | {"value": value}
 
-    def _seen(self, record: Record, value: Any, output: Any) -> Any:
+    def _resolve_read_result(self, record: TableRecord, value: Any, output: Any) -> Any:
         """What a read returned. Raises HistoryError where two columns may say it."""
-        if self.names.given.get("output") or value is None:
+        if self.mapping.settings.get("output") or value is None:
             return output
         if output not in (None, value):
-            both = f"{self.column['value']} or {self.column['output']}"
-            raise self._record_error(record, f"did this read return {both}? Say {_OUTPUT}")
+            both = f"{self.field_columns['value']} or {self.field_columns['output']}"
+            raise self._record_error(record, f"did this read return {both}? Say {_OUTPUT_HINT}")
         return value
 
     # What cells mean.
 
-    def _cell(self, record: Record, field: str) -> Any:
-        return record.cells.get(self.column.get(field, ""))
+    def _cell(self, record: TableRecord, field: str) -> Any:
+        return record.cells.get(self.field_columns.get(field, ""))
 
-    def _has(self, record: Record, field: str) -> bool:
+    def _has_cell(self, record: TableRecord, field: str) -> bool:
         return not _is_empty(self._cell(record, field))
 
-    def _has_error(self, record: Record) -> bool:
+    def _has_error(self, record: TableRecord) -> bool:
         cell = self._cell(record, "error")
-        return not _is_null(cell) and _yes_or_no(cell) not in (False, "0")
+        return not _is_null(cell) and _parse_boolean(cell) not in (False, "0")
 
-    def _f(self, record: Record) -> str:
-        word = self._cell(record, "f")
-        return "" if _is_empty(word) else self.names.meaning("f", word) or str(word).lower()
+    def _read_f(self, record: TableRecord) -> str:
+        cell = self._cell(record, "f")
+        return "" if _is_empty(cell) else self.mapping.translate("f", cell) or str(cell).lower()
 
-    def _meaning(self, word: Any) -> str | None:
-        return self.names.meaning("type", word) or _TYPES.get(str(word).lower())
+    def _translate_type(self, cell: Any) -> str | None:
+        return self.mapping.translate("type", cell) or _TYPE_SYNONYMS.get(str(cell).lower())
 
-    def _type(self, record: Record) -> str:
-        word = self._cell(record, "type")
-        if _is_empty(word) or (_is_null(word) and not self._meaning(word)):
-            is_named = "type" in self.column
-            word = record.cells.get("span.status", "" if is_named else "ok")
-            if self._has_error(record) and self._meaning(word) == OK:
-                word = "error"
-        type_ = self._meaning(word) if word != "" else INFO
+    def _read_type(self, record: TableRecord) -> str:
+        status = self._cell(record, "type")
+        if _is_empty(status) or (_is_null(status) and not self._translate_type(status)):
+            has_type_column = "type" in self.field_columns
+            status = record.cells.get("span.status", "" if has_type_column else "ok")
+            if self._has_error(record) and self._translate_type(status) == OK:
+                status = "error"
+        type_ = self._translate_type(status) if status != "" else INFO
         if not type_:
             raise self._record_error(
                 record,
-                f"what does {self.column.get('type', 'status')} {word!r} mean? Say "
-                f"--columns type.ok={word} if it took effect, type.fail={word} if it certainly did "
-                f"not, or type.info={word}",
+                f"what does {self.field_columns.get('type', 'status')} {status!r} mean? Say "
+                f"--columns type.ok={status} if it took effect, type.fail={status} if it certainly did "
+                f"not, or type.info={status}",
             )
         return type_
 
-    def _value(self, record: Record, field: str) -> Any:
+    def _read_value(self, record: TableRecord, field: str) -> Any:
         cell = self._cell(record, field)
-        if "values" in self.names.given:
-            text = record.texts.get(self.column.get(field, ""), cell)
+        if "values" in self.mapping.settings:
+            text = record.unstripped.get(self.field_columns.get(field, ""), cell)
             return None if _is_empty(text) else str(text)
         try:
-            return value_of(cell)
+            return parse_cell(cell)
         except RecursionError:
             raise self._record_error(record, "nested too deeply") from None
 
-    def _record_error(self, record: Record, message: str) -> HistoryError:
-        return HistoryError(f"{record.place}: {message}", path=self.table.source, line=record.line)
+    def _record_error(self, record: TableRecord, message: str) -> HistoryError:
+        return HistoryError(
+            f"{record.location}: {message}", path=self.table.source, line=record.line
+        )
 
-    def _processes(self, records: Sequence[Record]) -> list[int]:
-        if "process" not in self.column:
+    def _read_processes(self, records: Sequence[TableRecord]) -> list[int]:
+        if "process" not in self.field_columns:
             self.notes.append("no column is the `process`: each operation has its own")
             return list(range(len(records)))
         for record in records:
-            if not self._has(record, "process"):
-                raise self._record_error(record, f"{self.column['process']} is empty")
+            if not self._has_cell(record, "process"):
+                raise self._record_error(record, f"{self.field_columns['process']} is empty")
         names = [str(self._cell(record, "process")) for record in records]
         if all(re.fullmatch(r"0|[1-9][0-9]{0,17}", name) for name in names):
             return list(map(int, names))
         numbers = {name: i for i, name in enumerate(dict.fromkeys(names))}
-        self.notes.append(f"process {few((f'{i} is {name}' for name, i in numbers.items()), 10)}")
+        self.notes.append(
+            f"process {join_truncated((f'{i} is {name}' for name, i in numbers.items()), 10)}"
+        )
         return [numbers[name] for name in names]
 
-    def _times(self, records: Sequence[Record], fields: Sequence[str]) -> list[list[Any]]:
+    def _read_times(self, records: Sequence[TableRecord], fields: Sequence[str]) -> list[list[Any]]:
         """These times of each row in ns; dates count from the first one. Only an end may lack."""
-        if fields[0] not in self.column:
+        if fields[0] not in self.field_columns:
             return [[None] for _ in records]
-        unit = self._unit(records, fields)
-        times = [[self._time(record, field, unit[field]) for field in fields] for record in records]
+        unit = self._infer_time_units(records, fields)
+        times = [
+            [self._read_time(record, field, unit[field]) for field in fields] for record in records
+        ]
         cells = (str(self._cell(record, field)) for record in records for field in fields)
-        if len({bool(_ZONE.search(cell)) for cell in cells if ":" in cell}) > 1:
+        if len({bool(_TIME_ZONE.search(cell)) for cell in cells if ":" in cell}) > 1:
             self.notes.append("only some times have a zone: the others are taken to be in UTC")
         first = min(row[0] or 0 for row in times)
-        zero = 0 if 0 <= first < _SINCE_1970 else first
+        origin = 0 if 0 <= first < _EPOCH_TIMESTAMP_THRESHOLD else first
         for record, row in zip(records, times, strict=True):
-            row[:] = [None if time is None else time - zero for time in row]
+            row[:] = [None if time is None else time - origin for time in row]
             if max(filter(None, row), default=0) >= 2**62:
                 raise self._record_error(
                     record,
@@ -463,60 +545,74 @@ class _Reader:
                 )
         return times
 
-    def _unit(self, records: Sequence[Record], fields: Sequence[str]) -> dict[str, int]:
+    def _infer_time_units(
+        self, records: Sequence[TableRecord], fields: Sequence[str]
+    ) -> dict[str, int]:
         """The ns in one unit of each field: as given, by its column's name, or by its size."""
-        unit = self.names.given.get("unit") or ("ns" if self.table.of_spans else "")
-        named = {field: _UNIT.search(_snake(self.column[field])) for field in fields}
-        unit = unit or next((match[1] for match in named.values() if match), "")
+        unit = self.mapping.settings.get("unit") or ("ns" if self.table.is_spans else "")
+        suffixes = {
+            field: _UNIT_SUFFIX.search(_to_snake_case(self.field_columns[field]))
+            for field in fields
+        }
+        unit = unit or next((match[1] for match in suffixes.values() if match), "")
         first = str(self._cell(records[0], fields[0]))
         if not unit and _NUMBER.fullmatch(first):
-            dates = (u for u, ns in UNITS.items() if 10**18 <= Decimal(first) * ns < 10**19)
+            epoch_units = (
+                u for u, ns in NANOS_PER_UNIT.items() if 10**18 <= Decimal(first) * ns < 10**19
+            )
             cells = (str(self._cell(record, field)) for record in records for field in fields)
-            unit = next(dates, "s" if any("." in c or "e-" in c.lower() for c in cells) else "ns")
+            unit = next(
+                epoch_units, "s" if any("." in c or "e-" in c.lower() for c in cells) else "ns"
+            )
             self.notes.append(f"times are taken to be in {unit} (change it with --columns unit=)")
-        is_given = "unit" in self.names.given
-        return {f: UNITS[m[1] if m and not is_given else unit or "ns"] for f, m in named.items()}
+        is_explicit = "unit" in self.mapping.settings
+        return {
+            f: NANOS_PER_UNIT[m[1] if m and not is_explicit else unit or "ns"]
+            for f, m in suffixes.items()
+        }
 
-    def _time(self, record: Record, field: str, unit: int) -> int | None:
+    def _read_time(self, record: TableRecord, field: str, unit: int) -> int | None:
         cell = self._cell(record, field)
         if field == "end" and _is_null(cell):
             return None
         try:
-            return nanoseconds(str(cell), unit)
+            return parse_time_ns(str(cell), unit)
         except (ValueError, OverflowError):
-            what = f"{self.column[field]} is {cell!r}: expected a number or an ISO 8601 time"
-            raise self._record_error(record, f"{what}") from None
+            message = (
+                f"{self.field_columns[field]} is {cell!r}: expected a number or an ISO 8601 time"
+            )
+            raise self._record_error(record, f"{message}") from None
 
 
-def value_of(cell: Any) -> Any:
+def parse_cell(cell: Any) -> Any:
     """A cell as a value. A number is the same whether it comes as text, whole or with `.0`: else a
     store that is given 1 and answers "1" would be accused.
 
-    >>> [value_of(cell) for cell in ("1", "1.0", '"1"', "007", "NULL", '["1", 2.5]')]
+    >>> [parse_cell(cell) for cell in ("1", "1.0", '"1"', "007", "NULL", '["1", 2.5]')]
     [1, 1, 1, '007', None, [1, 2.5]]
     """
     if isinstance(cell, str) and not re.fullmatch(r"\d+[eE]\d+", cell):  # which may be a hex id
         if re.fullmatch(r"\{[\w,.-]*\}", cell):  # an array of PostgreSQL
-            return value_of(re.findall(r"[^{},]+", cell))
-        with suppress(*UNREADABLE):
-            return value_of(msgspec.json.decode(cell))
+            return parse_cell(re.findall(r"[^{},]+", cell))
+        with suppress(*JSON_DECODE_ERRORS):
+            return parse_cell(msgspec.json.decode(cell))
         if cell[:1] in ("[", "("):  # as Python prints it
-            with suppress(*UNREADABLE, *_NO_PYTHON), catch_warnings():
+            with suppress(*JSON_DECODE_ERRORS, *_LITERAL_EVAL_ERRORS), catch_warnings():
                 simplefilter("ignore")
-                return value_of(msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell))))
-        return _WORDS.get(cell, cell)
+                return parse_cell(msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell))))
+        return _LITERALS.get(cell, cell)
     if isinstance(cell, list):
-        return [value_of(item) for item in cell]
+        return [parse_cell(item) for item in cell]
     if isinstance(cell, dict):
-        return {name: value_of(item) for name, item in cell.items()}
+        return {name: parse_cell(item) for name, item in cell.items()}
     return int(cell) if isinstance(cell, float) and cell.is_integer() else cell
 
 
-def nanoseconds(text: str, unit: int) -> int:
+def parse_time_ns(text: str, unit: int) -> int:
     """A number of units, or a date, in ns with all its digits. A date without a zone is in UTC.
     Raises ValueError.
 
-    >>> nanoseconds("1790000000.000000001", 10**9), nanoseconds("1970-01-01 01:00:01.5+01:00", 1)
+    >>> parse_time_ns("1790000000.000000001", 10**9), parse_time_ns("1970-01-01 01:00:01.5+01:00", 1)
     (1790000000000000001, 1500000000)
     """
     if _NUMBER.fullmatch(text):
@@ -527,21 +623,21 @@ def nanoseconds(text: str, unit: int) -> int:
     return seconds * 10**9 + (int(fraction[1][:9].ljust(9, "0")) if fraction else 0)
 
 
-def _delimiter(line: str) -> str:
+def _guess_delimiter(line: str) -> str:
     return max(",;\t|", key=line.count)
 
 
-def _snake(name: str) -> str:
+def _to_snake_case(name: str) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])|[ ()-]+", "_", name).lower().strip("_")
 
 
-def _plain_name(name: str) -> str:
+def _normalize_column_name(name: str) -> str:
     """A column's name in small letters and without its unit.
 
-    >>> _plain_name("StartTime"), _plain_name("end (ms)")
+    >>> _normalize_column_name("StartTime"), _normalize_column_name("end (ms)")
     ('start_time', 'end')
     """
-    return _UNIT.sub("", _snake(name))
+    return _UNIT_SUFFIX.sub("", _to_snake_case(name))
 
 
 def _is_empty(cell: Any) -> bool:
@@ -549,9 +645,9 @@ def _is_empty(cell: Any) -> bool:
 
 
 def _is_null(cell: Any) -> bool:
-    return _WORDS.get(str(cell), cell) is None
+    return _LITERALS.get(str(cell), cell) is None
 
 
-def _yes_or_no(cell: Any) -> Any:
+def _parse_boolean(cell: Any) -> Any:
     """True or False where a cell says so, also as databases write it; else the cell."""
-    return _YES.get(str(cell).lower(), cell)
+    return _BOOLEAN_SPELLINGS.get(str(cell).lower(), cell)

@@ -8,31 +8,41 @@ from itertools import zip_longest
 from pathlib import Path
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
-from weaklink.harness.contracts.checker import Anomaly, Result, Verdict
-from weaklink.harness.history.formatting import bare, clean, describe, route, within
+from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
+from weaklink.harness.history.formatting import (
+    format_call_interval,
+    format_call_label,
+    format_route,
+    format_unquoted,
+    sanitize_line,
+)
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.report.html import anomaly_page
-from weaklink.harness.report.html.run_page import Drawn, say_plainly
+from weaklink.harness.report.html.run_page import RenderedAnomaly, describe_verdict
 from weaklink.harness.report.plots import anomaly as picture, causal_trace, spacetime
-from weaklink.harness.report.plots.swimlanes import core_of, index_calls, observed
-from weaklink.harness.report.warnings import INVARIANTS, Notes
-from weaklink.harness.store.causal_trace import load_trail
-from weaklink.harness.store.message_log import FILE as MESSAGES
-from weaklink.harness.store.run_directory import file_name
-from weaklink.harness.store.run_result import capital
+from weaklink.harness.report.plots.swimlanes import (
+    index_calls,
+    list_observations,
+    select_counterexample_ops,
+)
+from weaklink.harness.report.warnings import INVARIANTS_CHECK, RenderErrorLog
+from weaklink.harness.store.causal_trace import load_causal_trace
+from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
+from weaklink.harness.store.run_directory import sanitize_file_name
+from weaklink.harness.store.run_result import capitalize_sentence
 
-ANOMALIES = "anomalies"  # the folder
-DRAWN = (".svg", ".png", ".html")  # what a report writes
-MAX_PICTURES = 12  # the sentences of all anomalies are on the page
+ANOMALIES_DIR = "anomalies"  # the folder
+OUTPUT_SUFFIXES = (".svg", ".png", ".html")  # what a report writes
+MAX_PLOTS = 12  # the sentences of all anomalies are on the page
 
 
-def draw(
-    folder: Path,
+def write_anomalies(
+    run_dir: Path,
     history: History,
-    results: Mapping[str, Result],
+    results: Mapping[str, CheckResult],
     faults: Sequence[FaultInterval],
-    notes: Notes,
-) -> list[Drawn]:
+    render_errors: RenderErrorLog,
+) -> list[RenderedAnomaly]:
     """Write anomalies/<key or number>.svg and .html, the picture and the page, for what is invalid,
     and say what to show. The first error has a .png beside it, the run's thumbnail, and where the
     run kept its messages, those around it in messages.svg. More than one page have an index.html.
@@ -44,86 +54,118 @@ def draw(
         if result.verdict == Verdict.INVALID
         for anomaly in result.anomalies
     ]
-    _clear(folder / ANOMALIES)
-    is_broken = INVARIANTS in results and results[INVARIANTS].verdict == Verdict.INVALID
-    broken = _invariant(folder, results[INVARIANTS], faults, notes) if is_broken else []
+    _remove_old_output(run_dir / ANOMALIES_DIR)
+    is_invariant_violated = (
+        INVARIANTS_CHECK in results and results[INVARIANTS_CHECK].verdict == Verdict.INVALID
+    )
+    invariant_plots = (
+        _plot_invariant_violation(run_dir, results[INVARIANTS_CHECK], faults, render_errors)
+        if is_invariant_violated
+        else []
+    )
     if anomalies:
-        (folder / ANOMALIES).mkdir(parents=True, exist_ok=True)
+        (run_dir / ANOMALIES_DIR).mkdir(parents=True, exist_ok=True)
     calls = index_calls(history) if anomalies else {}
-    seen = observed(history.ops) if anomalies else []
-    source = anomaly_page.source(history, calls, faults)
-    stems = _stems([one for _, one in anomalies[:MAX_PICTURES]])
-    titles = [_title(name, one) for name, one in anomalies]
-    pages: list[Drawn] = []
-    for (_, one), title, stem in zip_longest(anomalies, titles, stems):
-        drawn = Drawn(title, clean(one.sentence), None)
+    observations = list_observations(history.ops) if anomalies else []
+    source = anomaly_page.build_page_context(history, calls, faults)
+    stems = _choose_file_stems([violation for _, violation in anomalies[:MAX_PLOTS]])
+    titles = [_format_title(name, violation) for name, violation in anomalies]
+    pages: list[RenderedAnomaly] = []
+    for (_, violation), title, stem in zip_longest(anomalies, titles, stems):
+        rendered = RenderedAnomaly(title, sanitize_line(violation.description), None)
         if stem is not None:
-            path = folder / ANOMALIES / f"{stem}.svg"
-            draw_ = partial(
-                picture.draw, path, one, calls, faults, seen,
-                title=title, png=not (pages or broken), timed=history.timed,
+            path = run_dir / ANOMALIES_DIR / f"{stem}.svg"
+            plot = partial(
+                picture.plot_anomaly, path, violation, calls, faults, observations,
+                title=title, png=not (pages or invariant_plots), timed=history.is_timed,
             )  # fmt: skip
-            ready = path if notes.try_(f"anomalies/{path.name}", draw_) else None
+            plot_path = path if render_errors.try_render(f"anomalies/{path.name}", plot) else None
             page = path.with_suffix(".html")
-            others = anomaly_page.neighbours(stem, stems)
-            write = partial(
-                anomaly_page.write, anomaly_page.Place(title, page, others), one, source
+            nav_links = anomaly_page.build_nav_links(stem, stems)
+            write_page = partial(
+                anomaly_page.write_anomaly_page,
+                anomaly_page.AnomalyPageInfo(title, page, nav_links),
+                violation,
+                source,
             )
-            shown = page if notes.try_(f"anomalies/{page.name}", write) else None
-            sent = folder / "messages.svg"
-            tell = partial(spacetime.draw, sent, one, calls, faults)
-            is_told = not pages and (folder / MESSAGES).exists() and notes.try_(sent.name, tell)
-            core = tuple(_in_words(calls[i], history.timed) for i in core_of(one, calls))
-            drawn = Drawn(title, drawn.sentence, ready, shown, sent if is_told else None, core)
-        pages.append(drawn)
+            page_path = (
+                page if render_errors.try_render(f"anomalies/{page.name}", write_page) else None
+            )
+            messages_path = run_dir / "messages.svg"
+            plot_messages = partial(
+                spacetime.plot_spacetime, messages_path, violation, calls, faults
+            )
+            has_messages_plot = (
+                not pages
+                and (run_dir / MESSAGES).exists()
+                and render_errors.try_render(messages_path.name, plot_messages)
+            )
+            op_descriptions = tuple(
+                _describe_call(calls[i], history.is_timed)
+                for i in select_counterexample_ops(violation, calls)
+            )
+            rendered = RenderedAnomaly(
+                title,
+                rendered.sentence,
+                plot_path,
+                page_path,
+                messages_path if has_messages_plot else None,
+                op_descriptions,
+            )
+        pages.append(rendered)
     if len(stems) > 1:
-        index = folder / ANOMALIES / "index.html"
-        notes.try_(f"anomalies/{index.name}", partial(anomaly_page.write_index, index, pages))
-    return [*broken, *pages]
+        index = run_dir / ANOMALIES_DIR / "index.html"
+        render_errors.try_render(
+            f"anomalies/{index.name}", partial(anomaly_page.write_anomaly_index, index, pages)
+        )
+    return [*invariant_plots, *pages]
 
 
-def _invariant(
-    folder: Path, result: Result, faults: Sequence[FaultInterval], notes: Notes
-) -> list[Drawn]:
+def _plot_invariant_violation(
+    run_dir: Path,
+    result: CheckResult,
+    faults: Sequence[FaultInterval],
+    render_errors: RenderErrorLog,
+) -> list[RenderedAnomaly]:
     """The picture of a broken invariant, where the run has a trail."""
-    path = folder / ANOMALIES / f"{INVARIANTS}.svg"
-    title, sentence = "An invariant is broken", clean(result.cause or "")
+    path = run_dir / ANOMALIES_DIR / f"{INVARIANTS_CHECK}.svg"
+    title, sentence = "An invariant is broken", sanitize_line(result.cause or "")
 
-    def draw_() -> None:
-        kept = load_trail(folder)
-        if kept is not None and kept.steps:
+    def plot() -> None:
+        trace = load_causal_trace(run_dir)
+        if trace is not None and trace.steps:
             path.parent.mkdir(exist_ok=True)
-            causal_trace.draw(path, title, sentence, kept.steps, faults)
+            causal_trace.plot_causal_trace(path, title, sentence, trace.steps, faults)
 
-    notes.try_(f"anomalies/{path.name}", draw_)
-    return [Drawn(title, sentence, path)] if path.exists() else []
-
-
-def _in_words(call: Call, timed: bool) -> str:
-    return f"{describe(call)} ({route(call)}{f', {within(call)}' if timed else ''})"
+    render_errors.try_render(f"anomalies/{path.name}", plot)
+    return [RenderedAnomaly(title, sentence, path)] if path.exists() else []
 
 
-def _clear(folder: Path) -> None:
+def _describe_call(call: Call, timed: bool) -> str:
+    return f"{format_call_label(call)} ({format_route(call)}{f', {format_call_interval(call)}' if timed else ''})"
+
+
+def _remove_old_output(directory: Path) -> None:
     """Remove the pictures of an earlier report on this run."""
-    for path in sorted(folder.glob("*")):
-        if path.suffix in DRAWN:
+    for path in sorted(directory.glob("*")):
+        if path.suffix in OUTPUT_SUFFIXES:
             path.unlink()
-    if folder.is_dir() and not any(folder.iterdir()):
-        folder.rmdir()
+    if directory.is_dir() and not any(directory.iterdir()):
+        directory.rmdir()
 
 
-def _title(checker: str, anomaly: Anomaly) -> str:
-    words = anomaly.headline or say_plainly(checker, Verdict.INVALID)
-    key = "" if anomaly.key is None else f" · key {bare(anomaly.key)}"
-    return capital(clean(words)) + key
+def _format_title(check_name: str, anomaly: Anomaly) -> str:
+    text = anomaly.headline or describe_verdict(check_name, Verdict.INVALID)
+    key = "" if anomaly.key is None else f" · key {format_unquoted(anomaly.key)}"
+    return capitalize_sentence(sanitize_line(text)) + key
 
 
-def _stems(anomalies: Sequence[Anomaly]) -> list[str]:
+def _choose_file_stems(anomalies: Sequence[Anomaly]) -> list[str]:
     """The files' names: the key, made safe, or the number where there is none or it is taken."""
     used: list[str] = []
     for number, anomaly in enumerate(anomalies, 1):
-        stem = "" if anomaly.key is None else file_name(str(anomaly.key))
-        stem = stem if stem and stem not in (*used, "index", INVARIANTS) else str(number)
+        stem = "" if anomaly.key is None else sanitize_file_name(str(anomaly.key))
+        stem = stem if stem and stem not in (*used, "index", INVARIANTS_CHECK) else str(number)
         while stem in used:
             stem += "-2"
         used.append(stem)

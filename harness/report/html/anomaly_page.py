@@ -12,162 +12,214 @@ from urllib.parse import quote
 import msgspec
 from msgspec import UNSET, Struct
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, faults_of
+from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.contracts.checker import Anomaly, Attempt, Edge
-from weaklink.harness.history.formatting import bare, clean, describe, exact, route, show_error
+from weaklink.harness.contracts.checker import Anomaly, DependencyEdge, PartialLinearization
+from weaklink.harness.history.formatting import (
+    format_call_label,
+    format_op_error,
+    format_precise_time,
+    format_route,
+    format_unquoted,
+    sanitize_line,
+)
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.report.html.run_page import TEMPLATES, Drawn, environment, style
-from weaklink.harness.report.plots.canvas import scale
-from weaklink.harness.report.plots.dependency_graph import KINDS, OTHER, cycle_of
-from weaklink.harness.report.plots.palette import band_colour
-from weaklink.harness.report.plots.swimlanes import distance, end_of, is_within, with_room
-from weaklink.harness.store.run_directory import write_whole
+from weaklink.harness.report.html.run_page import (
+    TEMPLATES_DIR,
+    RenderedAnomaly,
+    create_jinja_env,
+    read_stylesheet,
+)
+from weaklink.harness.report.plots.canvas import build_time_scale
+from weaklink.harness.report.plots.dependency_graph import (
+    DEFAULT_EDGE_STYLE,
+    EDGE_STYLES,
+    find_shortest_cycle,
+)
+from weaklink.harness.report.plots.palette import get_fault_color
+from weaklink.harness.report.plots.swimlanes import (
+    distance_to_time,
+    fill_to_limits,
+    get_return_time,
+    overlaps_window,
+)
+from weaklink.harness.store.run_directory import write_atomic
 
 if TYPE_CHECKING:
     from markupsafe import Markup
 
-MOST_OPS = 800  # on a page
-MOST_LANES = 64
-MOST_BANDS = 200
-MOST_KNOTS = 60
-MOST_RUNGS = 12
-NARROWEST = 0.002  # of the width: the core is seen to scale where all of it is wider
-BINS = 240  # of the strip that shows the whole history
+MAX_OPS = 800  # on a page
+MAX_LANES = 64
+MAX_FAULT_BANDS = 200
+MAX_SCALE_KNOTS = 60
+MAX_CYCLE_STEPS = 12
+MIN_VISIBLE_FRACTION = 0.002  # of the width: the core is seen to scale where all of it is wider
+HISTOGRAM_BINS = 240  # of the strip that shows the whole history
 
 _ENCODER = msgspec.json.Encoder(enc_hook=str)
 
 
-class Place(Struct, frozen=True):
+class AnomalyPageInfo(Struct, frozen=True):
     """A page among others: its title, its file, and the pages beside it (title, file)."""
 
     title: str
-    file: Path
-    others: tuple[tuple[str, str], ...] = ()
+    path: Path
+    nav_links: tuple[tuple[str, str], ...] = ()
 
 
-class Source(Struct, frozen=True):
+class AnomalyPageContext(Struct, frozen=True):
     """What all pages of a history are made from; calls by the index of their invocation."""
 
     calls: Mapping[int, Call]
     faults: Sequence[FaultInterval]
-    whole: Overview
+    histogram: OutcomeHistogram
     timed: bool
 
 
-def source(history: History, calls: Mapping[int, Call], faults: Sequence[FaultInterval]) -> Source:
+def build_page_context(
+    history: History, calls: Mapping[int, Call], faults: Sequence[FaultInterval]
+) -> AnomalyPageContext:
     """What the pages of a history have in common."""
-    return Source(calls, faults, overview(calls.values(), history.end), history.timed)
-
-
-def write(place: Place, anomaly: Anomaly, source: Source) -> None:
-    """Write the page of an anomaly."""
-    write_whole(place.file, render(place, anomaly, source))
-
-
-def render(place: Place, anomaly: Anomaly, source: Source) -> str:
-    """The page of an anomaly as text."""
-    from markupsafe import Markup
-
-    chosen = choose(anomaly, source.calls)
-    shown = scene(anomaly, chosen, source.faults, source.whole, source.timed)
-    rungs = ring(anomaly, source.calls)
-    page = environment().get_template("anomaly.html.j2")
-    return page.render(
-        title=clean(place.title),
-        style=Markup(style() + _template("anomaly.css")),
-        script=Markup(_template("anomaly.js")),
-        data=embedded(shown),
-        sentence=clean(anomaly.sentence),
-        facts=_small_print(anomaly, chosen, source),
-        notes=[clean(note) for note in anomaly.notes],
-        left_out=left_out(chosen, len(source.calls)),
-        orders=[_plain_order(i, order, source.calls) for i, order in enumerate(shown.orders)],
-        rungs=rungs,
-        kinds=kinds_of(rungs),
-        core=[_short(source.calls[i]) for i in anomaly.core if i in source.calls],
-        others=[(clean(title), file) for title, file in place.others],
+    return AnomalyPageContext(
+        calls, faults, build_histogram(calls.values(), history.end_time), history.is_timed
     )
 
 
-def embedded(scene: Scene) -> Markup:
+def write_anomaly_page(
+    page_info: AnomalyPageInfo, anomaly: Anomaly, context: AnomalyPageContext
+) -> None:
+    """Write the page of an anomaly."""
+    write_atomic(page_info.path, render_anomaly_page(page_info, anomaly, context))
+
+
+def render_anomaly_page(
+    page_info: AnomalyPageInfo, anomaly: Anomaly, context: AnomalyPageContext
+) -> str:
+    """The page of an anomaly as text."""
+    from markupsafe import Markup
+
+    selection = select_page_calls(anomaly, context.calls)
+    viewer_data = build_viewer_data(
+        anomaly, selection, context.faults, context.histogram, context.timed
+    )
+    cycle = build_cycle_steps(anomaly, context.calls)
+    template = create_jinja_env().get_template("anomaly.html.j2")
+    return template.render(
+        title=sanitize_line(page_info.title),
+        style=Markup(read_stylesheet() + _read_asset("anomaly.css")),
+        script=Markup(_read_asset("anomaly.js")),
+        data=encode_viewer_data(viewer_data),
+        sentence=sanitize_line(anomaly.description),
+        facts=_list_anomaly_facts(anomaly, selection, context),
+        notes=[sanitize_line(note) for note in anomaly.notes],
+        left_out=describe_omitted_ops(selection, len(context.calls)),
+        orders=[
+            _tabulate_linearization(i, linearization, context.calls)
+            for i, linearization in enumerate(viewer_data.orders)
+        ],
+        rungs=cycle,
+        kinds=list_edge_kinds(cycle),
+        core=[
+            _summarize_call(context.calls[i]) for i in anomaly.counterexample if i in context.calls
+        ],
+        others=[(sanitize_line(title), file) for title, file in page_info.nav_links],
+    )
+
+
+def encode_viewer_data(viewer_data: ViewerData) -> Markup:
     """The scene as JSON that no text in it can break out of."""
     from markupsafe import Markup
 
-    text = _ENCODER.encode(scene).decode()
-    for letter in "<>&\u2028\u2029":
-        text = text.replace(letter, f"\\u{ord(letter):04x}")
+    text = _ENCODER.encode(viewer_data).decode()
+    for char in "<>&\u2028\u2029":
+        text = text.replace(char, f"\\u{ord(char):04x}")
     return Markup(text)
 
 
-def left_out(chosen: Chosen, whole: int) -> str:
+def describe_omitted_ops(selection: PageSelection, total_ops: int) -> str:
     """What is not on the page, in words; "" where all is."""
-    here = len(chosen.calls)
-    if here >= whole:
+    shown = len(selection.calls)
+    if shown >= total_ops:
         return ""
-    counted = "The strip below the lanes shows the whole run."
-    if here >= chosen.of:
-        return f"All {here:,} operations of this key are here, of {whole:,} in all. {counted}"
-    sentence = f"{here:,} of {chosen.of:,} operations are here"
-    if chosen.of < whole:
-        sentence = (
-            f"{here:,} of the {chosen.of:,} operations of this key are here, of {whole:,} in all"
-        )
+    histogram_note = "The strip below the lanes shows the whole run."
+    if shown >= selection.key_op_count:
+        return f"All {shown:,} operations of this key are here, of {total_ops:,} in all. {histogram_note}"
+    sentence = f"{shown:,} of {selection.key_op_count:,} operations are here"
+    if selection.key_op_count < total_ops:
+        sentence = f"{shown:,} of the {selection.key_op_count:,} operations of this key are here, of {total_ops:,} in all"
     sentence += ": those of the core and of the orders, and those nearest to the first error"
-    if chosen.during > here:
-        sentence += f"; {chosen.during:,} were open between the first and the last of the core"
-    return f"{sentence}. {counted}"
+    if selection.window_op_count > shown:
+        sentence += (
+            f"; {selection.window_op_count:,} were open between the first and the last of the core"
+        )
+    return f"{sentence}. {histogram_note}"
 
 
-def _template(name: str) -> str:
-    return (TEMPLATES / name).read_text(encoding="utf-8")
+def _read_asset(name: str) -> str:
+    return (TEMPLATES_DIR / name).read_text(encoding="utf-8")
 
 
-def _small_print(anomaly: Anomaly, chosen: Chosen, source: Source) -> list[tuple[str, str]]:
+def _list_anomaly_facts(
+    anomaly: Anomaly, selection: PageSelection, context: AnomalyPageContext
+) -> list[tuple[str, str]]:
     """The small print below an anomaly's sentence."""
     facts = []
-    call = source.calls.get(anomaly.at)
-    if call is not None and source.timed:
-        done = call.last
-        facts.append(("first error at", exact(done.time)))
-    size = len(anomaly.core) + anomaly.more
-    last = f", of which the last {len(anomaly.core)} are shown" if anomaly.more else ""
-    facts.append(("involved", f"{size:,} of {chosen.of:,} operations{last}"))
+    call = context.calls.get(anomaly.violating_op)
+    if call is not None and context.timed:
+        last_op = call.last_op
+        facts.append(("first error at", format_precise_time(last_op.time)))
+    size = len(anomaly.counterexample) + anomaly.omitted_op_count
+    suffix = (
+        f", of which the last {len(anomaly.counterexample)} are shown"
+        if anomaly.omitted_op_count
+        else ""
+    )
+    facts.append(("involved", f"{size:,} of {selection.key_op_count:,} operations{suffix}"))
     if anomaly.verified is not None:
         facts.append(("contradictory by themselves", "yes" if anomaly.verified else "not decided"))
-    if anomaly.starts:
-        facts.append(("state before them", " or ".join(clean(s) for s in anomaly.starts)))
+    if anomaly.start_states:
+        facts.append(
+            (
+                "state before them",
+                " or ".join(sanitize_line(state) for state in anomaly.start_states),
+            )
+        )
     return facts
 
 
-def _short(call: Call) -> dict[str, Any]:
-    return {"op": call.invoke.index, "what": describe(call), "who": route(call)}
+def _summarize_call(call: Call) -> dict[str, Any]:
+    return {"op": call.invoke.index, "what": format_call_label(call), "who": format_route(call)}
 
 
-def _plain_order(number: int, order: Any, calls: Mapping[int, Call]) -> dict[str, Any]:
+def _tabulate_linearization(
+    index: int, linearization: Any, calls: Mapping[int, Call]
+) -> dict[str, Any]:
     """An order for a reader without scripts."""
-    end = len(order.steps)
+    end = len(linearization.steps)
     return {
-        "number": number + 1,
-        "start": order.start,
-        "assumed": order.assumed,
-        "whole": order.whole,
-        "earlier": order.earlier,
+        "number": index + 1,
+        "start": linearization.start,
+        "assumed": linearization.assumed,
+        "whole": linearization.whole,
+        "earlier": linearization.earlier,
         "steps": [
-            {**_short(calls[s.op]), "before": s.before, "after": s.after} for s in order.steps
+            {**_summarize_call(calls[s.op]), "before": s.before, "after": s.after}
+            for s in linearization.steps
         ],
         "refusals": [
-            {**_short(calls[op]), "why": why} for op, why, place in order.refusals if place == end
+            {**_summarize_call(calls[op]), "why": reason}
+            for op, reason, position in linearization.refusals
+            if position == end
         ],
         "before": [
-            {**_short(calls[op]), "why": why, "place": place}
-            for op, why, place in order.refusals
-            if place != end
+            {**_summarize_call(calls[op]), "why": reason, "place": position}
+            for op, reason, position in linearization.refusals
+            if position != end
         ],
     }
 
 
-class Item(Struct, frozen=True):
+class ViewerOperation(Struct, frozen=True):
     """An operation: `end` is None where nobody knows it; `core` 2 for the core, 1 for what an order
     has, 0 for the others."""
 
@@ -181,7 +233,7 @@ class Item(Struct, frozen=True):
     core: int
 
 
-class Lane(Struct, frozen=True):
+class ViewerLane(Struct, frozen=True):
     """A process; `core` as of its operations; `near` whether one was open during the story."""
 
     label: str
@@ -189,7 +241,7 @@ class Lane(Struct, frozen=True):
     near: bool
 
 
-class Shade(Struct, frozen=True):
+class ViewerFaultBand(Struct, frozen=True):
     """A fault in force."""
 
     label: str
@@ -198,7 +250,7 @@ class Shade(Struct, frozen=True):
     colour: str
 
 
-class Stage(Struct, frozen=True):
+class ViewerStep(Struct, frozen=True):
     """A step of an order: what the state was before and after, and when it can have been."""
 
     op: int
@@ -207,18 +259,18 @@ class Stage(Struct, frozen=True):
     point: float
 
 
-class Order(Struct, frozen=True):
+class ViewerLinearization(Struct, frozen=True):
     """An attempt with a point in time for each step; `refusals` are (operation, why, place)."""
 
     start: str
-    steps: tuple[Stage, ...]
+    steps: tuple[ViewerStep, ...]
     refusals: tuple[tuple[int, str, int], ...]
     earlier: int
     assumed: bool
     whole: bool
 
 
-class Scene(Struct, frozen=True):
+class ViewerData(Struct, frozen=True):
     """What a page's script is given. `knots` are the pieces of the scale that is squeezed: times,
     and where they are from 0 to 1; `squeeze` says that the core could hardly be seen without. Times
     are in ns from the start of the history."""
@@ -227,237 +279,292 @@ class Scene(Struct, frozen=True):
     span: tuple[Nanos, Nanos]
     window: tuple[Nanos, Nanos]
     timed: bool
-    lanes: tuple[Lane, ...]
-    ops: tuple[Item, ...]
-    shades: tuple[Shade, ...]
-    orders: tuple[Order, ...]
+    lanes: tuple[ViewerLane, ...]
+    ops: tuple[ViewerOperation, ...]
+    shades: tuple[ViewerFaultBand, ...]
+    orders: tuple[ViewerLinearization, ...]
     edges: tuple[tuple[int, int, str, str], ...]
     knots: tuple[tuple[Nanos, ...], tuple[float, ...]]
     squeeze: bool
-    whole: Overview
+    whole: OutcomeHistogram
 
 
-def scene(
-    anomaly: Anomaly, chosen: Chosen, faults: Sequence[FaultInterval], whole: Overview, timed: bool
-) -> Scene:
+def build_viewer_data(
+    anomaly: Anomaly,
+    selection: PageSelection,
+    faults: Sequence[FaultInterval],
+    histogram: OutcomeHistogram,
+    timed: bool,
+) -> ViewerData:
     """What the page of an anomaly shows."""
-    story = {c.invoke.index: c for c in chosen.calls if c.invoke.index in chosen.story}
-    rank = dict.fromkeys(story, 1) | {i: 2 for i in _core(anomaly) if i in story}
-    span = span_of(chosen.calls, anomaly.window)
-    window = span_of([story[i] for i in rank], anomaly.window)
-    lanes, place = _lanes(chosen.calls, rank, window)
-    places = dict(anomaly.places)
-    knots, squeeze = _knots(anomaly, story, span)
-    return Scene(
-        at=anomaly.at,
+    involved = {c.invoke.index: c for c in selection.calls if c.invoke.index in selection.involved}
+    emphasis = dict.fromkeys(involved, 1) | {
+        i: 2 for i in _collect_counterexample_ops(anomaly) if i in involved
+    }
+    span = compute_time_span(selection.calls, anomaly.window)
+    window = compute_time_span([involved[i] for i in emphasis], anomaly.window)
+    lanes, lane_indices = _build_lanes(selection.calls, emphasis, window)
+    positions = dict(anomaly.position_labels)
+    knots, squeeze = _compute_scale_knots(anomaly, involved, span)
+    return ViewerData(
+        at=anomaly.violating_op,
         span=span,
         window=window,
         timed=timed,
         lanes=lanes,
-        ops=tuple(_item(call, place, rank, places) for call in chosen.calls),
+        ops=tuple(
+            _build_operation(call, lane_indices, emphasis, positions) for call in selection.calls
+        ),
         shades=tuple(
-            Shade(clean(b.label), b.start, b.end, band_colour(b.kind))
-            for b in faults_of(faults)
-            if b.start <= span[1] and b.end >= span[0]
-        )[:MOST_BANDS],
-        orders=tuple(_order(attempt, story, span[1]) for attempt in anomaly.attempts),
-        edges=tuple((e.source, e.target, e.kind, _edge_words(e)) for e in anomaly.edges),
+            ViewerFaultBand(
+                sanitize_line(band.label), band.start, band.end, get_fault_color(band.kind)
+            )
+            for band in exclude_epochs(faults)
+            if band.start <= span[1] and band.end >= span[0]
+        )[:MAX_FAULT_BANDS],
+        orders=tuple(
+            _build_linearization(linearization, involved, span[1])
+            for linearization in anomaly.partial_linearizations
+        ),
+        edges=tuple((e.source, e.target, e.kind, _describe_edge(e)) for e in anomaly.edges),
         knots=knots,
         squeeze=squeeze,
-        whole=whole,
+        whole=histogram,
     )
 
 
-def _edge_words(edge: Edge) -> str:
+def _describe_edge(edge: DependencyEdge) -> str:
     """Why one operation comes before another: "real time: returned before it was called"."""
-    _, short, _ = KINDS.get(edge.kind, OTHER)
-    return ": ".join(word for word in (short or edge.kind, clean(edge.label)) if word)
+    _, edge_name, _ = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)
+    return ": ".join(part for part in (edge_name or edge.kind, sanitize_line(edge.label)) if part)
 
 
-def _core(anomaly: Anomaly) -> set[int]:
-    return {anomaly.at, *anomaly.core, *(i for fold in anomaly.folded for i in fold.ops)}
+def _collect_counterexample_ops(anomaly: Anomaly) -> set[int]:
+    return {
+        anomaly.violating_op,
+        *anomaly.counterexample,
+        *(i for fold in anomaly.folded_chains for i in fold.ops),
+    }
 
 
-def _lanes(
-    calls: Sequence[Call], rank: Mapping[int, int], window: tuple[Nanos, Nanos]
-) -> tuple[tuple[Lane, ...], dict[Any, int]]:
+def _build_lanes(
+    calls: Sequence[Call], emphasis: Mapping[int, int], window: tuple[Nanos, Nanos]
+) -> tuple[tuple[ViewerLane, ...], dict[Any, int]]:
     """A lane for each process, by number, and the place of each."""
     by_process: dict[Any, list[Call]] = {}
     for call in calls:
         by_process.setdefault(call.invoke.process, []).append(call)
     lanes = []
     for process in sorted(by_process):
-        own = by_process[process]
-        core = max(rank.get(c.invoke.index, 0) for c in own)
-        lanes.append(Lane(clean(route(*own)), core, any(is_within(c, window) for c in own)))
+        process_calls = by_process[process]
+        max_emphasis = max(emphasis.get(c.invoke.index, 0) for c in process_calls)
+        lanes.append(
+            ViewerLane(
+                sanitize_line(format_route(*process_calls)),
+                max_emphasis,
+                any(overlaps_window(c, window) for c in process_calls),
+            )
+        )
     return tuple(lanes), {process: i for i, process in enumerate(sorted(by_process))}
 
 
-def _item(
-    call: Call, place: Mapping[Any, int], rank: Mapping[int, int], places: Mapping[int, str]
-) -> Item:
+def _build_operation(
+    call: Call,
+    lane_indices: Mapping[Any, int],
+    emphasis: Mapping[int, int],
+    positions: Mapping[int, str],
+) -> ViewerOperation:
     op = call.invoke
-    where = places.get(op.index, "")
-    return Item(
+    position = positions.get(op.index, "")
+    return ViewerOperation(
         index=op.index,
-        lane=place[op.process],
+        lane=lane_indices[op.process],
         start=op.time,
-        end=end_of(call),
+        end=get_return_time(call),
         outcome=call.outcome,
-        text=describe(call),
-        facts=(*_facts(call), *([("place", clean(where))] if where else ())),
-        core=rank.get(op.index, 0),
+        text=format_call_label(call),
+        facts=(
+            *_list_call_facts(call),
+            *([("place", sanitize_line(position))] if position else ()),
+        ),
+        core=emphasis.get(op.index, 0),
     )
 
 
-def _facts(call: Call) -> list[tuple[str, str]]:
+def _list_call_facts(call: Call) -> list[tuple[str, str]]:
     """Names and values of what else is known of an operation."""
-    op, done = call.invoke, call.completion
+    op, completion = call.invoke, call.completion
     facts = [("process", str(op.process))]
     node = call.served_by
     if node:
-        facts.append(("node", clean(node)))
+        facts.append(("node", sanitize_line(node)))
     for name in ("key", "session"):
         value = getattr(op, name)
         if value is not UNSET:
-            facts.append((name, bare(value, 60)))
+            facts.append((name, format_unquoted(value, 60)))
     if op.value is not None:
-        facts.append(("asked", bare(op.value, 120)))
-    if done is not None and done.type == "ok" and done.value != op.value:
-        facts.append(("answer", bare(done.value, 120)))
+        facts.append(("asked", format_unquoted(op.value, 120)))
+    if completion is not None and completion.type == "ok" and completion.value != op.value:
+        facts.append(("answer", format_unquoted(completion.value, 120)))
     for name in ("observed", "position", "error"):
-        value = getattr(done, name, UNSET)
+        value = getattr(completion, name, UNSET)
         if value is not UNSET and value is not None:
-            show = show_error if name == "error" else bare
-            facts.append((name, show(value, 120)))
+            format_fn = format_op_error if name == "error" else format_unquoted
+            facts.append((name, format_fn(value, 120)))
     return facts
 
 
-def _order(attempt: Attempt, calls: Mapping[int, Call], end: Nanos) -> Order:
+def _build_linearization(
+    linearization: PartialLinearization, calls: Mapping[int, Call], end: Nanos
+) -> ViewerLinearization:
     """An attempt, with points where all its operations are at hand."""
     spans = []
-    for step in attempt.steps:
+    for step in linearization.steps:
         call = calls[step.op]
-        last = end_of(call)
-        spans.append((call.invoke.time, end if last is None else last))
-    when = points(spans)
-    return Order(
-        start=clean(attempt.start),
+        return_time = get_return_time(call)
+        spans.append((call.invoke.time, end if return_time is None else return_time))
+    point_times = choose_linearization_points(spans)
+    return ViewerLinearization(
+        start=sanitize_line(linearization.start),
         steps=tuple(
-            Stage(s.op, clean(s.before), clean(s.after), at)
-            for s, at in zip(attempt.steps, when, strict=True)
+            ViewerStep(s.op, sanitize_line(s.before), sanitize_line(s.after), point)
+            for s, point in zip(linearization.steps, point_times, strict=True)
         ),
-        refusals=tuple((r.op, clean(r.why), r.place) for r in attempt.refusals if r.op in calls),
-        earlier=attempt.earlier,
-        assumed=attempt.assumed,
-        whole=attempt.whole,
+        refusals=tuple(
+            (r.op, sanitize_line(r.why), r.place) for r in linearization.refusals if r.op in calls
+        ),
+        earlier=linearization.earlier,
+        assumed=linearization.assumed,
+        whole=linearization.whole,
     )
 
 
-def _knots(
-    anomaly: Anomaly, story: Mapping[int, Call], span: tuple[Nanos, Nanos]
+def _compute_scale_knots(
+    anomaly: Anomaly, involved: Mapping[int, Call], span: tuple[Nanos, Nanos]
 ) -> tuple[tuple[tuple[Nanos, ...], tuple[float, ...]], bool]:
     """A scale on which the story's operations can be seen however long the pauses between them, and
     whether they cannot be seen without: the least of them would be narrower than a line."""
-    core = [call for i, call in story.items() if i in _core(anomaly)] or list(story.values())
-    marks = {time for call in core for time in (call.invoke.time, end_of(call) or span[1])}
-    few = sorted(marks)[:MOST_KNOTS]
-    if scale(few, 0.0, 1.0).true:
+    key_calls = [
+        call for i, call in involved.items() if i in _collect_counterexample_ops(anomaly)
+    ] or list(involved.values())
+    times = {
+        time for call in key_calls for time in (call.invoke.time, get_return_time(call) or span[1])
+    }
+    knots = sorted(times)[:MAX_SCALE_KNOTS]
+    if build_time_scale(knots, 0.0, 1.0).is_linear:
         return (span, (0.0, 1.0)), False
-    stretched = scale({*few, *span}, 0.0, 1.0)
-    least = min((b - a for a, b in pairwise(few)), default=0)
-    return (stretched.times, stretched.xs), least < (few[-1] - few[0]) * NARROWEST
+    stretched = build_time_scale({*knots, *span}, 0.0, 1.0)
+    min_gap = min((b - a for a, b in pairwise(knots)), default=0)
+    return (stretched.times, stretched.xs), min_gap < (knots[-1] - knots[0]) * MIN_VISIBLE_FRACTION
 
 
-class Chosen(Struct, frozen=True):
-    """The operations of a page by invocation, `story` those that it is about (by index);
-    `of` counts the operations of the same key in the whole history, `during` those of the stretch
+class PageSelection(Struct, frozen=True):
+    """The operations of a page by invocation, `involved` those that it is about (by index);
+    `key_op_count` counts the operations of the same key in the whole history, `window_op_count` those of the stretch
     from the first to the last of the story."""
 
     calls: tuple[Call, ...]
-    story: frozenset[int]
-    of: int
-    during: int
+    involved: frozenset[int]
+    key_op_count: int
+    window_op_count: int
 
 
-def choose(anomaly: Anomaly, calls: Mapping[int, Call]) -> Chosen:
+def select_page_calls(anomaly: Anomaly, calls: Mapping[int, Call]) -> PageSelection:
     """The story's operations, then the others of its key nearest to the one that cannot be placed,
     in at most MOST_LANES lanes."""
-    story = story_of(anomaly, calls)
-    chosen = [calls[i] for i in sorted(story)]
-    middle = calls[anomaly.at].invoke.time if anomaly.at in calls else anomaly.window[0]
-    others = _of_key(anomaly, calls, chosen)
+    involved = collect_involved_ops(anomaly, calls)
+    involved_calls = [calls[i] for i in sorted(involved)]
+    error_time = (
+        calls[anomaly.violating_op].invoke.time
+        if anomaly.violating_op in calls
+        else anomaly.window[0]
+    )
+    key_calls = _select_same_key_calls(anomaly, calls, involved_calls)
     start, end = anomaly.window
-    during = sum(1 for call in others if call.invoke.time <= end and _end(call, end) >= start)
-    rest = [call for call in others if call.invoke.index not in story]
-    window = set(anomaly.ops)
-    rest.sort(key=lambda c: (c.invoke.index not in window, distance(c, middle), c.invoke.index))
-    shown = with_room(chosen, rest, MOST_OPS, MOST_LANES)
-    return Chosen(tuple(shown), story, len(others), during)
+    window_op_count = sum(
+        1 for call in key_calls if call.invoke.time <= end and _get_end_time(call, end) >= start
+    )
+    candidates = [call for call in key_calls if call.invoke.index not in involved]
+    window_ops = set(anomaly.window_ops)
+    candidates.sort(
+        key=lambda c: (
+            c.invoke.index not in window_ops,
+            distance_to_time(c, error_time),
+            c.invoke.index,
+        )
+    )
+    shown = fill_to_limits(involved_calls, candidates, MAX_OPS, MAX_LANES)
+    return PageSelection(tuple(shown), involved, len(key_calls), window_op_count)
 
 
-def story_of(anomaly: Anomaly, calls: Mapping[int, Call]) -> frozenset[int]:
+def collect_involved_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> frozenset[int]:
     """The operations that the story is about: of the core, its chains and the orders."""
-    ops = _core(anomaly)
-    for attempt in anomaly.attempts:
-        ops |= {step.op for step in attempt.steps}
-        ops |= {refusal.op for refusal in attempt.refusals}
+    ops = _collect_counterexample_ops(anomaly)
+    for linearization in anomaly.partial_linearizations:
+        ops |= {step.op for step in linearization.steps}
+        ops |= {illegal_op.op for illegal_op in linearization.refusals}
     return frozenset(i for i in ops if i in calls)
 
 
-def _of_key(anomaly: Anomaly, calls: Mapping[int, Call], story: Sequence[Call]) -> list[Call]:
+def _select_same_key_calls(
+    anomaly: Anomaly, calls: Mapping[int, Call], involved: Sequence[Call]
+) -> list[Call]:
     """All operations of the anomaly's key; all operations where it has none."""
-    keys = {repr(call.invoke.key) for call in story}
+    keys = {repr(call.invoke.key) for call in involved}
     if anomaly.key is None or len(keys) != 1:
         return list(calls.values())
-    key = story[0].invoke.key
+    key = involved[0].invoke.key
     return [call for call in calls.values() if call.invoke.key == key]
 
 
-def _end(call: Call, last: Nanos) -> Nanos:
-    end = end_of(call)
-    return last if end is None else end
+def _get_end_time(call: Call, default: Nanos) -> Nanos:
+    end = get_return_time(call)
+    return default if end is None else end
 
 
-def span_of(calls: Iterable[Call], window: tuple[Nanos, Nanos]) -> tuple[Nanos, Nanos]:
+def compute_time_span(calls: Iterable[Call], window: tuple[Nanos, Nanos]) -> tuple[Nanos, Nanos]:
     """The time from the first call to the last return of these operations, including the window."""
     start, end = window
     for call in calls:
         start = min(start, call.invoke.time)
-        end = max(end, _end(call, call.invoke.time))
+        end = max(end, _get_end_time(call, call.invoke.time))
     return start, end if end > start else start + 1
 
 
-def neighbours(stem: str, stems: Sequence[str]) -> tuple[tuple[str, str], ...]:
+def build_nav_links(stem: str, stems: Sequence[str]) -> tuple[tuple[str, str], ...]:
     """The links of a page to the list of all, the one before and the one after it.
 
-    >>> neighbours("b", ["a", "b", "c d"])
+    >>> build_nav_links("b", ["a", "b", "c d"])
     (('all 3 errors', 'index.html'), ('previous: a', 'a.html'), ('next: c d', 'c%20d.html'))
     """
     if len(stems) < 2:
         return ()
-    place = stems.index(stem)
+    index = stems.index(stem)
     links = [(f"all {len(stems)} errors", "index.html")]
-    if place:
-        links.append((f"previous: {stems[place - 1]}", quote(f"{stems[place - 1]}.html")))
-    if place + 1 < len(stems):
-        links.append((f"next: {stems[place + 1]}", quote(f"{stems[place + 1]}.html")))
+    if index:
+        links.append((f"previous: {stems[index - 1]}", quote(f"{stems[index - 1]}.html")))
+    if index + 1 < len(stems):
+        links.append((f"next: {stems[index + 1]}", quote(f"{stems[index + 1]}.html")))
     return tuple(links)
 
 
-def write_index(path: Path, drawn: Sequence[Drawn]) -> None:
+def write_anomaly_index(path: Path, anomalies: Sequence[RenderedAnomaly]) -> None:
     """Write the list of all pages in a folder."""
     from markupsafe import Markup
 
-    page = environment().get_template("anomalies.html.j2")
+    template = create_jinja_env().get_template("anomalies.html.j2")
     rows = [
-        {"title": d.title, "sentence": d.sentence, "page": quote(d.page.name) if d.page else ""}
-        for d in drawn
+        {
+            "title": anomaly.title,
+            "sentence": anomaly.sentence,
+            "page": quote(anomaly.page_path.name) if anomaly.page_path else "",
+        }
+        for anomaly in anomalies
     ]
-    write_whole(path, page.render(style=Markup(style()), rows=rows))
+    write_atomic(path, template.render(style=Markup(read_stylesheet()), rows=rows))
 
 
-class Overview(Struct, frozen=True):
+class OutcomeHistogram(Struct, frozen=True):
     """Operations by when they were called, in equal stretches from `start` to `end`: for each
     outcome how many in each stretch."""
 
@@ -468,68 +575,75 @@ class Overview(Struct, frozen=True):
     fail: tuple[int, ...]
 
 
-def overview(calls: Iterable[Call], end: Nanos) -> Overview:
+def build_histogram(calls: Iterable[Call], end: Nanos) -> OutcomeHistogram:
     """The operations of a history that ends at `end`."""
     end = max(end, 1)
-    counts = {name: [0] * BINS for name in ("ok", "info", "fail")}
+    counts = {outcome: [0] * HISTOGRAM_BINS for outcome in ("ok", "info", "fail")}
     for call in calls:
-        place = min(max(call.invoke.time, 0) * BINS // end, BINS - 1)
-        counts[call.outcome][place] += 1
-    return Overview(0, end, *(tuple(counts[name]) for name in ("ok", "info", "fail")))
+        bin_index = min(max(call.invoke.time, 0) * HISTOGRAM_BINS // end, HISTOGRAM_BINS - 1)
+        counts[call.outcome][bin_index] += 1
+    return OutcomeHistogram(0, end, *(tuple(counts[outcome]) for outcome in ("ok", "info", "fail")))
 
 
-def points(spans: Sequence[tuple[Nanos, Nanos]]) -> list[float]:
+def choose_linearization_points(spans: Sequence[tuple[Nanos, Nanos]]) -> list[float]:
     """When each step of an order can be taken to have happened: a point within each span, from call
     to return, none before the one in front of it. The order respects real time.
 
-    >>> points([(0, 9), (0, 9), (20, 30)])
+    >>> choose_linearization_points([(0, 9), (0, 9), (20, 30)])
     [3.0, 6.0, 25.0]
     """
     latest: list[float] = []
     for _, end in reversed(spans):
         latest.append(min(end, latest[-1]) if latest else end)
     latest.reverse()
-    places: list[float] = []
+    points: list[float] = []
     earliest = float("-inf")
     for i, (start, _) in enumerate(spans):
         earliest = max(start, earliest)
-        crowd = 1  # steps that want a place in the same stretch
-        while i + crowd < len(spans) and spans[i + crowd][0] < latest[i] and crowd < 20:
-            crowd += 1
-        earliest += max(latest[i] - earliest, 0) / (crowd + 1)
-        places.append(earliest)
-    return places
+        competing = 1  # steps that want a place in the same stretch
+        while i + competing < len(spans) and spans[i + competing][0] < latest[i] and competing < 20:
+            competing += 1
+        earliest += max(latest[i] - earliest, 0) / (competing + 1)
+        points.append(earliest)
+    return points
 
 
-class Rung(Struct, frozen=True):
+class DependencyCycleStep(Struct, frozen=True):
     """An operation of the circle and the edge to the next one: its kind, short and long words."""
 
     op: int
-    what: str
-    who: str
+    description: str
+    client: str
     kind: str
-    short: str
-    why: str
+    edge_name: str
+    reason: str
 
 
-def ring(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[Rung]:
+def build_cycle_steps(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[DependencyCycleStep]:
     """An anomaly's circle as a ladder: each operation must come before the one below, and the last
     one before the first. Empty where no circle is known."""
-    circle = [i for i in cycle_of(anomaly) if i in calls][:MOST_RUNGS]
-    if len(circle) < 2:
+    cycle = [i for i in find_shortest_cycle(anomaly) if i in calls][:MAX_CYCLE_STEPS]
+    if len(cycle) < 2:
         return []
     edges = {(e.source, e.target): e for e in anomaly.edges}
-    pairs = zip(circle, [*circle[1:], circle[0]], strict=True)
-    return [_rung(calls[i], edges.get((i, j))) for i, j in pairs]
+    pairs = zip(cycle, [*cycle[1:], cycle[0]], strict=True)
+    return [_build_cycle_step(calls[i], edges.get((i, j))) for i, j in pairs]
 
 
-def _rung(call: Call, edge: Edge | None) -> Rung:
+def _build_cycle_step(call: Call, edge: DependencyEdge | None) -> DependencyCycleStep:
     kind = edge.kind if edge is not None else ""
-    _, short, long = KINDS.get(kind, OTHER)
-    why = clean(edge.label) if edge is not None and edge.label else long
-    return Rung(call.invoke.index, describe(call), route(call), kind, short or kind, why)
+    _, edge_name, meaning = EDGE_STYLES.get(kind, DEFAULT_EDGE_STYLE)
+    reason = sanitize_line(edge.label) if edge is not None and edge.label else meaning
+    return DependencyCycleStep(
+        call.invoke.index,
+        format_call_label(call),
+        format_route(call),
+        kind,
+        edge_name or kind,
+        reason,
+    )
 
 
-def kinds_of(rungs: Sequence[Rung]) -> list[str]:
+def list_edge_kinds(cycle: Sequence[DependencyCycleStep]) -> list[str]:
     """The kinds of edges in a circle."""
-    return sorted({rung.kind for rung in rungs if rung.kind})
+    return sorted({step.kind for step in cycle if step.kind})

@@ -11,125 +11,133 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_WORDS, EXIT_WRONG
-from weaklink.harness.history.formatting import clean, several
-from weaklink.harness.report.html.run_page import environment, style
-from weaklink.harness.store.campaign_stats import Kept
+from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
+from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.ownership import INDEX_PAGE, check_replaceable
-from weaklink.harness.store.run_directory import ask_inside, write_whole
+from weaklink.harness.store.run_directory import ensure_inside, write_atomic
 from weaklink.harness.store.triage import (
-    BACK,
-    GONE,
     NEW,
+    NOT_RUN,
     NOT_SEEN,
-    NOT_TRIED,
-    STATES,
-    STILL,
-    Cause,
-    Morning,
-    day,
-    morning,
+    ONGOING,
+    REGRESSED,
+    RESOLVED,
+    TRIAGE_STATES,
+    FailureGroup,
+    TriageReport,
+    format_day_and_time,
+    load_triage,
 )
 
-NIGHTS = 14  # that stand side by side
-ROWS = 200  # of runs, that a browser lays out at first
+MAX_SESSIONS = 14  # that stand side by side
+INITIAL_ROW_COUNT = 200  # of runs, that a browser lays out at first
 
-_TONES = {EXIT_OK: "good", EXIT_WRONG: "bad", EXIT_BROKEN: "bad"}
-_MEANING = {
+_CSS_CLASS_BY_EXIT_CODE = {EXIT_OK: "good", EXIT_FAILED: "bad", EXIT_ERROR: "bad"}
+_STATE_DESCRIPTIONS = {
     NEW: "The last night was the first to see these.",
-    BACK: "These were gone, and the last night saw them again.",
-    STILL: "Earlier nights saw these, and so did the last.",
+    REGRESSED: "These were gone, and the last night saw them again.",
+    ONGOING: "Earlier nights saw these, and so did the last.",
     NOT_SEEN: "The last night did not see these, but it may have missed them.",
-    NOT_TRIED: "The last night says nothing about these.",
-    GONE: "These would have shown up by now.",
+    NOT_RUN: "The last night says nothing about these.",
+    RESOLVED: "These would have shown up by now.",
 }
 
 
-class Row(Struct, frozen=True):
+class RunTableRow(Struct, frozen=True):
     """A run in the list. `link` leads to its report, or to its folder where it has none."""
 
-    when: str
+    started: str
     plan: str
     outcome: str
-    tone: str
+    css_class: str
     headline: str
     seed: str
     driver: str
-    took: str
-    ops: str
+    duration: str
+    op_count: str
     link: str
 
 
-def write(results: Path, program: str) -> Path:
+def write_index_pages(results_dir: Path, executable: str) -> Path:
     """Write both pages; returns the path of index.html. Raises UserError where one is a link that
-    leads out of `results`, or a file that Weaklink did not create."""
+    leads out of `results_dir`, or a file that Weaklink did not create."""
     from markupsafe import Markup
 
-    index, runs = results / "index.html", results / "runs.html"
-    ask_inside(results, index, runs)
-    for path in (index, runs):
+    index_path, runs_path = results_dir / "index.html", results_dir / "runs.html"
+    ensure_inside(results_dir, index_path, runs_path)
+    for path in (index_path, runs_path):
         check_replaceable(path, INDEX_PAGE)
-    summary = morning(results, program)
-    templates, sheet = environment(), Markup(style())
-    templates.filters |= {"day": day, "several": several, "href": partial(_href, results)}
-    groups = {state: [c for c in summary.causes if c.state == state] for state in STATES}
-    results.mkdir(parents=True, exist_ok=True)
-    page = templates.get_template("index.html.j2").render(
-        style=sheet,
-        title=title(summary),
-        groups={state: causes for state, causes in groups.items() if causes},
-        meaning=_MEANING,
-        causes=summary.causes,
-        nights=summary.nights[-NIGHTS:][::-1],
-        earlier=max(0, len(summary.nights) - NIGHTS),
-        unseen=summary.unseen,
-        kept=len(summary.runs),
-        address=_address,
+    triage = load_triage(results_dir, executable)
+    env, stylesheet = create_jinja_env(), Markup(read_stylesheet())
+    env.filters |= {
+        "day": format_day_and_time,
+        "several": pluralize,
+        "href": partial(_format_href, results_dir),
+    }
+    groups_by_state = {
+        state: [group for group in triage.groups if group.state == state] for state in TRIAGE_STATES
+    }
+    results_dir.mkdir(parents=True, exist_ok=True)
+    html = env.get_template("index.html.j2").render(
+        style=stylesheet,
+        title=format_triage_title(triage),
+        groups={state: groups for state, groups in groups_by_state.items() if groups},
+        meaning=_STATE_DESCRIPTIONS,
+        causes=triage.groups,
+        nights=triage.sessions[-MAX_SESSIONS:][::-1],
+        earlier=max(0, len(triage.sessions) - MAX_SESSIONS),
+        unseen=triage.uncovered_assertions,
+        kept=len(triage.runs),
+        address=_get_safe_url,
     )
-    write_whole(index, page)
-    rows = [_row(results, run) for run in reversed(summary.runs)]
-    templates = environment()
-    templates.filters["several"], templates.finalize = several, None  # rows are clean already
-    page = templates.get_template("runs.html.j2").render(style=sheet, rows=rows, at_first=ROWS)
-    write_whole(runs, page)
-    return index
+    write_atomic(index_path, html)
+    rows = [_build_run_row(results_dir, run) for run in reversed(triage.runs)]
+    env = create_jinja_env()
+    env.filters["several"], env.finalize = pluralize, None  # rows are clean already
+    html = env.get_template("runs.html.j2").render(
+        style=stylesheet, rows=rows, at_first=INITIAL_ROW_COUNT
+    )
+    write_atomic(runs_path, html)
+    return index_path
 
 
-def title(summary: Morning) -> str:
+def format_triage_title(triage: TriageReport) -> str:
     """All of a morning in one line: "1 new, 3 still there, 1 gone"."""
-    if not summary.nights:
+    if not triage.sessions:
         return "No run yet"
-    counts = Counter(cause.state for cause in summary.causes)
-    parts = [f"{counts[state]:,} {state}" for state in STATES if counts[state]]
-    if counts[NEW] or counts[BACK]:
+    counts = Counter(group.state for group in triage.groups)
+    parts = [f"{counts[state]:,} {state}" for state in TRIAGE_STATES if counts[state]]
+    if counts[NEW] or counts[REGRESSED]:
         return ", ".join(parts)
     if parts:
         return f"Nothing new: {', '.join(parts)}"
-    last = summary.nights[-1]
-    return "Nothing failed" if last.passed else "No run passed"
+    last_session = triage.sessions[-1]
+    return "Nothing failed" if last_session.passed else "No run passed"
 
 
-def _row(results: Path, run: Kept) -> Row:
-    is_over = run.exit in EXIT_WORDS
-    has_report = os.path.exists(f"{results}/{run.folder}/report.html")
-    return Row(
-        when=f"{run.began:%Y-%m-%d %H:%M:%S}",
-        plan=clean(run.plan),
-        outcome=EXIT_WORDS.get(run.exit, "unfinished"),
-        tone=_TONES.get(run.exit, "unsure"),
-        headline=clean(run.headline or run.trouble),
-        seed=clean(str(run.seed)),
-        driver=clean(run.driver),
-        took=f"{run.duration_s:.1f} s" if is_over else "",
-        ops=f"{run.ops:,}" if is_over else "",
+def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
+    is_finished = run.exit in EXIT_DESCRIPTIONS
+    has_report = os.path.exists(f"{results_dir}/{run.folder}/report.html")
+    return RunTableRow(
+        started=f"{run.start_time:%Y-%m-%d %H:%M:%S}",
+        plan=sanitize_line(run.plan),
+        outcome=EXIT_DESCRIPTIONS.get(run.exit, "unfinished"),
+        css_class=_CSS_CLASS_BY_EXIT_CODE.get(run.exit, "unsure"),
+        headline=sanitize_line(run.headline or run.read_error),
+        seed=sanitize_line(str(run.seed)),
+        driver=sanitize_line(run.driver),
+        duration=f"{run.duration_s:.1f} s" if is_finished else "",
+        op_count=f"{run.ops:,}" if is_finished else "",
         link=quote(os.fsencode(f"{run.folder}/{'report.html' * has_report}")),
     )
 
 
-def _href(results: Path, path: Path) -> str:
-    return quote(os.fsencode(path.relative_to(results)))
+def _format_href(results_dir: Path, path: Path) -> str:
+    return quote(os.fsencode(path.relative_to(results_dir)))
 
 
-def _address(cause: Cause) -> str:
+def _get_safe_url(group: FailureGroup) -> str:
     """A cause's link, if it leads to a page on the web: a stranger's could run a script."""
-    return cause.link if cause.link.startswith(("https://", "http://")) else ""
+    return group.link if group.link.startswith(("https://", "http://")) else ""

@@ -6,128 +6,177 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, faults_of
+from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
 from weaklink.harness.base.durations import Nanos
-from weaklink.harness.history.formatting import at_time, clean
-from weaklink.harness.report.plots.canvas import drawing, figure, fit, save, sheet, width, wrap
-from weaklink.harness.report.plots.palette import FAINT, INK, RED, SOFT, band_colour
-from weaklink.harness.store.causal_trace import Step
+from weaklink.harness.history.formatting import format_time, sanitize_line
+from weaklink.harness.report.plots.canvas import (
+    add_point_axes,
+    create_figure,
+    measure_text,
+    save_figure,
+    truncate_to_width,
+    use_plot_style,
+    wrap_to_width,
+)
+from weaklink.harness.report.plots.palette import (
+    GRID_COLOR,
+    MUTED_COLOR,
+    RED,
+    TEXT_COLOR,
+    get_fault_color,
+)
+from weaklink.harness.store.causal_trace import TraceStep
 
 WIDTH, MARGIN, LEFT = 1008.0, 22.0, 112.0
-LANE, LANES = 44.0, 330.0  # the most for one node, and for all
-LINE, GAP, SIZE = 12.5, 8.0, 8.5
-SHOWN = 10  # steps; the brief has all
-MOST_PARTS = 6  # of a line
-LONGEST = 240  # characters of a line that are measured
+MAX_LANE_WIDTH, MAX_LANES_WIDTH = 44.0, 330.0  # the most for one node, and for all
+LINE_HEIGHT, ROW_GAP, FONT_SIZE = 12.5, 8.0, 8.5
+MAX_STEPS = 10  # steps; the brief has all
+MAX_PARTS_PER_LINE = 6  # of a line
+MAX_LINE_CHARS = 240  # characters of a line that are measured
 
 
-def draw(
-    path: Path, title: str, sentence: str, steps: Sequence[Step], faults: Sequence[FaultInterval]
+def plot_causal_trace(
+    path: Path,
+    title: str,
+    sentence: str,
+    steps: Sequence[TraceStep],
+    faults: Sequence[FaultInterval],
 ) -> None:
     """Write the picture at `path` (.svg), with a PNG beside it."""
-    with drawing():
-        save(_Picture(title, sentence, _shown(steps), faults_of(faults)).figure, path, png=True)
+    with use_plot_style():
+        save_figure(
+            _CausalTracePlot(title, sentence, _select_steps(steps), exclude_epochs(faults)).figure,
+            path,
+            png=True,
+        )
 
 
-def _shown(steps: Sequence[Step]) -> list[Step]:
+def _select_steps(steps: Sequence[TraceStep]) -> list[TraceStep]:
     """The steps that matter most, in order."""
-    return sorted(sorted(steps, key=lambda step: step.rank)[:SHOWN], key=lambda step: step.number)
+    return sorted(
+        sorted(steps, key=lambda step: step.rank)[:MAX_STEPS], key=lambda step: step.number
+    )
 
 
-class _Picture:
+class _CausalTracePlot:
     """Gives each step, and each start and end of a fault, a row of its own."""
 
     def __init__(
-        self, title: str, sentence: str, steps: Sequence[Step], faults: Sequence[FaultInterval]
+        self, title: str, sentence: str, steps: Sequence[TraceStep], faults: Sequence[FaultInterval]
     ) -> None:
         names = {step.node for step in steps} | {step.source for step in steps if step.source}
-        lane = min(LANE, LANES / len(names))
-        order = sorted(names, key=lambda name: (name[:1] == "c", len(name), name))
-        self.x = {name: LEFT + lane * (i + 0.5) for i, name in enumerate(order)}
-        self.words = LEFT + lane * len(names) + 14
-        head = wrap(clean(sentence)[: 4 * LONGEST], WIDTH - 2 * MARGIN, 10.5, 3)
-        top = 44 + 15 * len(head) + 36
+        lane_width = min(MAX_LANE_WIDTH, MAX_LANES_WIDTH / len(names))
+        sorted_names = sorted(names, key=lambda name: (name[:1] == "c", len(name), name))
+        self.node_x = {name: LEFT + lane_width * (i + 0.5) for i, name in enumerate(sorted_names)}
+        self.text_x = LEFT + lane_width * len(names) + 14
+        header_lines = wrap_to_width(
+            sanitize_line(sentence)[: 4 * MAX_LINE_CHARS], WIDTH - 2 * MARGIN, 10.5, 3
+        )
+        top = 44 + 15 * len(header_lines) + 36
         first, last = steps[0].time, steps[-1].time
         faults = [fault for fault in faults if fault.start <= last and fault.end >= first][-6:]
-        rows: list[tuple[Nanos, Step | tuple[FaultInterval, str]]] = [
+        rows: list[tuple[Nanos, TraceStep | tuple[FaultInterval, str]]] = [
             (f.start, (f, "begins")) for f in faults
         ]
         rows += [(f.end, (f, "ends")) for f in faults if f.ended and f.end <= last]
         rows = sorted([*rows, *((step.time, step) for step in steps)], key=lambda row: row[0])
         ys: list[float] = [top]
         for _, row in rows:
-            ys.append(ys[-1] + GAP + LINE * (len(_lines(row)) if isinstance(row, Step) else 1))
-        self.figure = figure(WIDTH, ys[-1] + 8)
-        self.axes = sheet(self.figure, 0, 0, WIDTH, ys[-1] + 8)
-        self._text(MARGIN, 22, title, 14, weight="bold", color=RED)
-        for i, line in enumerate(head):
-            self._text(MARGIN, 44 + 15 * i, line, 10.5)
+            ys.append(
+                ys[-1]
+                + ROW_GAP
+                + LINE_HEIGHT * (len(_describe_step(row)) if isinstance(row, TraceStep) else 1)
+            )
+        self.figure = create_figure(WIDTH, ys[-1] + 8)
+        self.axes = add_point_axes(self.figure, 0, 0, WIDTH, ys[-1] + 8)
+        self._draw_text(MARGIN, 22, title, 14, weight="bold", color=RED)
+        for i, line in enumerate(header_lines):
+            self._draw_text(MARGIN, 44 + 15 * i, line, 10.5)
         note = "The steps that led there. Time runs downwards, not to scale. Arrows are messages."
-        self._text(self.words, top - 22, note, SIZE, color=SOFT)
-        for name, x in self.x.items():
-            self._text(x, top - 22, fit(clean(name), lane, SIZE), SIZE, weight="bold", ha="center")
-            self.axes.plot([x, x], [top - 13, ys[-1] - GAP], color=FAINT, lw=1.2, zorder=1)
-        self.y: dict[int, float] = {}
+        self._draw_text(self.text_x, top - 22, note, FONT_SIZE, color=MUTED_COLOR)
+        for name, x in self.node_x.items():
+            self._draw_text(
+                x,
+                top - 22,
+                truncate_to_width(sanitize_line(name), lane_width, FONT_SIZE),
+                FONT_SIZE,
+                weight="bold",
+                ha="center",
+            )
+            self.axes.plot([x, x], [top - 13, ys[-1] - ROW_GAP], color=GRID_COLOR, lw=1.2, zorder=1)
+        self.step_y: dict[int, float] = {}
         for (time, row), y in zip(rows, ys, strict=False):
-            self._text(MARGIN + 18, y, at_time(time), 8, color=SOFT)
-            if isinstance(row, Step):
-                self._step(row, y, is_last=row.rank == 1)
+            self._draw_text(MARGIN + 18, y, format_time(time), 8, color=MUTED_COLOR)
+            if isinstance(row, TraceStep):
+                self._draw_step(row, y, is_last=row.rank == 1)
             else:
                 fault, event = row
-                self._fault(f"{fault.label} {event}", y, band_colour(fault.kind))
+                self._draw_fault(f"{fault.label} {event}", y, get_fault_color(fault.kind))
 
-    def _step(self, step: Step, y: float, *, is_last: bool) -> None:
+    def _draw_step(self, step: TraceStep, y: float, *, is_last: bool) -> None:
         """A dot, the arrow of its message, and its words. The arrow comes from the step that sent
         it, or else from the sender's line."""
-        x, colour = self.x[step.node], RED if is_last else INK
-        self.y[step.number] = y
-        self._text(MARGIN, y, str(step.number), 8, weight="bold", color=colour)
-        self.axes.plot([x], [y], marker="o", ms=8 if is_last else 5, color=colour, zorder=4)
+        x, color = self.node_x[step.node], RED if is_last else TEXT_COLOR
+        self.step_y[step.number] = y
+        self._draw_text(MARGIN, y, str(step.number), 8, weight="bold", color=color)
+        self.axes.plot([x], [y], marker="o", ms=8 if is_last else 5, color=color, zorder=4)
         if step.source:
-            start = self.x[step.source], self.y.get(step.cause or 0, y - GAP)
-            style = {"arrowstyle": "-|>", "lw": 0.9, "shrinkA": 0, "shrinkB": 3, "color": colour}
+            start = self.node_x[step.source], self.step_y.get(step.cause or 0, y - ROW_GAP)
+            style = {"arrowstyle": "-|>", "lw": 0.9, "shrinkA": 0, "shrinkB": 3, "color": color}
             self.axes.annotate("", (x, y), start, arrowprops={**style, "mutation_scale": 8})
-        for i, parts in enumerate(_lines(step)):
+        for i, parts in enumerate(_describe_step(step)):
             weight, indent = ("normal", 10) if i else ("bold", 0)
-            words = _within(parts, WIDTH - MARGIN - self.words - indent, weight)
-            self._text(self.words + indent, y + i * LINE, words, SIZE, weight=weight, color=colour)
+            text = _join_to_width(parts, WIDTH - MARGIN - self.text_x - indent, weight)
+            self._draw_text(
+                self.text_x + indent,
+                y + i * LINE_HEIGHT,
+                text,
+                FONT_SIZE,
+                weight=weight,
+                color=color,
+            )
 
-    def _fault(self, words: str, y: float, colour: str) -> None:
-        self.axes.axhspan(y - 8, y + 8, 0.015, 0.985, color=colour, alpha=0.35, lw=0, zorder=0)
-        words = fit(clean(words)[-LONGEST:], WIDTH - MARGIN - self.words, SIZE)
-        self._text(self.words, y, words, SIZE)
+    def _draw_fault(self, label: str, y: float, color: str) -> None:
+        self.axes.axhspan(y - 8, y + 8, 0.015, 0.985, color=color, alpha=0.35, lw=0, zorder=0)
+        label = truncate_to_width(
+            sanitize_line(label)[-MAX_LINE_CHARS:], WIDTH - MARGIN - self.text_x, FONT_SIZE
+        )
+        self._draw_text(self.text_x, y, label, FONT_SIZE)
 
-    def _text(self, x: float, y: float, words: str, size: float, **style: Any) -> None:
-        self.axes.text(x, y, words, size=size, va="center", **style)
+    def _draw_text(self, x: float, y: float, text: str, size: float, **style: Any) -> None:
+        self.axes.text(x, y, text, size=size, va="center", **style)
 
 
-def _lines(step: Step) -> list[Sequence[str]]:
+def _describe_step(step: TraceStep) -> list[Sequence[str]]:
     """What a node got, did and changed: the parts of each line."""
     changed = [f"changes {part}" for part in step.changed[:1]] + list(step.changed[1:])
     return [parts for parts in ([f"{step.node} {step.got}"], step.did, changed) if parts]
 
 
-def _within(parts: Sequence[str], room: float, weight: str) -> str:
+def _join_to_width(parts: Sequence[str], max_width: float, weight: str) -> str:
     """As many whole parts as there is room for. What is nested in a message goes first."""
-    parts = [clean(part[: 4 * LONGEST]) for part in parts[:MOST_PARTS]]
-    if width("; ".join(parts)[:LONGEST], SIZE, weight) > room:
-        parts = [_outline(part) for part in parts]
-    while len(parts) > 1 and width("; ".join(parts)[:LONGEST], SIZE, weight) > room:
+    parts = [sanitize_line(part[: 4 * MAX_LINE_CHARS]) for part in parts[:MAX_PARTS_PER_LINE]]
+    if measure_text("; ".join(parts)[:MAX_LINE_CHARS], FONT_SIZE, weight) > max_width:
+        parts = [_elide_nested(part) for part in parts]
+    while (
+        len(parts) > 1
+        and measure_text("; ".join(parts)[:MAX_LINE_CHARS], FONT_SIZE, weight) > max_width
+    ):
         parts.pop()
-    if width(parts[0][:LONGEST], SIZE, weight) > room:
-        parts = [_outline(parts[0], 1)]
-    return fit("; ".join(parts)[:LONGEST], room, SIZE, weight)
+    if measure_text(parts[0][:MAX_LINE_CHARS], FONT_SIZE, weight) > max_width:
+        parts = [_elide_nested(parts[0], 1)]
+    return truncate_to_width("; ".join(parts)[:MAX_LINE_CHARS], max_width, FONT_SIZE, weight)
 
 
-def _outline(text: str, levels: int = 2) -> str:
+def _elide_nested(text: str, max_depth: int = 2) -> str:
     """The text without what is in so many levels of brackets.
 
-    >>> _outline("Append(term=3, entries=[Entry(term=3)]) to n1")
+    >>> _elide_nested("Append(term=3, entries=[Entry(term=3)]) to n1")
     'Append(term=3, entries=[…]) to n1'
     """
-    kept, depth = "", 0
-    for letter in text:
-        depth -= letter in ")]}"
-        kept += letter if depth < levels else "" if kept.endswith("…") else "…"
-        depth += letter in "([{"
-    return kept
+    result, depth = "", 0
+    for char in text:
+        depth -= char in ")]}"
+        result += char if depth < max_depth else "" if result.endswith("…") else "…"
+        depth += char in "([{"
+    return result

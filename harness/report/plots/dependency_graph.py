@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
-from weaklink.harness.contracts.checker import Anomaly, Edge
-from weaklink.harness.history.formatting import clean, describe, route
+from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
+from weaklink.harness.history.formatting import format_call_label, format_route, sanitize_line
 from weaklink.harness.history.history import Call
-from weaklink.harness.report.plots.canvas import fit, width, wrap
-from weaklink.harness.report.plots.palette import INK, RED, SOFT
-from weaklink.harness.report.plots.swimlanes import core_of
+from weaklink.harness.report.plots.canvas import measure_text, truncate_to_width, wrap_to_width
+from weaklink.harness.report.plots.palette import MUTED_COLOR, RED, TEXT_COLOR
+from weaklink.harness.report.plots.swimlanes import select_counterexample_ops
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 MAX_NODES = 8
-KINDS: dict[str, tuple[str, str, str]] = {  # colour, short words, what it means
-    "rt": (SOFT, "real time", "had returned before the other was called"),
+EDGE_STYLES: dict[str, tuple[str, str, str]] = {  # colour, short words, what it means
+    "rt": (MUTED_COLOR, "real time", "had returned before the other was called"),
     "process": ("#1F7A33", "process order", "was done earlier by the same process"),
     "wr": ("#0B63CE", "read from", "wrote the value that the other read"),
     "ww": ("#111111", "version order", "wrote the value before the other's"),
@@ -33,17 +33,17 @@ KINDS: dict[str, tuple[str, str, str]] = {  # colour, short words, what it means
     "order": ("#111111", "order", "took effect before the other"),
     "unseen": (RED, "not seen", "did not see the effect of the other"),
 }
-OF_VALUES = ("wr", "taken", "seen")  # kinds whose labels are values
-OTHER = ("#6F42C1", "", "")
+VALUE_LABELED_KINDS = ("wr", "taken", "seen")  # kinds whose labels are values
+DEFAULT_EDGE_STYLE = ("#6F42C1", "", "")
 _NODE_HEIGHT = 34.0
-_SIZE, _SMALL = 9.5, 7.5
-_TEXT = 7.8
-_PLACE = 52.0  # room for where it is in the system's own order
+_FONT_SIZE, _SMALL_FONT_SIZE = 9.5, 7.5
+_EDGE_FONT_SIZE = 7.8
+_POSITION_LABEL_WIDTH = 52.0  # room for where it is in the system's own order
 
 Point = tuple[float, float]
 
 
-class Box(Struct, frozen=True):
+class BoundingBox(Struct, frozen=True):
     """A rectangle on paper: its middle, and its size in points."""
 
     x: float
@@ -51,12 +51,12 @@ class Box(Struct, frozen=True):
     w: float
     h: float
 
-    def covers(self, point: Point, margin: float = 0.0) -> bool:
+    def contains(self, point: Point, margin: float = 0.0) -> bool:
         """Whether a point lies inside, or within `margin` of it."""
         dx, dy = abs(point[0] - self.x), abs(point[1] - self.y)
         return dx <= self.w / 2 + margin and dy <= self.h / 2 + margin
 
-    def overlap(self, other: Box) -> float:
+    def overlap_area(self, other: BoundingBox) -> float:
         """The area two boxes share."""
         dx = min(self.x + self.w / 2, other.x + other.w / 2) - max(
             self.x - self.w / 2, other.x - other.w / 2
@@ -67,121 +67,139 @@ class Box(Struct, frozen=True):
         return max(dx, 0.0) * max(dy, 0.0)
 
 
-def cycle_of(anomaly: Anomaly) -> list[int]:
+def find_shortest_cycle(anomaly: Anomaly) -> list[int]:
     """The operations of a shortest circle of edges, through the one that cannot be placed where
     there is such a circle; the first is the one that was called first. Empty if there is none."""
     import networkx as nx
 
     graph = anomaly.graph
-    circles = []
-    for start in sorted({anomaly.at, *anomaly.core}):
+    cycles = []
+    for start in sorted({anomaly.violating_op, *anomaly.counterexample}):
         if start not in graph:
             continue
-        circles += [
-            nx.shortest_path(graph, first, start)
-            for first in sorted(graph.successors(start))
-            if nx.has_path(graph, first, start)
+        cycles += [
+            nx.shortest_path(graph, successor, start)
+            for successor in sorted(graph.successors(start))
+            if nx.has_path(graph, successor, start)
         ]
-    if not circles:
+    if not cycles:
         return []
-    best = min(circles, key=lambda c: (anomaly.at not in c, len(c)))
-    turn = best.index(min(best))
-    return list(best[turn:] + best[:turn])
+    shortest = min(cycles, key=lambda c: (anomaly.violating_op not in c, len(c)))
+    rotation = shortest.index(min(shortest))
+    return list(shortest[rotation:] + shortest[:rotation])
 
 
-def nodes_of(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:
+def select_graph_nodes(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:
     """The operations to draw, the circle first, at most MAX_NODES besides a longer circle."""
-    circle = cycle_of(anomaly)
-    room = MAX_NODES - len(circle)
-    others = {i: call for i, call in calls.items() if i not in circle}
-    rest = core_of(anomaly, others, room) if room > 0 else []
-    return [i for i in circle if i in calls] + rest
+    cycle = find_shortest_cycle(anomaly)
+    capacity = MAX_NODES - len(cycle)
+    others = {i: call for i, call in calls.items() if i not in cycle}
+    rest = select_counterexample_ops(anomaly, others, capacity) if capacity > 0 else []
+    return [i for i in cycle if i in calls] + rest
 
 
-def draw(
-    axes: Axes, anomaly: Anomaly, calls: Mapping[int, Call], box: tuple[float, float, float, float]
+def draw_dependency_graph(
+    axes: Axes,
+    anomaly: Anomaly,
+    calls: Mapping[int, Call],
+    bounds: tuple[float, float, float, float],
 ) -> None:
     """The graph into box = (left, top, right, bottom) of axes in points."""
-    left, top, right, bottom = box
-    nodes, circle = nodes_of(anomaly, calls), cycle_of(anomaly)
-    edges = _edges(anomaly, nodes)
-    head = "What forces the contradiction" if circle else "The operations involved"
-    axes.text(left, top + 8, head, size=10.5, weight="bold", va="center")
+    left, top, right, bottom = bounds
+    nodes, cycle = select_graph_nodes(anomaly, calls), find_shortest_cycle(anomaly)
+    edges = _select_edges(anomaly, nodes)
+    title = "What forces the contradiction" if cycle else "The operations involved"
+    axes.text(left, top + 8, title, size=10.5, weight="bold", va="center")
     note = "each arrow starts at what must come first"
-    note += "; the thick ones form a cycle" if circle else ""
-    if len(nodes) < len({*anomaly.core, anomaly.at}):
-        note += f"; {len(nodes)} of {len({*anomaly.core, anomaly.at})} drawn"
-    axes.text(left, top + 23, fit(note, right - left, 8), size=8, va="center", color=SOFT)
-    legend = _legend(axes, edges, left, right, bottom)
-    area = (left, top + 68, right, bottom - legend - 42)
-    places = layout(nodes, edges, calls, len(circle), area)
-    around = set(zip(circle, circle[1:] + circle[:1], strict=True))
-    curves = _curves(edges, places, area)
-    labels: list[Box] = []
-    told_of = dict(anomaly.places)
+    note += "; the thick ones form a cycle" if cycle else ""
+    if len(nodes) < len({*anomaly.counterexample, anomaly.violating_op}):
+        note += f"; {len(nodes)} of {len({*anomaly.counterexample, anomaly.violating_op})} drawn"
+    axes.text(
+        left,
+        top + 23,
+        truncate_to_width(note, right - left, 8),
+        size=8,
+        va="center",
+        color=MUTED_COLOR,
+    )
+    legend_height = _draw_legend(axes, edges, left, right, bottom)
+    area = (left, top + 68, right, bottom - legend_height - 42)
+    boxes = lay_out_nodes(nodes, edges, calls, len(cycle), area)
+    cycle_edges = set(zip(cycle, cycle[1:] + cycle[:1], strict=True))
+    curves = _route_edges(edges, boxes, area)
+    labels: list[BoundingBox] = []
+    positions = dict(anomaly.position_labels)
     for edge, curve in zip(edges, curves, strict=True):
-        _arrow(axes, edge, curve, places, (edge.source, edge.target) in around)
-    labelled = [(e, c) for e, c in zip(edges, curves, strict=True) if e.label or len(edges) <= 6]
-    for edge, curve in labelled:  # many arrows without words of their own: the legend says enough
-        seen = _visible(curve, places[edge.source], places[edge.target])
-        taken = [*places.values(), *labels]
-        others = [_fine(other, 4) for other in curves if other is not curve]
-        labels.append(_edge_label(axes, edge, seen, taken, others, area))
-    for node, spot in places.items():
-        look = MARKED if node == anomaly.at else LOOSE if node in anomaly.forgotten else PLAIN
-        _node(axes, calls[node], spot, look, told_of.get(node, ""))
+        _draw_arrow(axes, edge, curve, boxes, (edge.source, edge.target) in cycle_edges)
+    labeled = [(e, c) for e, c in zip(edges, curves, strict=True) if e.label or len(edges) <= 6]
+    for edge, curve in labeled:  # many arrows without words of their own: the legend says enough
+        visible_part = _clip_to_boxes(curve, boxes[edge.source], boxes[edge.target])
+        occupied = [*boxes.values(), *labels]
+        other_curves = [_subdivide(other, 4) for other in curves if other is not curve]
+        labels.append(_draw_edge_label(axes, edge, visible_part, occupied, other_curves, area))
+    for node, box in boxes.items():
+        style = (
+            VIOLATION_STYLE
+            if node == anomaly.violating_op
+            else IGNORED_RESPONSE_STYLE
+            if node in anomaly.optional_ops
+            else DEFAULT_NODE_STYLE
+        )
+        _draw_node(axes, calls[node], box, style, positions.get(node, ""))
 
 
-def layout(
+def lay_out_nodes(
     nodes: Sequence[int],
-    edges: Sequence[Edge],
+    edges: Sequence[DependencyEdge],
     calls: Mapping[int, Call],
-    circle: int,
+    cycle_length: int,
     area: tuple[float, float, float, float],
-) -> dict[int, Box]:
-    """Where each operation goes: clockwise along two columns, so that a circle (the first `circle`
+) -> dict[int, BoundingBox]:
+    """Where each operation goes: clockwise along two columns, so that a circle (the first `cycle_length`
     nodes) is seen as one; the others so that few lines cross."""
-    if not circle:
-        return _in_order(sorted(nodes), calls, area)
-    fixed, rest = tuple(nodes[:circle]), tuple(nodes[circle:])
+    if not cycle_length:
+        return _lay_out_by_invocation(sorted(nodes), calls, area)
+    fixed, rest = tuple(nodes[:cycle_length]), tuple(nodes[cycle_length:])
     orders = permutations(rest) if len(rest) <= 5 else iter([rest])
-    options = [_columns((*fixed, *order), circle, calls, area) for order in orders]
-    return min(options, key=lambda places: _tangle(edges, places))
+    candidates = [
+        _lay_out_clockwise((*fixed, *order), cycle_length, calls, area) for order in orders
+    ]
+    return min(candidates, key=lambda boxes: _compute_layout_cost(edges, boxes))
 
 
-def _in_order(
+def _lay_out_by_invocation(
     nodes: Sequence[int], calls: Mapping[int, Call], area: tuple[float, float, float, float]
-) -> dict[int, Box]:
+) -> dict[int, BoundingBox]:
     """Place the operations from top to bottom as they were called, in two columns where one is too
     short."""
     left, top, right, bottom = area
     count = len(nodes) if len(nodes) <= 5 else ceil(len(nodes) / 2)
     columns = [nodes[:count], nodes[count:]] if count < len(nodes) else [nodes]
-    places: dict[int, Box] = {}
+    boxes: dict[int, BoundingBox] = {}
     middle, height = (top + bottom) / 2, min(bottom - top, 95.0 * (count - 1))
     for i, column in enumerate(columns):
         x = left + (right - left) * (i + 0.5) / len(columns)
         for j, node in enumerate(column):
-            share = j / (count - 1) if count > 1 else 0.5
-            w = min(_node_width(calls[node]), (right - left) * (0.46 if columns[1:] else 0.7))
-            places[node] = Box(x, middle + height * (share - 0.5), w, _NODE_HEIGHT)
-    return places
+            fraction = j / (count - 1) if count > 1 else 0.5
+            w = min(_measure_node(calls[node]), (right - left) * (0.46 if columns[1:] else 0.7))
+            boxes[node] = BoundingBox(x, middle + height * (fraction - 0.5), w, _NODE_HEIGHT)
+    return boxes
 
 
-def _columns(
+def _lay_out_clockwise(
     nodes: Sequence[int],
-    circle: int,
+    cycle_length: int,
     calls: Mapping[int, Call],
     area: tuple[float, float, float, float],
-) -> dict[int, Box]:
+) -> dict[int, BoundingBox]:
     left, top, right, bottom = area
-    widths = {n: min(_node_width(calls[n]), (right - left) * 0.42) for n in nodes}
+    widths = {n: min(_measure_node(calls[n]), (right - left) * 0.42) for n in nodes}
     count = ceil(len(nodes) / 2) if len(nodes) > 1 else 0
-    places: dict[int, Box] = {}
-    if len(nodes) == 3 and circle == 2:  # the pair above, the third in the middle below
+    boxes: dict[int, BoundingBox] = {}
+    if len(nodes) == 3 and cycle_length == 2:  # the pair above, the third in the middle below
         count = 1
         last = nodes[2]
-        places[last] = Box((left + right) / 2, bottom, widths[last], _NODE_HEIGHT)
+        boxes[last] = BoundingBox((left + right) / 2, bottom, widths[last], _NODE_HEIGHT)
         top += (bottom - top) * 0.2
         nodes, bottom = nodes[:2], top
     columns = ([*nodes[:1], *reversed(nodes[1 + count :])], list(nodes[1 : 1 + count]))
@@ -189,120 +207,151 @@ def _columns(
         for i, node in enumerate(column):
             w = widths[node]
             x = right - w / 2 - 4 if is_right else left + w / 2 + 4
-            share = i / (len(column) - 1) if len(column) > 1 else 0.5
+            fraction = i / (len(column) - 1) if len(column) > 1 else 0.5
             x = (left + right) / 2 if len(nodes) == 1 else x
-            places[node] = Box(x, top + (bottom - top) * share, w, _NODE_HEIGHT)
-    return places
+            boxes[node] = BoundingBox(x, top + (bottom - top) * fraction, w, _NODE_HEIGHT)
+    return boxes
 
 
-def _tangle(edges: Sequence[Edge], places: Mapping[int, Box]) -> float:
+def _compute_layout_cost(
+    edges: Sequence[DependencyEdge], boxes: Mapping[int, BoundingBox]
+) -> float:
     """How hard a layout is to read: lines that cross or run through boxes, then their length."""
-    lines = [(places[e.source], places[e.target]) for e in edges]
+    lines = [(boxes[e.source], boxes[e.target]) for e in edges]
     cost = 0.0
     for i, (a, b) in enumerate(lines):
         cost += abs(a.x - b.x) + abs(a.y - b.y)
-        cost += 400.0 * sum(_crosses(a, b, c, d) for c, d in lines[i + 1 :])
-        middle = [(a.x + (b.x - a.x) * k / 8, a.y + (b.y - a.y) * k / 8) for k in range(1, 8)]
-        others = [box for box in places.values() if box not in (a, b)]
-        cost += 300.0 * sum(any(box.covers(p, 4) for p in middle) for box in others)
+        cost += 400.0 * sum(_segments_intersect(a, b, c, d) for c, d in lines[i + 1 :])
+        samples = [(a.x + (b.x - a.x) * k / 8, a.y + (b.y - a.y) * k / 8) for k in range(1, 8)]
+        others = [box for box in boxes.values() if box not in (a, b)]
+        cost += 300.0 * sum(any(box.contains(p, 4) for p in samples) for box in others)
     return cost
 
 
-def _crosses(a: Box, b: Box, c: Box, d: Box) -> bool:
+def _segments_intersect(a: BoundingBox, b: BoundingBox, c: BoundingBox, d: BoundingBox) -> bool:
     if a in (c, d) or b in (c, d):
         return False
 
-    def side(p: Box, q: Box, r: Box) -> bool:
+    def is_left_turn(p: BoundingBox, q: BoundingBox, r: BoundingBox) -> bool:
         return (q.x - p.x) * (r.y - p.y) > (q.y - p.y) * (r.x - p.x)
 
-    return side(a, b, c) != side(a, b, d) and side(c, d, a) != side(c, d, b)
+    return is_left_turn(a, b, c) != is_left_turn(a, b, d) and is_left_turn(c, d, a) != is_left_turn(
+        c, d, b
+    )
 
 
-def _node_width(call: Call) -> float:
-    first = width(describe(call), _SIZE, "bold")
-    return max(first, width(route(call), _SMALL) + _PLACE, 56.0) + 18
+def _measure_node(call: Call) -> float:
+    title_width = measure_text(format_call_label(call), _FONT_SIZE, "bold")
+    return (
+        max(
+            title_width,
+            measure_text(format_route(call), _SMALL_FONT_SIZE) + _POSITION_LABEL_WIDTH,
+            56.0,
+        )
+        + 18
+    )
 
 
-class Look(Struct, frozen=True):
+class GraphNodeStyle(Struct, frozen=True):
     """How an operation's box is drawn."""
 
-    face: str
-    edge: str
-    width: float
-    line: Any = "solid"
+    face_color: str
+    edge_color: str
+    line_width: float
+    line_style: Any = "solid"
 
 
-MARKED = Look("#FFF1F0", RED, 2.4)
-LOOSE = Look("white", SOFT, 1.0, (0, (3, 2)))  # may as well not have happened
-PLAIN = Look("white", INK, 1.2)
+VIOLATION_STYLE = GraphNodeStyle("#FFF1F0", RED, 2.4)
+# may as well not have happened
+IGNORED_RESPONSE_STYLE = GraphNodeStyle("white", MUTED_COLOR, 1.0, (0, (3, 2)))
+DEFAULT_NODE_STYLE = GraphNodeStyle("white", TEXT_COLOR, 1.2)
 
 
-def _node(axes: Axes, call: Call, spot: Box, look: Look, place: str) -> None:
+def _draw_node(
+    axes: Axes, call: Call, box: BoundingBox, node_style: GraphNodeStyle, position: str
+) -> None:
     from matplotlib.patches import FancyBboxPatch
 
     axes.add_patch(
         FancyBboxPatch(
-            (spot.x - spot.w / 2, spot.y - spot.h / 2),
-            spot.w,
-            spot.h,
+            (box.x - box.w / 2, box.y - box.h / 2),
+            box.w,
+            box.h,
             boxstyle="round,pad=0,rounding_size=6",
-            facecolor=look.face,
-            edgecolor=look.edge,
-            lw=look.width,
-            linestyle=look.line,
+            facecolor=node_style.face_color,
+            edgecolor=node_style.edge_color,
+            lw=node_style.line_width,
+            linestyle=node_style.line_style,
             zorder=5,
         )
     )
-    style: dict[str, Any] = {"ha": "center", "va": "center", "zorder": 6}
-    room = spot.w - 10
-    text = fit(describe(call), room, _SIZE, "bold")
-    axes.text(spot.x, spot.y - 7, text, size=_SIZE, weight="bold", **style)
-    below = " · ".join(filter(None, (route(call), clean(place))))
-    axes.text(spot.x, spot.y + 8, fit(below, room, _SMALL), size=_SMALL, color=SOFT, **style)
+    text_style: dict[str, Any] = {"ha": "center", "va": "center", "zorder": 6}
+    max_width = box.w - 10
+    text = truncate_to_width(format_call_label(call), max_width, _FONT_SIZE, "bold")
+    axes.text(box.x, box.y - 7, text, size=_FONT_SIZE, weight="bold", **text_style)
+    subtitle = " · ".join(filter(None, (format_route(call), sanitize_line(position))))
+    axes.text(
+        box.x,
+        box.y + 8,
+        truncate_to_width(subtitle, max_width, _SMALL_FONT_SIZE),
+        size=_SMALL_FONT_SIZE,
+        color=MUTED_COLOR,
+        **text_style,
+    )
 
 
-def _edges(anomaly: Anomaly, nodes: Sequence[int]) -> list[Edge]:
+def _select_edges(anomaly: Anomaly, nodes: Sequence[int]) -> list[DependencyEdge]:
     """The edges between drawn operations, one of a kind and direction; real time is left out where
     another reason, which it forces, is drawn."""
-    seen: dict[tuple[int, int, str], Edge] = {}
+    unique: dict[tuple[int, int, str], DependencyEdge] = {}
     for edge in anomaly.edges:
         if edge.source in nodes and edge.target in nodes and edge.source != edge.target:
-            seen.setdefault((edge.source, edge.target, edge.kind), edge)
-    better = {(source, target) for source, target, kind in seen if kind != "rt"}
-    return [e for (a, b, kind), e in seen.items() if kind != "rt" or (a, b) not in better]
+            unique.setdefault((edge.source, edge.target, edge.kind), edge)
+    dependency_pairs = {(source, target) for source, target, kind in unique if kind != "rt"}
+    return [
+        e for (a, b, kind), e in unique.items() if kind != "rt" or (a, b) not in dependency_pairs
+    ]
 
 
-def _curves(
-    edges: Sequence[Edge], places: Mapping[int, Box], area: tuple[float, float, float, float]
+def _route_edges(
+    edges: Sequence[DependencyEdge],
+    boxes: Mapping[int, BoundingBox],
+    area: tuple[float, float, float, float],
 ) -> list[list[Point]]:
     """A bent line for each edge (from middle to middle), which keeps clear of the other boxes, and
     where it can of the lines before it."""
     curves: list[list[Point]] = []
     detours = 0
     for edge in edges:
-        a, b = places[edge.source], places[edge.target]
-        two = any(e.source == edge.target and e.target == edge.source for e in edges)
-        bends = (0.32, 0.45, 0.2) if two else (0.0, 0.18, -0.18, 0.32, -0.32, 0.5, -0.5)
-        options = [_bend(a, b, bend) for bend in bends]
-        others = [p for n, p in places.items() if n not in (edge.source, edge.target)]
-        clear = [curve for curve in options if not _hits(curve, others)]
-        if not clear:
+        a, b = boxes[edge.source], boxes[edge.target]
+        is_bidirectional = any(e.source == edge.target and e.target == edge.source for e in edges)
+        bends = (
+            (0.32, 0.45, 0.2) if is_bidirectional else (0.0, 0.18, -0.18, 0.32, -0.32, 0.5, -0.5)
+        )
+        candidates = [_make_bezier_curve(a, b, bend) for bend in bends]
+        obstacles = [p for n, p in boxes.items() if n not in (edge.source, edge.target)]
+        unobstructed = [curve for curve in candidates if not _intersects_boxes(curve, obstacles)]
+        if not unobstructed:
             detours += 1
-            clear = [_around(a, b, others, 7.0 + 4.0 * (detours % 3))]
-        curves.append(min(clear, key=lambda curve: _cost(curve, others, curves, area)))
+            unobstructed = [_route_around_boxes(a, b, obstacles, 7.0 + 4.0 * (detours % 3))]
+        curves.append(
+            min(unobstructed, key=lambda curve: _compute_route_cost(curve, obstacles, curves, area))
+        )
     return curves
 
 
-def _hits(line: Sequence[Point], boxes: Sequence[Box]) -> bool:
+def _intersects_boxes(line: Sequence[Point], boxes: Sequence[BoundingBox]) -> bool:
     """Whether a line runs behind one of the boxes, or touches it."""
     for p, q in pairwise(line):
-        points = _fine((p, q), ceil(dist(p, q) / 3) + 1)
-        if any(box.covers(point, 3) for box in boxes for point in points):
+        points = _subdivide((p, q), ceil(dist(p, q) / 3) + 1)
+        if any(box.contains(point, 3) for box in boxes for point in points):
             return True
     return False
 
 
-def _around(a: Box, b: Box, boxes: Sequence[Box], margin: float) -> list[Point]:
+def _route_around_boxes(
+    a: BoundingBox, b: BoundingBox, boxes: Sequence[BoundingBox], margin: float
+) -> list[Point]:
     """The shortest line from one box to another that passes the corners of all others at this
     distance; a straight one where they leave no way."""
     import networkx as nx
@@ -313,28 +362,28 @@ def _around(a: Box, b: Box, boxes: Sequence[Box], margin: float) -> list[Point]:
         for box in boxes
         for i, j in product((-1, 1), repeat=2)
     ]
-    ways: nx.Graph[Point] = nx.Graph()
-    ways.add_nodes_from(ends)
+    graph: nx.Graph[Point] = nx.Graph()
+    graph.add_nodes_from(ends)
     for p, q in combinations([*ends, *corners], 2):
-        if not _hits((p, q), boxes):
-            ways.add_edge(p, q, weight=dist(p, q))
-    way = nx.dijkstra_path(ways, ends[0], ends[1]) if nx.has_path(ways, *ends) else ends
-    return [*_fine(way, 8), ends[1]]
+        if not _intersects_boxes((p, q), boxes):
+            graph.add_edge(p, q, weight=dist(p, q))
+    path = nx.dijkstra_path(graph, ends[0], ends[1]) if nx.has_path(graph, *ends) else ends
+    return [*_subdivide(path, 8), ends[1]]
 
 
-def _cost(
+def _compute_route_cost(
     curve: Sequence[Point],
-    boxes: Sequence[Box],
-    before: Sequence[Sequence[Point]],
+    boxes: Sequence[BoundingBox],
+    earlier_curves: Sequence[Sequence[Point]],
     area: tuple[float, float, float, float],
 ) -> float:
     left, top, right, bottom = area
     cost = 0.0
     for point in curve:
-        cost += 10.0 * sum(box.covers(point, 6) for box in boxes)
+        cost += 10.0 * sum(box.contains(point, 6) for box in boxes)
         x, y = point
         cost += 5.0 * (x < left or x > right or y < top - 8 or y > bottom + 8)
-    for other in before:  # lines that run on top of one another cannot be told apart
+    for other in earlier_curves:  # lines that run on top of one another cannot be told apart
         near = sum(
             abs(p[0] - q[0]) + abs(p[1] - q[1]) < 10 for p in curve[4:17] for q in other[4:17]
         )
@@ -342,10 +391,10 @@ def _cost(
     return cost
 
 
-def _bend(a: Box, b: Box, bend: float) -> list[Point]:
+def _make_bezier_curve(a: BoundingBox, b: BoundingBox, curvature: float) -> list[Point]:
     """A quadratic curve from middle to middle, bent to the left of its way by a share of it."""
     dx, dy = b.x - a.x, b.y - a.y
-    cx, cy = (a.x + b.x) / 2 + bend * dy, (a.y + b.y) / 2 - bend * dx
+    cx, cy = (a.x + b.x) / 2 + curvature * dy, (a.y + b.y) / 2 - curvature * dx
     curve = []
     for i in range(21):
         t = i / 20
@@ -356,34 +405,41 @@ def _bend(a: Box, b: Box, bend: float) -> list[Point]:
     return curve
 
 
-def _fine(curve: Sequence[Point], parts: int) -> list[Point]:
+def _subdivide(curve: Sequence[Point], points_per_segment: int) -> list[Point]:
     """A line with more points: so many for each piece."""
     return [
-        (p[0] + (q[0] - p[0]) * k / parts, p[1] + (q[1] - p[1]) * k / parts)
+        (
+            p[0] + (q[0] - p[0]) * k / points_per_segment,
+            p[1] + (q[1] - p[1]) * k / points_per_segment,
+        )
         for p, q in pairwise(curve)
-        for k in range(parts)
+        for k in range(points_per_segment)
     ]
 
 
-def _visible(curve: Sequence[Point], a: Box, b: Box) -> list[Point]:
+def _clip_to_boxes(curve: Sequence[Point], a: BoundingBox, b: BoundingBox) -> list[Point]:
     """The part of the line outside its two boxes."""
-    seen = [p for p in _fine(curve, 10) if not a.covers(p, 2) and not b.covers(p, 3)]
-    return seen if len(seen) > 2 else list(curve)
+    outside = [p for p in _subdivide(curve, 10) if not a.contains(p, 2) and not b.contains(p, 3)]
+    return outside if len(outside) > 2 else list(curve)
 
 
-def _arrow(
-    axes: Axes, edge: Edge, curve: Sequence[Point], places: Mapping[int, Box], bold: bool
+def _draw_arrow(
+    axes: Axes,
+    edge: DependencyEdge,
+    curve: Sequence[Point],
+    boxes: Mapping[int, BoundingBox],
+    bold: bool,
 ) -> None:
     from matplotlib.patches import FancyArrowPatch
     from matplotlib.path import Path
 
-    seen = _visible(curve, places[edge.source], places[edge.target])
+    visible_part = _clip_to_boxes(curve, boxes[edge.source], boxes[edge.target])
     axes.add_patch(
         FancyArrowPatch(
-            path=Path(seen),
+            path=Path(visible_part),
             arrowstyle="-|>",
             mutation_scale=13 if bold else 10,
-            color=KINDS.get(edge.kind, OTHER)[0],
+            color=EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[0],
             lw=2.2 if bold else 1.0,
             linestyle="solid" if bold else (0, (4, 2)),
             alpha=1.0 if bold else 0.75,
@@ -394,82 +450,91 @@ def _arrow(
     )
 
 
-def _edge_label(
+def _draw_edge_label(
     axes: Axes,
-    edge: Edge,
-    seen: Sequence[Point],
-    taken: Sequence[Box],
-    others: Sequence[Sequence[Point]],
+    edge: DependencyEdge,
+    curve: Sequence[Point],
+    occupied: Sequence[BoundingBox],
+    other_curves: Sequence[Sequence[Point]],
     area: tuple[float, float, float, float],
-) -> Box:
+) -> BoundingBox:
     """Write the edge's words on what is seen of its line, where they hide the least, or beside it
     where they would hide most of it; returns their box."""
-    colour = KINDS.get(edge.kind, OTHER)[0]
-    lines = wrap(_edge_words(edge), 118, _TEXT, lines=3)
-    w = max(width(line, _TEXT) for line in lines) + 8
+    color = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[0]
+    lines = wrap_to_width(_format_edge_label(edge), 118, _EDGE_FONT_SIZE, max_lines=3)
+    w = max(measure_text(line, _EDGE_FONT_SIZE) for line in lines) + 8
     h = 10.5 * len(lines) + 4
     left, top, right, bottom = area
 
-    def cost(spot: Point) -> float:
-        x, y = spot
-        box = Box(x, y, w, h)
-        hidden = sum(box.overlap(other) for other in taken)
-        crossed = sum(box.covers(p) for curve in others for p in curve)
-        covered = sum(box.covers(p) for p in seen) / len(seen)
+    def cost(center: Point) -> float:
+        x, y = center
+        box = BoundingBox(x, y, w, h)
+        hidden = sum(box.overlap_area(other) for other in occupied)
+        crossed = sum(box.contains(p) for other_curve in other_curves for p in other_curve)
+        covered = sum(box.contains(p) for p in curve) / len(curve)
         outside = max(left - (x - w / 2), 0) + max(x + w / 2 - right, 0)
         outside += max(top - 36 - (y - h / 2), 0) + max(y + h / 2 - bottom - 32, 0)
-        middle = abs(x - seen[len(seen) // 2][0]) + abs(y - seen[len(seen) // 2][1])
-        return hidden + 4 * crossed + 90 * max(covered - 0.35, 0) + 30 * outside + 0.1 * middle
+        offset = abs(x - curve[len(curve) // 2][0]) + abs(y - curve[len(curve) // 2][1])
+        return hidden + 4 * crossed + 90 * max(covered - 0.35, 0) + 30 * outside + 0.1 * offset
 
-    x, y = min(_spots(seen, w, h), key=cost)
+    x, y = min(_list_label_positions(curve, w, h), key=cost)
     x = min(max(x, left + w / 2), right - w / 2)
     axes.text(
         x,
         y,
         "\n".join(lines),
-        size=_TEXT,
-        color=colour,
+        size=_EDGE_FONT_SIZE,
+        color=color,
         ha="center",
         va="center",
         linespacing=1.15,
         zorder=4,
         bbox={"facecolor": "white", "edgecolor": "none", "pad": 1.6, "alpha": 0.94},
     )
-    return Box(x, y, w, h)
+    return BoundingBox(x, y, w, h)
 
 
-def _spots(seen: Sequence[Point], w: float, h: float) -> list[Point]:
+def _list_label_positions(curve: Sequence[Point], w: float, h: float) -> list[Point]:
     """The places where a line's words may stand: on the line, or beside it on either side, where
     need be beyond the boxes that it joins."""
-    spots = []
-    for share in (0.5, 0.42, 0.58, 0.34, 0.66, 0.26, 0.74):
-        i = round(share * (len(seen) - 1))
-        x, y = seen[i]
-        a, b = seen[max(i - 3, 0)], seen[min(i + 3, len(seen) - 1)]
+    positions = []
+    for fraction in (0.5, 0.42, 0.58, 0.34, 0.66, 0.26, 0.74):
+        i = round(fraction * (len(curve) - 1))
+        x, y = curve[i]
+        a, b = curve[max(i - 3, 0)], curve[min(i + 3, len(curve) - 1)]
         dx, dy = b[0] - a[0], b[1] - a[1]
         length = hypot(dx, dy) or 1.0
         nx, ny = -dy / length, dx / length
-        away = abs(nx) * w / 2 + abs(ny) * h / 2 + 2
-        beyond = away + _NODE_HEIGHT / 2
-        spots += [(x + nx * far, y + ny * far) for far in (0, away, -away, beyond, -beyond)]
-    return spots
+        near_offset = abs(nx) * w / 2 + abs(ny) * h / 2 + 2
+        far_offset = near_offset + _NODE_HEIGHT / 2
+        positions += [
+            (x + nx * offset, y + ny * offset)
+            for offset in (0, near_offset, -near_offset, far_offset, -far_offset)
+        ]
+    return positions
 
 
-def _edge_words(edge: Edge) -> str:
+def _format_edge_label(edge: DependencyEdge) -> str:
     """The words on an arrow: its label, or what its kind means."""
-    words = KINDS.get(edge.kind, OTHER)[1] or edge.kind
-    label = clean(edge.label)
-    return f"{words}: {label}" if edge.kind in OF_VALUES and label else label or words
+    edge_name = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[1] or edge.kind
+    label = sanitize_line(edge.label)
+    return (
+        f"{edge_name}: {label}"
+        if edge.kind in VALUE_LABELED_KINDS and label
+        else label or edge_name
+    )
 
 
-def _legend(axes: Axes, edges: Sequence[Edge], left: float, right: float, bottom: float) -> float:
+def _draw_legend(
+    axes: Axes, edges: Sequence[DependencyEdge], left: float, right: float, bottom: float
+) -> float:
     """Draw what the arrows' colours mean, from `bottom` up; returns the height."""
-    used = [kind for kind in KINDS if any(e.kind == kind for e in edges)]
-    for i, kind in enumerate(reversed(used)):
-        colour, words, meaning = KINDS[kind]
+    kinds = [kind for kind in EDGE_STYLES if any(e.kind == kind for e in edges)]
+    for i, kind in enumerate(reversed(kinds)):
+        color, edge_name, meaning = EDGE_STYLES[kind]
         y = bottom - 6 - i * 13
-        axes.plot([left, left + 18], [y, y], color=colour, lw=2)
-        axes.plot([left + 18], [y], marker=">", ms=4.5, color=colour)
-        text = fit(f"{words}: {meaning}", right - left - 28, 8)
-        axes.text(left + 28, y, text, size=8, va="center", color=SOFT)
-    return 13.0 * len(used)
+        axes.plot([left, left + 18], [y, y], color=color, lw=2)
+        axes.plot([left + 18], [y], marker=">", ms=4.5, color=color)
+        text = truncate_to_width(f"{edge_name}: {meaning}", right - left - 28, 8)
+        axes.text(left + 28, y, text, size=8, va="center", color=MUTED_COLOR)
+    return 13.0 * len(kinds)

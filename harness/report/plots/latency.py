@@ -9,169 +9,188 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from msgspec import Struct
 
-from weaklink.harness.analysis.fault_intervals import FaultInterval, faults_of
-from weaklink.harness.analysis.outages import Outage, Stall, stalls
-from weaklink.harness.base.durations import MS, SECOND, show
-from weaklink.harness.history.formatting import clean, several
+from weaklink.harness.analysis.fault_intervals import FaultInterval, exclude_epochs
+from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_impacts
+from weaklink.harness.base.durations import MS, SECOND, format_duration
+from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.report.plots.canvas import OUTCOME_WORDS, drawing, save
-from weaklink.harness.report.plots.palette import OUTCOME_COLOURS
-from weaklink.harness.report.plots.panels import label, panels
+from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, save_figure, use_plot_style
+from weaklink.harness.report.plots.palette import OUTCOME_COLORS
+from weaklink.harness.report.plots.panels import create_time_panels, draw_panel_title
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 MAX_POINTS = 20_000
-MAX_WAITS = 12
-LONG = 100 * MS  # a wait for an ok that is marked
-_WAIT = "#8C1C13"
-MAX_F = 4
-_VECTOR = 1_500  # more points than this become one image inside the SVG
+MAX_OUTAGES = 12
+MIN_OUTAGE = 100 * MS  # a wait for an ok that is marked
+_OUTAGE_COLOR = "#8C1C13"
+MAX_SERIES = 4
+_MAX_VECTOR_POINTS = 1_500  # more points than this become one image inside the SVG
 _QUANTILES = ((0.5, "#2F6B3A"), (0.95, "#7A5AB5"), (0.99, "#B0532B"), (1.0, "#1B2430"))
 
-Floats = np.ndarray[Any, np.dtype[np.float64]]
+FloatArray = np.ndarray[Any, np.dtype[np.float64]]
 
 
-class Kind(Struct, frozen=True):
+class LatencySeries(Struct, frozen=True):
     """The finished operations of one f: the seconds they were called at, the ns they took and how
     each ended, as three arrays of the same length."""
 
     f: str
-    times: Floats
-    took: Floats
-    ends: np.ndarray[Any, Any]
+    start_times_s: FloatArray
+    latencies_ns: FloatArray
+    outcomes: np.ndarray[Any, Any]
 
 
-def kinds(calls: Sequence[Call]) -> list[Kind]:
+def group_into_series(calls: Sequence[Call]) -> list[LatencySeries]:
     """The finished operations by f, the most frequent first; rare ones together as "other"."""
     groups: dict[str, list[Call]] = {}
     for call in calls:
         if call.completion is not None:
-            groups.setdefault(clean(call.invoke.f), []).append(call)
+            groups.setdefault(sanitize_line(call.invoke.f), []).append(call)
     names = sorted(groups, key=lambda f: (-len(groups[f]), f))
-    if len(names) > MAX_F:
-        groups["other"] = [call for f in names[MAX_F - 1 :] for call in groups[f]]
-        names = [*names[: MAX_F - 1], "other"]
-    return [_kind(f, groups[f]) for f in names]
+    if len(names) > MAX_SERIES:
+        groups["other"] = [call for f in names[MAX_SERIES - 1 :] for call in groups[f]]
+        names = [*names[: MAX_SERIES - 1], "other"]
+    return [_build_series(f, groups[f]) for f in names]
 
 
-def _kind(f: str, calls: Sequence[Call]) -> Kind:
-    pairs = [(c.invoke.time, c.completion.time, c.outcome) for c in calls if c.completion]
-    start = np.array([p[0] for p in pairs], np.float64)
-    end = np.array([p[1] for p in pairs], np.float64)
-    return Kind(f, start / SECOND, np.maximum(end - start, 1.0), np.array([p[2] for p in pairs]))
+def _build_series(f: str, calls: Sequence[Call]) -> LatencySeries:
+    rows = [(c.invoke.time, c.completion.time, c.outcome) for c in calls if c.completion]
+    start = np.array([row[0] for row in rows], np.float64)
+    end = np.array([row[1] for row in rows], np.float64)
+    return LatencySeries(
+        f, start / SECOND, np.maximum(end - start, 1.0), np.array([row[2] for row in rows])
+    )
 
 
-def draw(
-    path: Path, history: History, faults: Sequence[FaultInterval], *, most: int = MAX_POINTS
+def plot_latency(
+    path: Path, history: History, faults: Sequence[FaultInterval], *, max_points: int = MAX_POINTS
 ) -> None:
-    """Write the picture at `path` (.svg); at most `most` points, and it says so when thinned."""
-    series = kinds(history.calls)
-    total = sum(len(k.times) for k in series)
-    picked = [_thin(kind, most // len(series) if total > most else total) for kind in series]
-    drawn = sum(len(indices) for per in picked for indices in per.values())
-    note = several(total, "operation") if total else "no operation finished"
-    if drawn < total:
-        note = f"{drawn:,} of {total:,} points drawn; the lines are of all"
-    legend = [(OUTCOME_COLOURS[name], OUTCOME_WORDS[name]) for name in OUTCOME_COLOURS]
-    legend += [(colour, _name(q)) for q, colour in _QUANTILES]
-    heights = [170.0 if len(series) < 3 else 130.0] * max(len(series), 1)
-    with drawing():
-        span = (0, history.end)
-        figure, axes = panels("Latency", note, faults, span, heights, legend)
-        around = stalls(history, faults_of(faults))
-        for panel, kind, per in zip(axes, series, picked, strict=False):
-            _points(panel, kind, per, drawn > _VECTOR)
-            _lines(panel, kind)
-            _dress(panel, kind)
-            _waits(panel, waits(around, kind.f), history.end)
-        save(figure, path)
+    """Write the picture at `path` (.svg); at most `max_points` points, and it says so when thinned."""
+    all_series = group_into_series(history.calls)
+    total = sum(len(s.start_times_s) for s in all_series)
+    samples = [
+        _downsample(series, max_points // len(all_series) if total > max_points else total)
+        for series in all_series
+    ]
+    shown_count = sum(len(indices) for sample in samples for indices in sample.values())
+    note = pluralize(total, "operation") if total else "no operation finished"
+    if shown_count < total:
+        note = f"{shown_count:,} of {total:,} points drawn; the lines are of all"
+    legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
+    legend += [(color, _format_quantile(q)) for q, color in _QUANTILES]
+    heights = [170.0 if len(all_series) < 3 else 130.0] * max(len(all_series), 1)
+    with use_plot_style():
+        span = (0, history.end_time)
+        figure, axes = create_time_panels("Latency", note, faults, span, heights, legend)
+        fault_stalls = find_fault_impacts(history, exclude_epochs(faults))
+        for panel, series, sample in zip(axes, all_series, samples, strict=False):
+            _draw_points(panel, series, sample, shown_count > _MAX_VECTOR_POINTS)
+            _draw_quantiles(panel, series)
+            _style_panel(panel, series)
+            _draw_outages(panel, select_outages(fault_stalls, series.f), history.end_time)
+        save_figure(figure, path)
 
 
-def _name(quantile: float) -> str:
+def _format_quantile(quantile: float) -> str:
     return "slowest" if quantile == 1.0 else f"p{quantile * 100:.0f}"
 
 
-def _thin(kind: Kind, most: int) -> dict[str, np.ndarray[Any, np.dtype[np.int64]]]:
+def _downsample(
+    series: LatencySeries, max_points: int
+) -> dict[str, np.ndarray[Any, np.dtype[np.int64]]]:
     """The indices of the points to draw, by outcome: about every n-th of the frequent outcomes, so
     that the rare ones are all seen."""
-    room = max(most // len(OUTCOME_COLOURS), 1)
-    picked = {}
-    for name in OUTCOME_COLOURS:
-        indices = np.flatnonzero(kind.ends == name)
-        picked[name] = (
-            indices[:: max(1, -(-len(indices) // room))] if most < len(kind.ends) else indices
+    max_per_outcome = max(max_points // len(OUTCOME_COLORS), 1)
+    sample = {}
+    for outcome in OUTCOME_COLORS:
+        indices = np.flatnonzero(series.outcomes == outcome)
+        sample[outcome] = (
+            indices[:: max(1, -(-len(indices) // max_per_outcome))]
+            if max_points < len(series.outcomes)
+            else indices
         )
-    return picked
+    return sample
 
 
-def _points(panel: Axes, kind: Kind, picked: dict[str, Any], rasterized: bool) -> None:
-    for order, (name, here) in enumerate(picked.items()):
+def _draw_points(
+    panel: Axes, series: LatencySeries, sample: dict[str, Any], rasterized: bool
+) -> None:
+    for order, (outcome, indices) in enumerate(sample.items()):
         panel.plot(
-            kind.times[here],
-            kind.took[here],
+            series.start_times_s[indices],
+            series.latencies_ns[indices],
             ls="none",
             marker="o",
-            ms=(2.6 if name == "ok" else 3.6) * (1.0 if rasterized else 1.4),
+            ms=(2.6 if outcome == "ok" else 3.6) * (1.0 if rasterized else 1.4),
             mew=0,
-            alpha=0.7 if name == "ok" else 0.95,
-            color=OUTCOME_COLOURS[name],
+            alpha=0.7 if outcome == "ok" else 0.95,
+            color=OUTCOME_COLORS[outcome],
             rasterized=rasterized,
             zorder=2 + 0.1 * order,
         )
 
 
-def _lines(panel: Axes, kind: Kind) -> None:
+def _draw_quantiles(panel: Axes, series: LatencySeries) -> None:
     """Draw quantiles, a step for each stretch of time with enough operations."""
-    count = len(kind.times)
+    count = len(series.start_times_s)
     if count < 100:
         return
-    edges = np.linspace(0, max(float(kind.times.max()), 1e-9), min(100, count // 25) + 1)
-    place = np.clip(np.searchsorted(edges, kind.times, side="right") - 1, 0, len(edges) - 2)
-    for quantile, colour in _QUANTILES:
-        least = 5 if quantile == 1.0 else max(5, round(1 / (1 - quantile)))
+    edges = np.linspace(0, max(float(series.start_times_s.max()), 1e-9), min(100, count // 25) + 1)
+    bin_indices = np.clip(
+        np.searchsorted(edges, series.start_times_s, side="right") - 1, 0, len(edges) - 2
+    )
+    for quantile, color in _QUANTILES:
+        min_samples = 5 if quantile == 1.0 else max(5, round(1 / (1 - quantile)))
         heights = np.full(len(edges) - 1, np.nan)
         for i in range(len(heights)):
-            times = kind.took[place == i]
-            if len(times) >= least:
-                heights[i] = np.quantile(times, quantile)
+            latencies = series.latencies_ns[bin_indices == i]
+            if len(latencies) >= min_samples:
+                heights[i] = np.quantile(latencies, quantile)
         if not np.isnan(heights).all():
-            panel.stairs(heights, edges, baseline=None, color=colour, lw=1.1, alpha=0.9, zorder=4)
+            panel.stairs(heights, edges, baseline=None, color=color, lw=1.1, alpha=0.9, zorder=4)
 
 
-def waits(around: Sequence[Stall], f: str) -> list[Outage]:
+def select_outages(fault_stalls: Sequence[FaultImpact], f: str) -> list[Outage]:
     """The longest times around faults that nobody got an ok of this f, long enough to be seen, in
     order."""
     outages = {
-        o for s in around for per in (s.begun, s.ended or {}) for g, o in per.items() if g == f
+        o
+        for s in fault_stalls
+        for by_f in (s.at_start, s.at_end or {})
+        for g, o in by_f.items()
+        if g == f
     }
-    long = [outage for outage in outages if outage.length >= LONG]
-    return sorted(sorted(long, key=lambda o: -o.length)[:MAX_WAITS], key=lambda o: o.start)
+    long_outages = [outage for outage in outages if outage.length >= MIN_OUTAGE]
+    return sorted(
+        sorted(long_outages, key=lambda o: -o.length)[:MAX_OUTAGES], key=lambda o: o.start
+    )
 
 
-def _waits(panel: Axes, outages: Sequence[Outage], end: int) -> None:
+def _draw_outages(panel: Axes, outages: Sequence[Outage], end: int) -> None:
     """A line at the foot of the panel for each, with its length where there is room."""
-    foot = panel.get_xaxis_transform()
+    transform = panel.get_xaxis_transform()
     if outages:
         panel.set_ylim(panel.get_ylim()[0] / 4)  # room below the points
     for i, outage in enumerate(outages):
         x0, x1 = outage.start / SECOND, outage.end / SECOND
-        panel.plot([x0, x1], [0.03, 0.03], color=_WAIT, lw=3, transform=foot, zorder=5)
-        free = (outages[i + 1].start if i + 1 < len(outages) else end) - outage.start
-        if free * 12 >= end:
-            words = f"none for {show(outage.length)}"
-            panel.text(x0, 0.06, words, size=7.5, color=_WAIT, transform=foot, zorder=5)
+        panel.plot([x0, x1], [0.03, 0.03], color=_OUTAGE_COLOR, lw=3, transform=transform, zorder=5)
+        time_to_next = (outages[i + 1].start if i + 1 < len(outages) else end) - outage.start
+        if time_to_next * 12 >= end:
+            text = f"none for {format_duration(outage.length)}"
+            panel.text(x0, 0.06, text, size=7.5, color=_OUTAGE_COLOR, transform=transform, zorder=5)
 
 
-def _dress(panel: Axes, kind: Kind) -> None:
+def _style_panel(panel: Axes, series: LatencySeries) -> None:
     from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
 
     panel.set_yscale("log")
-    low, high = float(kind.took.min()), float(kind.took.max())
+    low, high = float(series.latencies_ns.min()), float(series.latencies_ns.max())
     panel.set_ylim(low / 1.6, max(high, low * 10) * 4)  # room for the words
     panel.yaxis.set_major_locator(LogLocator(10, numticks=8))
-    panel.yaxis.set_major_formatter(FuncFormatter(lambda ns, _: show(round(ns))))
+    panel.yaxis.set_major_formatter(FuncFormatter(lambda ns, _: format_duration(round(ns))))
     panel.yaxis.set_minor_formatter(NullFormatter())
-    ends = [(name, int((kind.ends == name).sum())) for name in OUTCOME_COLOURS]
-    counts = ", ".join(f"{n:,} {OUTCOME_WORDS[name]}" for name, n in ends if n)
-    label(panel, f"{kind.f}: {counts}")
+    totals = [(outcome, int((series.outcomes == outcome).sum())) for outcome in OUTCOME_COLORS]
+    counts = ", ".join(f"{n:,} {OUTCOME_LABELS[outcome]}" for outcome, n in totals if n)
+    draw_panel_title(panel, f"{series.f}: {counts}")

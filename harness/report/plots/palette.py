@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-INK, SOFT, FAINT, RED = "#1B2430", "#565F6A", "#C9CFD6", "#D1242F"
-OUTCOME_COLOURS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
-_OF_FAULTS = {  # by kind (harness.contracts.nemesis.KINDS)
+TEXT_COLOR, MUTED_COLOR, GRID_COLOR, RED = "#1B2430", "#565F6A", "#C9CFD6", "#D1242F"
+OUTCOME_COLORS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
+_FAULT_COLORS = {  # by kind (harness.contracts.nemesis.KINDS)
     "partition": "#E9DCA0",
     "packet": "#D1E8A0",
     "kill": "#E9A4A0",
@@ -22,6 +22,6 @@ _OF_FAULTS = {  # by kind (harness.contracts.nemesis.KINDS)
 }
 
 
-def band_colour(kind: str) -> str:
+def get_fault_color(kind: str) -> str:
     """The colour of a kind of fault; grey for a kind that is not known."""
-    return _OF_FAULTS.get(kind, "#D5D9DE")
+    return _FAULT_COLORS.get(kind, "#D5D9DE")

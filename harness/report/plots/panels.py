@@ -8,24 +8,40 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from weaklink.harness.analysis import fault_intervals
-from weaklink.harness.analysis.fault_intervals import Event, FaultInterval, faults_of
+from weaklink.harness.analysis.fault_intervals import FaultInterval, NemesisEvent, exclude_epochs
 from weaklink.harness.base.durations import SECOND, Nanos
-from weaklink.harness.history.formatting import bare, clean
+from weaklink.harness.history.formatting import format_unquoted, sanitize_line
 from weaklink.harness.history.history import History
-from weaklink.harness.report.plots.canvas import figure, fit, sheet, width
-from weaklink.harness.report.plots.palette import FAINT, INK, SOFT, band_colour
+from weaklink.harness.report.plots.canvas import (
+    add_point_axes,
+    create_figure,
+    measure_text,
+    truncate_to_width,
+)
+from weaklink.harness.report.plots.palette import (
+    GRID_COLOR,
+    MUTED_COLOR,
+    TEXT_COLOR,
+    get_fault_color,
+)
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
 WIDTH = 1008.0
-_LEFT, _RIGHT, _HEAD, _FOOT, _BETWEEN = 70.0, 18.0, 44.0, 34.0, 12.0
+_LEFT_MARGIN, _RIGHT_MARGIN, _HEADER_HEIGHT, _FOOTER_HEIGHT, _PANEL_GAP = (
+    70.0,
+    18.0,
+    44.0,
+    34.0,
+    12.0,
+)
 MAX_STRIPS = 10
-ROW = 14.0  # points, of a strip
+STRIP_HEIGHT = 14.0  # points, of a strip
 
 
-def panels(
+def create_time_panels(
     title: str,
     note: str,
     faults: Sequence[FaultInterval],
@@ -38,46 +54,64 @@ def panels(
     `legend` is (colour, words) from left to right, `note` what the reader should know (how many
     points were left out).
     """
-    lines = rows(faults)
-    strips = ROW * min(len(lines), MAX_STRIPS)
-    total = _HEAD + strips + sum(heights) + _BETWEEN * (len(heights) - 1) + _FOOT
-    picture = figure(WIDTH, total)
-    room = WIDTH - _LEFT - _RIGHT
-    _head(sheet(picture, 0, 0, WIDTH, _HEAD), title, note, legend)
-    spare = max((span[1] - span[0]) // 250, 1)  # so that no point lies on the edge
-    start, end = span[0] - spare, span[1] + spare
-    if lines:
-        strip = sheet(picture, _LEFT, _HEAD, room, strips)
+    fault_rows = pack_into_rows(faults)
+    strips_height = STRIP_HEIGHT * min(len(fault_rows), MAX_STRIPS)
+    total_height = (
+        _HEADER_HEIGHT
+        + strips_height
+        + sum(heights)
+        + _PANEL_GAP * (len(heights) - 1)
+        + _FOOTER_HEIGHT
+    )
+    fig = create_figure(WIDTH, total_height)
+    plot_width = WIDTH - _LEFT_MARGIN - _RIGHT_MARGIN
+    _draw_header(add_point_axes(fig, 0, 0, WIDTH, _HEADER_HEIGHT), title, note, legend)
+    padding = max((span[1] - span[0]) // 250, 1)  # so that no point lies on the edge
+    start, end = span[0] - padding, span[1] + padding
+    if fault_rows:
+        strip_axes = add_point_axes(fig, _LEFT_MARGIN, _HEADER_HEIGHT, plot_width, strips_height)
 
-        def place(time: Nanos) -> float:
-            return min(max((time - start) / (end - start), 0.0), 1.0) * room
+        def time_to_x(time: Nanos) -> float:
+            return min(max((time - start) / (end - start), 0.0), 1.0) * plot_width
 
-        draw_strips(strip, lines[:MAX_STRIPS], place, 0.0, room, 0.0)
-    axes, y = [], _HEAD + strips + 2
+        draw_fault_strips(strip_axes, fault_rows[:MAX_STRIPS], time_to_x, 0.0, plot_width, 0.0)
+    axes, y = [], _HEADER_HEIGHT + strips_height + 2
     for i, height in enumerate(heights):
-        box = (_LEFT / WIDTH, 1 - (y + height) / total, room / WIDTH, height / total)
-        panel = picture.add_axes(box)
-        _dress(panel, i == len(heights) - 1)
+        box = (
+            _LEFT_MARGIN / WIDTH,
+            1 - (y + height) / total_height,
+            plot_width / WIDTH,
+            height / total_height,
+        )
+        panel = fig.add_axes(box)
+        _style_panel(panel, i == len(heights) - 1)
         panel.set_xlim(start / SECOND, end / SECOND)
-        _shade(panel, faults, end)
+        _shade_faults(panel, faults, end)
         axes.append(panel)
-        y += height + _BETWEEN
-    return picture, axes
+        y += height + _PANEL_GAP
+    return fig, axes
 
 
-def _head(axes: Axes, title: str, note: str, legend: Sequence[tuple[str, str]]) -> None:
-    axes.text(_LEFT, 14, title, size=11, weight="bold", va="center")
-    x = _LEFT + width(title, 11, "bold") + 14
-    axes.text(x, 14, fit(note, WIDTH - x - _RIGHT, 8.5), size=8.5, va="center", color=SOFT)
-    x = _LEFT
-    for colour, words in legend:
-        axes.plot([x, x + 12], [32, 32], color=colour, lw=5, solid_capstyle="butt")
-        axes.text(x + 16, 32, words, size=8, va="center", color=SOFT)
-        x += 16 + width(words, 8) + 14
+def _draw_header(axes: Axes, title: str, note: str, legend: Sequence[tuple[str, str]]) -> None:
+    axes.text(_LEFT_MARGIN, 14, title, size=11, weight="bold", va="center")
+    x = _LEFT_MARGIN + measure_text(title, 11, "bold") + 14
+    axes.text(
+        x,
+        14,
+        truncate_to_width(note, WIDTH - x - _RIGHT_MARGIN, 8.5),
+        size=8.5,
+        va="center",
+        color=MUTED_COLOR,
+    )
+    x = _LEFT_MARGIN
+    for color, text in legend:
+        axes.plot([x, x + 12], [32, 32], color=color, lw=5, solid_capstyle="butt")
+        axes.text(x + 16, 32, text, size=8, va="center", color=MUTED_COLOR)
+        x += 16 + measure_text(text, 8) + 14
 
 
-def _dress(panel: Axes, is_last: bool) -> None:
-    panel.grid(True, color=FAINT, lw=0.4, alpha=0.6)
+def _style_panel(panel: Axes, is_last: bool) -> None:
+    panel.grid(True, color=GRID_COLOR, lw=0.4, alpha=0.6)
     panel.set_axisbelow(True)
     for side in ("top", "right"):
         panel.spines[side].set_visible(False)
@@ -86,18 +120,23 @@ def _dress(panel: Axes, is_last: bool) -> None:
         panel.set_xlabel("time since the run's start (s)", size=8.5, labelpad=2)
 
 
-def _shade(panel: Axes, faults: Sequence[FaultInterval], end: Nanos) -> None:
-    for band in merged_bands(faults):
+def _shade_faults(panel: Axes, faults: Sequence[FaultInterval], end: Nanos) -> None:
+    for band in merge_bands(faults):
         x1 = (band.end if band.ended else end) / SECOND
         panel.axvspan(
-            band.start / SECOND, x1, facecolor=band_colour(band.kind), alpha=0.30, lw=0, zorder=0.5
+            band.start / SECOND,
+            x1,
+            facecolor=get_fault_color(band.kind),
+            alpha=0.30,
+            lw=0,
+            zorder=0.5,
         )
-    for band in faults_of(faults):
+    for band in exclude_epochs(faults):
         for x in (band.start, band.end if band.ended else end):
-            panel.axvline(x / SECOND, color=band_colour(band.kind), lw=0.8, zorder=0.6)
+            panel.axvline(x / SECOND, color=get_fault_color(band.kind), lw=0.8, zorder=0.6)
 
 
-def label(panel: Axes, text: str) -> None:
+def draw_panel_title(panel: Axes, text: str) -> None:
     """Write words in the top left corner of a panel."""
     style: dict[str, Any] = {"facecolor": "white", "edgecolor": "none", "alpha": 0.75, "pad": 1.5}
     panel.annotate(
@@ -109,138 +148,160 @@ def label(panel: Axes, text: str) -> None:
         va="top",
         size=8.5,
         weight="bold",
-        color=INK,
+        color=TEXT_COLOR,
         bbox=style,
         zorder=9,
     )
 
 
-def events(history: History) -> list[Event]:
+def list_display_events(history: History) -> list[NemesisEvent]:
     """The nemesis's operations as events, in order, in words fit to be drawn."""
-    return [_shown(event) for event in fault_intervals.events(history)]
+    return [_sanitize_event(event) for event in fault_intervals.nemesis_events(history)]
 
 
-def _shown(event: Event) -> Event:
-    shape = clean(event.shape) if event.state else bare(event.shape, 40) * bool(event.shape)
-    return replace(event, f=clean(event.f), shape=shape, why=clean(event.why))
+def _sanitize_event(event: NemesisEvent) -> NemesisEvent:
+    shape = (
+        sanitize_line(event.description)
+        if event.state
+        else format_unquoted(event.description, 40) * bool(event.description)
+    )
+    return replace(
+        event, f=sanitize_line(event.f), description=shape, reason=sanitize_line(event.reason)
+    )
 
 
-def bands(history: History) -> list[FaultInterval]:
+def list_fault_bands(history: History) -> list[FaultInterval]:
     """The faults that were in force, by start, in words fit to be drawn."""
-    return [replace(band, label=clean(band.label)) for band in fault_intervals.intervals(history)]
+    return [
+        replace(band, label=sanitize_line(band.label))
+        for band in fault_intervals.find_fault_intervals(history)
+    ]
 
 
-def background(history: History) -> list[FaultInterval]:
+def list_background_bands(history: History) -> list[FaultInterval]:
     """The bands of faults, and of who led in which epoch."""
-    return [*bands(history), *fault_intervals.reigns(history)]
+    return [*list_fault_bands(history), *fault_intervals.find_epoch_intervals(history)]
 
 
-def rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
+def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
     """The bands in rows of bands that do not overlap; each kind has rows of its own."""
     by_kind: dict[tuple[str, str], list[list[FaultInterval]]] = {}
     for band in bands:
-        lines = by_kind.setdefault((band.kind, band.package), [])
-        line = next((x for x in lines if x[-1].end <= band.start), None)
-        if line is None:
-            lines.append([band])
+        kind_rows = by_kind.setdefault((band.kind, band.package), [])
+        row = next((candidate for candidate in kind_rows if candidate[-1].end <= band.start), None)
+        if row is None:
+            kind_rows.append([band])
         else:
-            line.append(band)
-    return [line for lines in by_kind.values() for line in lines]
+            row.append(band)
+    return [row for kind_rows in by_kind.values() for row in kind_rows]
 
 
-def overlapping(bands: Sequence[FaultInterval], start: Nanos, end: Nanos) -> list[FaultInterval]:
+def select_overlapping(
+    bands: Sequence[FaultInterval], start: Nanos, end: Nanos
+) -> list[FaultInterval]:
     """The bands that were in force at some time from `start` to `end`."""
     return [b for b in bands if b.start <= end and b.end >= start]
 
 
-def merged_bands(bands: Sequence[FaultInterval]) -> list[FaultInterval]:
+def merge_bands(bands: Sequence[FaultInterval]) -> list[FaultInterval]:
     """The faults, with overlapping ones of a kind merged, so that a shade shows that a kind was in
     force, not how often."""
     merged: list[FaultInterval] = []
-    newest: dict[str, int] = {}
-    for band in sorted(faults_of(bands), key=lambda b: (b.start, b.end)):
-        i = newest.get(band.kind)
+    last_index_by_kind: dict[str, int] = {}
+    for band in sorted(exclude_epochs(bands), key=lambda b: (b.start, b.end)):
+        i = last_index_by_kind.get(band.kind)
         if i is not None and band.start <= merged[i].end:
             last = merged[i]
             merged[i] = replace(last, end=max(last.end, band.end), ended=last.ended and band.ended)
         else:
-            newest[band.kind] = len(merged)
+            last_index_by_kind[band.kind] = len(merged)
             merged.append(band)
     return merged
 
 
-def draw_strips(
+def draw_fault_strips(
     axes: Axes,
-    lines: Sequence[Sequence[FaultInterval]],
-    place: Callable[[Nanos], float],
+    rows: Sequence[Sequence[FaultInterval]],
+    time_to_x: Callable[[Nanos], float],
     left: float,
     right: float,
     top: float,
 ) -> None:
     """A strip a row from `top` down, on axes in points, each band labelled where there is room."""
-    for number, line in enumerate(lines):
-        y = top + number * ROW
-        spans = [_span(band, place, left, right) for band in line]
-        free = left  # from there on nothing is written yet
-        for i, (band, (x0, x1)) in enumerate(zip(line, spans, strict=True)):
-            axes.add_patch(_box(x0, y + 1, x1 - x0, ROW - 3, band_colour(band.kind)))
-            until = spans[i + 1][0] if i + 1 < len(spans) else right
-            free = max(x1, _label(axes, band, (free, x0, x1, until), y + ROW / 2 - 0.5))
+    for row_index, row in enumerate(rows):
+        y = top + row_index * STRIP_HEIGHT
+        spans = [_compute_x_range(band, time_to_x, left, right) for band in row]
+        free_x = left  # from there on nothing is written yet
+        for i, (band, (x0, x1)) in enumerate(zip(row, spans, strict=True)):
+            axes.add_patch(
+                _make_rectangle(x0, y + 1, x1 - x0, STRIP_HEIGHT - 3, get_fault_color(band.kind))
+            )
+            next_x = spans[i + 1][0] if i + 1 < len(spans) else right
+            free_x = max(
+                x1,
+                _draw_band_label(axes, band, (free_x, x0, x1, next_x), y + STRIP_HEIGHT / 2 - 0.5),
+            )
 
 
-def _label(
-    axes: Axes, band: FaultInterval, spans: tuple[float, float, float, float], y: float
+def _draw_band_label(
+    axes: Axes, band: FaultInterval, x_bounds: tuple[float, float, float, float], y: float
 ) -> float:
     """Write a band's label in its strip if it fits, else in the free room to the right or left,
     else shorter. Returns where it ends."""
     text = band.label
-    before, x0, x1, until = spans
-    inside = x1 - x0 - 6
-    need = width(text, 7.5)
-    if inside < need <= until - x1 - 6:
-        axes.text(x1 + 3, y, text, size=7.5, va="center", color=SOFT)
-        return x1 + need + 6
-    if inside < need <= x0 - before - 6:
-        axes.text(x0 - 3, y, text, size=7.5, va="center", ha="right", color=SOFT)
+    free_x, x0, x1, next_x = x_bounds
+    inner_width = x1 - x0 - 6
+    text_width = measure_text(text, 7.5)
+    if inner_width < text_width <= next_x - x1 - 6:
+        axes.text(x1 + 3, y, text, size=7.5, va="center", color=MUTED_COLOR)
+        return x1 + text_width + 6
+    if inner_width < text_width <= x0 - free_x - 6:
+        axes.text(x0 - 3, y, text, size=7.5, va="center", ha="right", color=MUTED_COLOR)
         return x1
-    shorter = (text, *map(clean, band.short_labels), fit(text, inside, 7.5) * (inside > 24))
-    text = next((one for one in shorter if width(one, 7.5) <= inside), "")
+    candidates = (
+        text,
+        *map(sanitize_line, band.short_labels),
+        truncate_to_width(text, inner_width, 7.5) * (inner_width > 24),
+    )
+    text = next(
+        (candidate for candidate in candidates if measure_text(candidate, 7.5) <= inner_width), ""
+    )
     axes.text(x0 + 3, y, text, size=7.5, va="center", color="black")
     return x1
 
 
-def draw_shades(
+def draw_fault_shading(
     axes: Axes,
     bands: Sequence[FaultInterval],
-    place: Callable[[Nanos], float],
-    span: tuple[float, float],
-    box: tuple[float, float],
+    time_to_x: Callable[[Nanos], float],
+    x_range: tuple[float, float],
+    y_range: tuple[float, float],
 ) -> None:
     """Draw a translucent band for each fault from box[0] to box[1], with lines where it starts and
     ends, so that overlapping faults can be told apart."""
-    top, bottom = box
-    for band in merged_bands(bands):
-        x0, x1 = _span(band, place, *span)
-        axes.add_patch(_box(x0, top, x1 - x0, bottom - top, band_colour(band.kind), alpha=0.30))
-    for band in faults_of(bands):
-        x0, x1 = _span(band, place, *span)
+    top, bottom = y_range
+    for band in merge_bands(bands):
+        x0, x1 = _compute_x_range(band, time_to_x, *x_range)
+        axes.add_patch(
+            _make_rectangle(x0, top, x1 - x0, bottom - top, get_fault_color(band.kind), alpha=0.30)
+        )
+    for band in exclude_epochs(bands):
+        x0, x1 = _compute_x_range(band, time_to_x, *x_range)
         for x in (x0, x1):
-            if span[0] < x < span[1]:
-                axes.plot([x, x], [top, bottom], color=band_colour(band.kind), lw=1, zorder=0.6)
+            if x_range[0] < x < x_range[1]:
+                axes.plot([x, x], [top, bottom], color=get_fault_color(band.kind), lw=1, zorder=0.6)
 
 
-def _span(
-    band: FaultInterval, place: Callable[[Nanos], float], left: float, right: float
+def _compute_x_range(
+    band: FaultInterval, time_to_x: Callable[[Nanos], float], left: float, right: float
 ) -> tuple[float, float]:
-    x0, x1 = place(band.start), place(band.end) if band.ended else right
+    x0, x1 = time_to_x(band.start), time_to_x(band.end) if band.ended else right
     x1 = min(max(x1, x0 + 2), right)  # a fault of a microsecond can still be seen
     return max(left, min(x0, x1 - 2)), x1
 
 
-def _box(x: float, y: float, w: float, h: float, colour: str, alpha: float = 1.0) -> Any:
+def _make_rectangle(x: float, y: float, w: float, h: float, color: str, alpha: float = 1.0) -> Any:
     from matplotlib.patches import Rectangle
 
     edge = "white" if alpha == 1.0 else "none"
-    return Rectangle(
-        (x, y), w, h, facecolor=colour, edgecolor=edge, lw=0.8, alpha=alpha, zorder=0.5
-    )
+    return Rectangle((x, y), w, h, facecolor=color, edgecolor=edge, lw=0.8, alpha=alpha, zorder=0.5)

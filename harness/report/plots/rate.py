@@ -9,65 +9,87 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
-from weaklink.harness.analysis.outages import PAUSE
+from weaklink.harness.analysis.outages import IDLE_THRESHOLD
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
-from weaklink.harness.report.plots.canvas import OUTCOME_WORDS, drawing, save
-from weaklink.harness.report.plots.latency import Kind, kinds
-from weaklink.harness.report.plots.palette import OUTCOME_COLOURS
-from weaklink.harness.report.plots.panels import label, panels
+from weaklink.harness.report.plots.canvas import OUTCOME_LABELS, save_figure, use_plot_style
+from weaklink.harness.report.plots.latency import LatencySeries, group_into_series
+from weaklink.harness.report.plots.palette import OUTCOME_COLORS
+from weaklink.harness.report.plots.panels import create_time_panels, draw_panel_title
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-_WIDTHS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
+_BIN_WIDTHS_S = (
+    0.001,
+    0.002,
+    0.005,
+    0.01,
+    0.02,
+    0.05,
+    0.1,
+    0.2,
+    0.5,
+    1.0,
+    2.0,
+    5.0,
+    10.0,
+    30.0,
+    60.0,
+)
 
 
-def draw(path: Path, history: History, faults: Sequence[FaultInterval]) -> None:
+def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> None:
     """Write the picture at `path` (.svg). Every operation counts where it ended."""
-    series = kinds(history.calls)
-    seconds = max(history.end / SECOND, 1e-6)
-    step = next((w for w in _WIDTHS if seconds / w <= 150), seconds / 150)
-    legend = [(OUTCOME_COLOURS[name], OUTCOME_WORDS[name]) for name in OUTCOME_COLOURS]
-    note = f"counted over {step:g} s" if series else "no operation finished"
-    heights = [120.0 if len(series) < 3 else 95.0] * max(len(series), 1)
-    with drawing():
-        span = (0, history.end)
-        figure, axes = panels("Operations a second", note, faults, span, heights, legend)
-        for panel, kind in zip(axes, series, strict=False):
-            _stack(panel, kind, seconds, step)
-            _name(panel, kind, worked(series))
-        save(figure, path)
+    all_series = group_into_series(history.calls)
+    duration_s = max(history.end_time / SECOND, 1e-6)
+    bin_width_s = next((w for w in _BIN_WIDTHS_S if duration_s / w <= 150), duration_s / 150)
+    legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
+    note = f"counted over {bin_width_s:g} s" if all_series else "no operation finished"
+    heights = [120.0 if len(all_series) < 3 else 95.0] * max(len(all_series), 1)
+    with use_plot_style():
+        span = (0, history.end_time)
+        figure, axes = create_time_panels(
+            "Operations a second", note, faults, span, heights, legend
+        )
+        for panel, series in zip(axes, all_series, strict=False):
+            _draw_stacked_rates(panel, series, duration_s, bin_width_s)
+            _draw_title(panel, series, compute_active_seconds(all_series))
+        save_figure(figure, path)
 
 
-def worked(series: Sequence[Kind]) -> float:
+def compute_active_seconds(all_series: Sequence[LatencySeries]) -> float:
     """The seconds in which operations ended, without longer pauses."""
-    ends = [kind.times + kind.took / SECOND for kind in series]
+    ends = [series.start_times_s + series.latencies_ns / SECOND for series in all_series]
     gaps = np.diff(np.sort(np.concatenate([np.zeros(1), *ends])))
-    return max(float(np.minimum(gaps, PAUSE / SECOND).sum()), 1e-6)
+    return max(float(np.minimum(gaps, IDLE_THRESHOLD / SECOND).sum()), 1e-6)
 
 
-def _name(panel: Axes, kind: Kind, seconds: float) -> None:
-    rate = np.count_nonzero(kind.ends == OK) / seconds
-    label(panel, f"{kind.f}: {_show(rate)} ok a second, while anything was going on")
+def _draw_title(panel: Axes, series: LatencySeries, active_s: float) -> None:
+    rate = np.count_nonzero(series.outcomes == OK) / active_s
+    draw_panel_title(
+        panel, f"{series.f}: {_format_rate(rate)} ok a second, while anything was going on"
+    )
 
 
-def _show(rate: float) -> str:
+def _format_rate(rate: float) -> str:
     return f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}"
 
 
-def _stack(panel: Axes, kind: Kind, seconds: float, step: float) -> None:
-    edges = np.arange(0, seconds + step, step)
+def _draw_stacked_rates(
+    panel: Axes, series: LatencySeries, duration_s: float, bin_width_s: float
+) -> None:
+    edges = np.arange(0, duration_s + bin_width_s, bin_width_s)
     if len(edges) < 2:
-        edges = np.array([0.0, step])
-    ended = kind.times + kind.took / SECOND
+        edges = np.array([0.0, bin_width_s])
+    end_times = series.start_times_s + series.latencies_ns / SECOND
     base = np.zeros(len(edges) - 1)
-    for name, colour in OUTCOME_COLOURS.items():
-        counts, _ = np.histogram(ended[kind.ends == name], edges)
+    for outcome, color in OUTCOME_COLORS.items():
+        counts, _ = np.histogram(end_times[series.outcomes == outcome], edges)
         if not counts.any():
             continue
-        top = base + counts / step
-        panel.stairs(top, edges, baseline=base, fill=True, color=colour, alpha=0.85, zorder=2)
+        top = base + counts / bin_width_s
+        panel.stairs(top, edges, baseline=base, fill=True, color=color, alpha=0.85, zorder=2)
         base = top
     panel.set_ylim(0, max(float(base.max()), 1.0) * 1.3)

@@ -11,169 +11,195 @@ import httpx
 from msgspec import UNSET
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, shortened
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.options import OptionError, OptionPath
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
-    error_text,
-    value_of,
+    decode_stored_value,
+    format_client_error,
 )
 from weaklink.harness.contracts.requests import HttpRequest
 from weaklink.harness.history.op import Op, ok
-from weaklink.systems.external.clients.http_transport import Connection
-from weaklink.systems.external.clients.outcome import REFUSALS, Refused, Unsure, granted
+from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.clients.outcome import (
+    REJECTION_CODES,
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
 from weaklink.systems.external.clients.template import (
-    READS,
-    TAKES,
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
     check_placeholders,
-    filled,
-    picked,
-    with_paths,
-    words_of,
-    written,
+    get_json_path,
+    op_placeholders,
+    pair_with_paths,
+    render_text,
+    render_value,
 )
 
-REDIRECTS = (301, 302, 307, 308)
-MOST_REDIRECTS = 3
+REDIRECT_STATUSES = (301, 302, 307, 308)
+MAX_REDIRECTS = 3
 
 
-def render_request(request: HttpRequest, words: Mapping[str, Any]) -> dict[str, Any]:
+def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dict[str, Any]:
     """Fill in a request's placeholders, and return the arguments for `Connection.request`."""
     body: dict[str, Any] = {}
     if request.json is not UNSET:
-        body["json"] = filled(request.json, words)
+        body["json"] = render_value(request.json, placeholders)
     elif isinstance(request.text, str):
-        body["content"] = written(request.text, words).encode()
-    headers = {name: written(text, words) for name, text in request.headers.items()}
-    url = written(getattr(request, request.method), words, in_url=True)
+        body["content"] = render_text(request.text, placeholders).encode()
+    headers = {name: render_text(text, placeholders) for name, text in request.headers.items()}
+    url = render_text(getattr(request, request.method), placeholders, in_url=True)
     return {"method": request.method.upper(), "url": url, "headers": headers, **body}
 
 
 def check_http_requests(
-    path: OptionPath, requests: HttpRequest | list[HttpRequest], known: Collection[str]
+    path: OptionPath, requests: HttpRequest | list[HttpRequest], known_names: Collection[str]
 ) -> Iterator[OptionError]:
-    """Yield an error for each placeholder that is neither `known` nor captured before its use."""
-    for at, request in with_paths(path, requests):
+    """Yield an error for each placeholder that is neither `known_names` nor captured before its use."""
+    for request_path, request in pair_with_paths(path, requests):
         for key in (request.method, "json", "text", "headers", "value_path", "expect", "capture"):
-            yield from check_placeholders((*at, key), getattr(request, key), known)
-        known = [*known, *request.capture]
+            yield from check_placeholders((*request_path, key), getattr(request, key), known_names)
+        known_names = [*known_names, *request.capture]
 
 
-class ByHttp:
-    """Requests by operation, with `headers` that all have. `follow` says whether a client goes on
-    to the node that another one names: in the header Location, or at this way in its answer; `find`
+class HttpClientFactory:
+    """Requests by operation, with `headers` that all have. `follow_redirects` says whether a client goes on
+    to the node that another one names: in the header Location, or at this way in its answer; `resolve_node`
     gives that node's place."""
 
     def __init__(
         self,
-        calls: Mapping[str, HttpRequest | list[HttpRequest]],
+        requests: Mapping[str, HttpRequest | list[HttpRequest]],
         headers: Mapping[str, str] | None = None,
-        follow: bool | str = False,
-        find: Callable[[str], NodeAddress | None] = lambda name: None,
+        follow_redirects: bool | str = False,
+        resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
     ) -> None:
-        self.supports = frozenset(calls)
-        self.reads = self.supports & READS
-        self.calls = {f: c if isinstance(c, list) else [c] for f, c in calls.items()}
-        self.headers, self.follow, self.find = headers or {}, follow, find
+        self.supports = frozenset(requests)
+        self.read_operations = self.supports & READ_OPERATIONS
+        self.requests = {
+            f: spec if isinstance(spec, list) else [spec] for f, spec in requests.items()
+        }
+        self.headers, self.follow_redirects, self.resolve_node = (
+            headers or {},
+            follow_redirects,
+            resolve_node,
+        )
 
-    async def open(self, place: NodeAddress) -> ExternalClient:
+    async def open(self, node: NodeAddress) -> ExternalClient:
         """A client with a connection of its own."""
-        return HttpClient(self, place)
+        return HttpTemplateClient(self, node)
 
 
-class HttpClient:
+class HttpTemplateClient:
     """A client at one node."""
 
-    def __init__(self, way: ByHttp, place: NodeAddress) -> None:
-        self._way, self._place = way, place
-        self._http = Connection(place, headers=way.headers)
+    def __init__(self, factory: HttpClientFactory, node: NodeAddress) -> None:
+        self._factory, self._node = factory, node
+        self._http = NodeHttpConnection(node, headers=factory.headers)
 
     async def invoke(self, op: Op) -> Op:
         """Ask once. Of several requests the last says what came of the operation; one before it
         that comes to nothing has done nothing, unless something may have been changed by then."""
-        words = words_of(op)
-        *before, last = self._way.calls[op.f]
-        has_changed = False  # perhaps something, by requests that succeeded
-        for call in before:
+        placeholders = op_placeholders(op)
+        *preceding, last = self._factory.requests[op.f]
+        may_have_written = False  # perhaps something, by requests that succeeded
+        for request in preceding:
             try:
-                _, answer = await self._ask(call, words)
-                words |= self._kept(call, words, answer)
-            except Refused as error:
-                raise (_half_done(error) if has_changed else error) from None
-            except (InfrastructureError, OSError, Unsure) as error:
-                if has_changed or not call.get:
+                _, response = await self._send(request, placeholders)
+                placeholders |= self._capture_values(request, placeholders, response)
+            except DefiniteFailureError as error:
+                raise (_error_after_partial_write(error) if may_have_written else error) from None
+            except (InfrastructureError, OSError, IndeterminateError) as error:
+                if may_have_written or not request.get:
                     raise
-                raise Refused("unavailable", error_text(error)) from error
-            has_changed = has_changed or not call.get
+                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
+            may_have_written = may_have_written or not request.get
         try:
-            place, answer = await self._ask(last, words)
-        except Refused as error:
-            if op.f in REFUSALS and error.args[0] == "refused":
-                raise Refused(REFUSALS[op.f]) from error
-            raise (_half_done(error) if has_changed else error) from None
-        is_told = last.value_path or op.f in READS | TAKES or _is_missing(last, answer)
-        value = _read(last, last.value_path, words, answer) if is_told else op.value
+            node, response = await self._send(last, placeholders)
+        except DefiniteFailureError as error:
+            if op.f in REJECTION_CODES and error.args[0] == "refused":
+                raise DefiniteFailureError(REJECTION_CODES[op.f]) from error
+            raise (_error_after_partial_write(error) if may_have_written else error) from None
+        returns_value = (
+            last.value_path
+            or op.f in READ_OPERATIONS | TAKE_OPERATIONS
+            or _is_not_found(last, response)
+        )
+        value = (
+            _extract_value(last, last.value_path, placeholders, response)
+            if returns_value
+            else op.value
+        )
         if last.value_path:
-            granted(op, value)
+            raise_if_rejected(op, value)
         if last.capture and isinstance(op.value, dict):
-            value = {**op.value, **self._kept(last, words, answer)}
-        return ok(op, op.value if op.f == "cas" else value, node=place.name)
+            value = {**op.value, **self._capture_values(last, placeholders, response)}
+        return ok(op, op.value if op.f == "cas" else value, node=node.name)
 
-    def _kept(
-        self, call: HttpRequest, words: Mapping[str, Any], answer: httpx.Response
+    def _capture_values(
+        self, request: HttpRequest, placeholders: Mapping[str, Any], response: httpx.Response
     ) -> dict[str, Any]:
         """The words that an answer adds. Raises Refused where it is not the one to expect."""
-        if isinstance(call.expect, str):
-            seen = {"seen": _read(call, call.value_path, words, answer)}
-            if written("{seen}", seen) != written(call.expect, words):
-                raise Refused("bad-version")
-        return {name: _read(call, way, words, answer) for name, way in call.capture.items()}
+        if isinstance(request.expect, str):
+            actual = {"seen": _extract_value(request, request.value_path, placeholders, response)}
+            if render_text("{seen}", actual) != render_text(request.expect, placeholders):
+                raise DefiniteFailureError("bad-version")
+        return {
+            name: _extract_value(request, value_path, placeholders, response)
+            for name, value_path in request.capture.items()
+        }
 
-    async def _ask(
-        self, call: HttpRequest, words: Mapping[str, Any]
+    async def _send(
+        self, template: HttpRequest, placeholders: Mapping[str, Any]
     ) -> tuple[NodeAddress, httpx.Response]:
         """Who answered, and what: a success, or that there is no value. Raises Refused, Unsure, and
         OSError."""
-        place, request = self._place, render_request(call, words)
+        node, request = self._node, render_request(template, placeholders)
         path = request["url"]
-        if call.node:
-            place = self._way.find(call.node) or place
-            request["url"] = f"http://{place.at('client')}{path}"
-        for _ in range(MOST_REDIRECTS + 1):
+        if template.node:
+            node = self._factory.resolve_node(template.node) or node
+            request["url"] = f"http://{node.endpoint('client')}{path}"
+        for _ in range(MAX_REDIRECTS + 1):
             try:
-                answer = await self._http.request(**request)
+                response = await self._http.request(**request)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:
-                raise Refused("unavailable", error_text(error)) from error
+                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
             except httpx.HTTPError as error:
-                raise ConnectionError(error_text(error)) from error
-            status = answer.status_code
-            if 200 <= status < 300 or _is_missing(call, answer):
-                return place, answer
-            if status in call.fail_on:
-                raise Refused("refused")
-            leader = self._leader(answer)
+                raise ConnectionError(format_client_error(error)) from error
+            status = response.status_code
+            if 200 <= status < 300 or _is_not_found(template, response):
+                return node, response
+            if status in template.fail_on:
+                raise DefiniteFailureError("refused")
+            leader = self._redirect_target(response)
             if not leader:
                 break
-            found = self._way.find(leader)
-            if found is None:
-                raise Refused("not-leader", f"it names {leader}, which is no node")
-            place = found
+            leader_node = self._factory.resolve_node(leader)
+            if leader_node is None:
+                raise DefiniteFailureError("not-leader", f"it names {leader}, which is no node")
+            node = leader_node
             target = urlsplit(leader)
             if target.scheme and target.path.strip("/"):
                 path = target._replace(scheme="", netloc="").geturl()
-            request["url"] = f"http://{place.at('client')}{path}"
-        is_certain = 300 <= status < 500 and status != 408
-        raise (Refused if is_certain else Unsure)(f"status-{status}", shortened(answer.text, 200))
+            request["url"] = f"http://{node.endpoint('client')}{path}"
+        is_definite = 300 <= status < 500 and status != 408
+        raise (DefiniteFailureError if is_definite else IndeterminateError)(
+            f"status-{status}", truncate_middle(response.text, 200)
+        )
 
-    def _leader(self, answer: httpx.Response) -> str:
+    def _redirect_target(self, response: httpx.Response) -> str:
         """Whom a node names instead of doing it, if the plan says to go there; else ""."""
-        follow = self._way.follow
-        if follow and answer.status_code in REDIRECTS and "location" in answer.headers:
-            return str(answer.url.join(answer.headers["location"]))
+        follow = self._factory.follow_redirects
+        if follow and response.status_code in REDIRECT_STATUSES and "location" in response.headers:
+            return str(response.url.join(response.headers["location"]))
         if isinstance(follow, str):
             with suppress(KeyError):
-                return str(picked(value_of(answer.content.strip()), follow) or "")
+                return str(
+                    get_json_path(decode_stored_value(response.content.strip()), follow) or ""
+                )
         return ""
 
     async def close(self) -> None:
@@ -181,32 +207,39 @@ class HttpClient:
         self._http.close()
 
 
-def _half_done(error: Refused) -> Refused | Unsure:
+def _error_after_partial_write(
+    error: DefiniteFailureError,
+) -> DefiniteFailureError | IndeterminateError:
     """What a refusal means after others have succeeded: the plan's own word for it counts."""
-    is_told = error.args[0] in ("refused", "bad-version")
-    return error if is_told else Unsure(*error.args)
+    is_declared_failure = error.args[0] in ("refused", "bad-version")
+    return error if is_declared_failure else IndeterminateError(*error.args)
 
 
-def _read(call: HttpRequest, way: str, words: Mapping[str, Any], answer: httpx.Response) -> Any:
+def _extract_value(
+    request: HttpRequest, path: str, placeholders: Mapping[str, Any], response: httpx.Response
+) -> Any:
     """What an answer has at this way; None where it may be missing. Raises InfrastructureError."""
-    way = written(way, words)
-    kind, _, header = way.partition(".")
-    if kind == "headers" and header in answer.headers:
-        return answer.headers[header]
-    if _is_missing(call, answer) and not (answer.is_success and way):
+    path = render_text(path, placeholders)
+    prefix, _, header = path.partition(".")
+    if prefix == "headers" and header in response.headers:
+        return response.headers[header]
+    if _is_not_found(request, response) and not (response.is_success and path):
         return None
     try:
-        return picked(value_of(answer.content.strip()), way)
+        return get_json_path(decode_stored_value(response.content.strip()), path)
     except KeyError:
-        is_empty = call.get and answer.headers.get("content-length") == "0"  # and not cut short
-        if _is_missing(call, answer) or (is_empty and way == written(call.value_path, words)):
+        # and not cut short
+        is_empty = request.get and response.headers.get("content-length") == "0"
+        if _is_not_found(request, response) or (
+            is_empty and path == render_text(request.value_path, placeholders)
+        ):
             return None
-        said = shortened(answer.text, 200)
-        what = f"{answer.request.method} {answer.request.url.path}: {said!r}"
+        body = truncate_middle(response.text, 200)
+        description = f"{response.request.method} {response.request.url.path}: {body!r}"
         raise InfrastructureError(
-            f"there is no {way!r} in the answer to {what}", code=ErrorCode.INVALID_RESPONSE
+            f"there is no {path!r} in the answer to {description}", code=ErrorCode.INVALID_RESPONSE
         ) from None
 
 
-def _is_missing(call: HttpRequest, answer: httpx.Response) -> bool:
-    return answer.status_code in call.not_found_on
+def _is_not_found(request: HttpRequest, response: httpx.Response) -> bool:
+    return response.status_code in request.not_found_on

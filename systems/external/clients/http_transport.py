@@ -17,10 +17,10 @@ import h11
 import httpx
 
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.systems.external.clients.template import written
+from weaklink.systems.external.clients.template import render_text
 
-PIECE = 1 << 16  # bytes that are read at a time
-USUAL = {  # headers, as httpx sends them
+READ_CHUNK_BYTES = 1 << 16  # bytes that are read at a time
+DEFAULT_HEADERS = {  # headers, as httpx sends them
     "Accept": "*/*",
     "Accept-Encoding": "gzip, deflate",
     "Connection": "keep-alive",
@@ -28,22 +28,22 @@ USUAL = {  # headers, as httpx sends them
 }
 
 
-class Connection:
+class NodeHttpConnection:
     """Requests to the port `client` of a node, with cookies and these `headers`. Each may take
     `limit` seconds. The machine's proxy settings are ignored, and no redirect is followed."""
 
     def __init__(
-        self, place: NodeAddress, limit: float | None = None, headers: Mapping[str, str] = {}
+        self, node: NodeAddress, timeout_s: float | None = None, headers: Mapping[str, str] = {}
     ) -> None:
-        self._base, self._limit = f"http://{place.at('client')}", limit
-        self._headers, self._cookies = httpx.Headers(USUAL), httpx.Cookies()
-        self._headers.update({name: written(text, {}) for name, text in headers.items()})
-        self._free: dict[tuple[str, int], _Stream] = {}  # by host and port
+        self._base_url, self._timeout_s = f"http://{node.endpoint('client')}", timeout_s
+        self._headers, self._cookies = httpx.Headers(DEFAULT_HEADERS), httpx.Cookies()
+        self._headers.update({name: render_text(text, {}) for name, text in headers.items()})
+        self._idle_streams: dict[tuple[str, int], _HttpStream] = {}  # by host and port
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *raised: object) -> None:
+    async def __aexit__(self, *exc_info: object) -> None:
         self.close()
 
     async def request(
@@ -54,68 +54,72 @@ class Connection:
         where nothing was sent, and another httpx.TransportError where nobody knows."""
         cookies = self._cookies or None
         request = httpx.Request(
-            method, _url(self._base, url), headers=self._headers, cookies=cookies, **body
+            method,
+            _resolve_url(self._base_url, url),
+            headers=self._headers,
+            cookies=cookies,
+            **body,
         )
         request.headers.update(headers)
-        answer = await self._send(request)
-        if "set-cookie" in answer.headers:
-            self._cookies.extract_cookies(answer)
-        return answer
+        response = await self._send(request)
+        if "set-cookie" in response.headers:
+            self._cookies.extract_cookies(response)
+        return response
 
     async def _send(self, request: httpx.Request) -> httpx.Response:
         if request.url.scheme != "http":  # where somebody was sent on to
             raise httpx.UnsupportedProtocol(f"{request.url} is not plain HTTP", request=request)
-        where = request.url.host, request.url.port or 80
-        stream = self._free.pop(where, None) or _Stream()
-        if stream.is_made and stream.is_over:
+        endpoint = request.url.host, request.url.port or 80
+        stream = self._idle_streams.pop(endpoint, None) or _HttpStream()
+        if stream.was_connected and stream.is_closed:
             stream.close()
-            stream = _Stream()
+            stream = _HttpStream()
         try:
-            async with asyncio.timeout(self._limit):
-                await stream.open(request, *where)
-                return await stream.ask(request)
+            async with asyncio.timeout(self._timeout_s):
+                await stream.open(request, *endpoint)
+                return await stream.send_request(request)
         except TimeoutError as error:
-            kind = httpx.ReadTimeout if stream.is_made else httpx.ConnectTimeout
-            raise kind("no answer in time", request=request) from error
+            error_type = httpx.ReadTimeout if stream.was_connected else httpx.ConnectTimeout
+            raise error_type("no answer in time", request=request) from error
         except (OSError, h11.RemoteProtocolError) as error:
             raise httpx.ReadError(str(error) or type(error).__name__, request=request) from error
         finally:  # also of one whose answer would be taken for that of the next request
-            if stream.is_free and where not in self._free:
-                self._free[where] = stream
+            if stream.is_reusable and endpoint not in self._idle_streams:
+                self._idle_streams[endpoint] = stream
             else:
                 stream.close()
 
     def close(self) -> None:
         """Close all that is open."""
-        while self._free:
-            self._free.popitem()[1].close()
+        while self._idle_streams:
+            self._idle_streams.popitem()[1].close()
 
 
 @functools.lru_cache(1024)
-def _url(base: str, path: str) -> httpx.URL:
+def _resolve_url(base: str, path: str) -> httpx.URL:
     return httpx.URL(path if urlsplit(path).scheme else f"{base}/{path.lstrip('/')}")
 
 
-class _Stream:
+class _HttpStream:
     """One connection of TCP, with one request at a time."""
 
     def __init__(self) -> None:
-        self._http = h11.Connection(h11.CLIENT)
+        self._protocol = h11.Connection(h11.CLIENT)
         self._reader: asyncio.StreamReader | None = None
         self._writer: asyncio.StreamWriter | None = None
 
     @property
-    def is_made(self) -> bool:
+    def was_connected(self) -> bool:
         """Whether it ever came about."""
         return self._writer is not None
 
     @property
-    def is_free(self) -> bool:
+    def is_reusable(self) -> bool:
         """Whether it can be asked something else."""
-        return self._http.our_state is h11.IDLE and not self.is_over
+        return self._protocol.our_state is h11.IDLE and not self.is_closed
 
     @property
-    def is_over(self) -> bool:
+    def is_closed(self) -> bool:
         """Whether it was closed, by whichever end."""
         reader, writer = self._reader, self._writer
         return reader is None or writer is None or reader.at_eof() or writer.is_closing()
@@ -128,31 +132,33 @@ class _Stream:
             except OSError as error:
                 raise httpx.ConnectError(str(error), request=request) from error
 
-    async def ask(self, request: httpx.Request) -> httpx.Response:
+    async def send_request(self, request: httpx.Request) -> httpx.Response:
         """The answer to a request. Raises OSError and h11.RemoteProtocolError."""
         assert self._reader is not None and self._writer is not None
-        http, body = self._http, await request.aread()
+        protocol, body = self._protocol, await request.aread()
         head = h11.Request(
             method=request.method, target=request.url.raw_path, headers=request.headers.raw
         )
-        said = [http.send(head), http.send(h11.Data(data=body)) if body else b""]
-        self._writer.write(b"".join(part or b"" for part in (*said, http.send(h11.EndOfMessage()))))
-        answer: Any = None
+        chunks = [protocol.send(head), protocol.send(h11.Data(data=body)) if body else b""]
+        self._writer.write(
+            b"".join(chunk or b"" for chunk in (*chunks, protocol.send(h11.EndOfMessage())))
+        )
+        response: Any = None
         content: list[bytes] = []
-        while not isinstance(event := http.next_event(), h11.EndOfMessage):
+        while not isinstance(event := protocol.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:
-                http.receive_data(await self._reader.read(PIECE))
+                protocol.receive_data(await self._reader.read(READ_CHUNK_BYTES))
             elif isinstance(event, h11.Response):
-                answer = event
+                response = event
             elif isinstance(event, h11.Data):
                 content.append(bytes(event.data))
             elif isinstance(event, h11.ConnectionClosed):
                 raise ConnectionResetError("the connection was closed without an answer")
-        if http.our_state is h11.DONE and http.their_state is h11.DONE:
-            http.start_next_cycle()
+        if protocol.our_state is h11.DONE and protocol.their_state is h11.DONE:
+            protocol.start_next_cycle()
         return httpx.Response(
-            answer.status_code,
-            headers=answer.headers.raw_items(),
+            response.status_code,
+            headers=response.headers.raw_items(),
             content=b"".join(content),
             request=request,
         )

@@ -15,139 +15,147 @@ import msgspec
 from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, shortened
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress
-from weaklink.harness.contracts.requests import Command
+from weaklink.harness.contracts.requests import CommandArgv
 from weaklink.harness.drivers.live.hosts.child_env import start_command
 from weaklink.harness.history.op import Op, ok
-from weaklink.systems.external.clients.outcome import Refused, Unsure
-from weaklink.systems.external.clients.template import READS, words_at, words_of
-from weaklink.systems.external.placeholders import arguments
+from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
+from weaklink.systems.external.clients.template import (
+    READ_OPERATIONS,
+    node_placeholders,
+    op_placeholders,
+)
+from weaklink.systems.external.placeholders import render_argv
 
-LONGEST = 1 << 26  # bytes of an answer
-LOOK_EVERY = 0.02  # seconds between looks whether a program has begun
-BEGIN_LIMIT = 120.0  # seconds: ten of them may start at once on a busy machine
-MOST_SILENT = 2  # operations in a row in which nothing was heard of a program: then it is replaced
+MAX_LINE_BYTES = 1 << 26  # bytes of an answer
+STARTUP_POLL_INTERVAL_S = 0.02  # seconds between looks whether a program has begun
+STARTUP_TIMEOUT_S = 120.0  # seconds: ten of them may start at once on a busy machine
+# operations in a row in which nothing was heard of a program: then it is replaced
+MAX_UNANSWERED_OPS = 2
 
 
-class ByLines:
+class JsonlClientFactory:
     """A client in any language: a process for each client."""
 
-    def __init__(self, command: Command, operations: list[str]) -> None:
+    def __init__(self, command: CommandArgv, operations: list[str]) -> None:
         self.supports = frozenset(operations)
-        self.reads = self.supports & READS
+        self.read_operations = self.supports & READ_OPERATIONS
         self.command = command
 
-    async def open(self, place: NodeAddress) -> ExternalClient:
+    async def open(self, node: NodeAddress) -> ExternalClient:
         """A client whose program has begun to read what it is asked. Raises InfrastructureError."""
-        client = LinesClient(self._words(place), place)
+        client = JsonlProcessClient(self._render_argv(node), node)
         try:
-            await client.begin()
+            await client.ensure_started()
         except BaseException:
             await client.close()
             raise
         return client
 
-    def _words(self, place: NodeAddress) -> list[str]:
-        return arguments(self.command, words_at(place))
+    def _render_argv(self, node: NodeAddress) -> list[str]:
+        return render_argv(self.command, node_placeholders(node))
 
 
-class LinesClient:
+class JsonlProcessClient:
     """A client's process: a line of JSON in for each operation, one out. Where it ends, or says
     nothing any more, another one takes its place, and is begun at once."""
 
-    def __init__(self, command: list[str], place: NodeAddress) -> None:
-        self._command, self._place = command, place
-        self._program: _Program | None = None
-        self._beginning: asyncio.Task[_Program] | None = None
-        self._count = self._silent = 0
+    def __init__(self, command: list[str], node: NodeAddress) -> None:
+        self._command, self._node = command, node
+        self._process: _ClientProcess | None = None
+        self._start_task: asyncio.Task[_ClientProcess] | None = None
+        self._last_request_id = self._unanswered_ops = 0
 
-    async def begin(self) -> None:
+    async def ensure_started(self) -> None:
         """Returns once a program has begun."""
-        if self._program is None:
-            if self._beginning is None:
-                self._beginning = asyncio.create_task(_begun(self._command))
+        if self._process is None:
+            if self._start_task is None:
+                self._start_task = asyncio.create_task(_start_client_process(self._command))
             try:
-                self._program = await asyncio.shield(self._beginning)
+                self._process = await asyncio.shield(self._start_task)
             finally:
-                if self._beginning.done():
-                    self._beginning = None
+                if self._start_task.done():
+                    self._start_task = None
 
     async def invoke(self, op: Op) -> Op:
         """Hand over an operation."""
         try:
-            await self.begin()
+            await self.ensure_started()
         except (InfrastructureError, OSError) as error:
-            raise Refused("unavailable", error) from error
-        program = self._program
-        assert program is not None
-        self._count += 1
-        at = {"node": self._place.name, "address": self._place.at("client")}
-        program.write({"id": self._count, **at, "f": op.f, **words_of(op)})
-        self._silent += 1
+            raise DefiniteFailureError("unavailable", error) from error
+        process = self._process
+        assert process is not None
+        self._last_request_id += 1
+        target = {"node": self._node.name, "address": self._node.endpoint("client")}
+        process.write_request(
+            {"id": self._last_request_id, **target, "f": op.f, **op_placeholders(op)}
+        )
+        self._unanswered_ops += 1
         try:
-            answer = await self._answer(program)
+            response = await self._read_response(process)
         except EOFError:
-            await self._replace()
+            await self._restart_process()
             raise
         except asyncio.CancelledError:
-            if self._silent >= MOST_SILENT:
-                await self._replace()
+            if self._unanswered_ops >= MAX_UNANSWERED_OPS:
+                await self._restart_process()
             raise
-        if answer.type == "ok":
-            return ok(op, answer.value, node=self._place.name)
-        kind = Refused if answer.type == "fail" else Unsure
-        raise kind(*_parts(answer.error or "unavailable"))
+        if response.type == "ok":
+            return ok(op, response.value, node=self._node.name)
+        error_type = DefiniteFailureError if response.type == "fail" else IndeterminateError
+        raise error_type(*_error_args(response.error or "unavailable"))
 
-    async def _answer(self, program: _Program) -> _Line:
+    async def _read_response(self, process: _ClientProcess) -> _JsonlResponse:
         """The answer to the last request; those to older ones, which nobody waits for, are passed
         over. Raises EOFError, and InfrastructureError for a line that is no answer."""
         while True:
-            line = await program.read()
-            self._silent = 0
+            line = await process.read_line()
+            self._unanswered_ops = 0
             try:
-                answer = msgspec.json.decode(line, type=_Line)
+                response = msgspec.json.decode(line, type=_JsonlResponse)
             except msgspec.MsgspecError as error:
                 raise InfrastructureError(
-                    f"the client printed {_shown(line)}: {error}", code=ErrorCode.INVALID_RESPONSE
+                    f"the client printed {_format_line(line)}: {error}",
+                    code=ErrorCode.INVALID_RESPONSE,
                 ) from None
-            if answer.id > self._count or answer.type not in ("ok", "fail", "info"):
+            if response.id > self._last_request_id or response.type not in ("ok", "fail", "info"):
                 raise InfrastructureError(
-                    f"the client printed {_shown(line)}, which is no answer",
+                    f"the client printed {_format_line(line)}, which is no answer",
                     code=ErrorCode.INVALID_RESPONSE,
                 )
-            if answer.id == self._count:
-                return answer
+            if response.id == self._last_request_id:
+                return response
 
-    async def _replace(self) -> None:
-        program, self._program = self._program, None
-        self._silent = 0
-        self._beginning = asyncio.create_task(_begun(self._command))
-        if program is not None:
-            await program.end()
+    async def _restart_process(self) -> None:
+        process, self._process = self._process, None
+        self._unanswered_ops = 0
+        self._start_task = asyncio.create_task(_start_client_process(self._command))
+        if process is not None:
+            await process.kill()
 
     async def close(self) -> None:
         """End it."""
-        programs: list[object] = [self._program]
-        if self._beginning is not None:
-            self._beginning.cancel()
-            programs += await asyncio.gather(self._beginning, return_exceptions=True)
-        for program in programs:
-            if isinstance(program, _Program):
-                await program.end()
+        processes: list[object] = [self._process]
+        if self._start_task is not None:
+            self._start_task.cancel()
+            processes += await asyncio.gather(self._start_task, return_exceptions=True)
+        for process in processes:
+            if isinstance(process, _ClientProcess):
+                await process.kill()
 
 
-class _Program:
+class _ClientProcess:
     """A process, and the pipe to its standard input."""
 
     def __init__(self, process: asyncio.subprocess.Process, stdin: asyncio.WriteTransport) -> None:
         self._process, self._stdin = process, stdin
 
-    def write(self, request: dict[str, Any]) -> None:
+    def write_request(self, request: dict[str, Any]) -> None:
         self._stdin.write(json.dumps(request).encode() + b"\n")
 
-    async def read(self) -> bytes:
+    async def read_line(self) -> bytes:
         """The next line. Raises EOFError once it has ended."""
         assert self._process.stdout is not None
         line = await self._process.stdout.readline()
@@ -155,7 +163,7 @@ class _Program:
             raise EOFError("the client's program ended")
         return line
 
-    async def end(self) -> None:
+    async def kill(self) -> None:
         if not self._stdin.is_closing():
             self._stdin.abort()
         if self._process.returncode is None:
@@ -164,67 +172,67 @@ class _Program:
         await self._process.wait()
 
 
-async def _begun(command: list[str]) -> _Program:
+async def _start_client_process(command: list[str]) -> _ClientProcess:
     """A program that reads its standard input: the time that it takes to start is no operation's.
     It finds a space there, which does not matter before a line of JSON. Raises
     InfrastructureError."""
-    theirs, ours = os.pipe()
+    read_fd, write_fd = os.pipe()
     process = None
     try:
-        os.write(ours, b" ")
+        os.write(write_fd, b" ")
         pipe = asyncio.subprocess.PIPE
         log_command("local", command)
-        process = await start_command(command, stdin=theirs, stdout=pipe, limit=LONGEST)
-        async with asyncio.timeout(BEGIN_LIMIT):
-            while _unread(theirs):
+        process = await start_command(command, stdin=read_fd, stdout=pipe, limit=MAX_LINE_BYTES)
+        async with asyncio.timeout(STARTUP_TIMEOUT_S):
+            while _count_unread_bytes(read_fd):
                 if process.returncode is not None:
-                    what = f"ended with code {process.returncode} before it read anything"
+                    problem = f"ended with code {process.returncode} before it read anything"
                     raise InfrastructureError(
-                        f"the client {command[0]} {what}",
+                        f"the client {command[0]} {problem}",
                         code=ErrorCode.CLIENT_START_FAILED,
                         program=command[0],
                     )
-                await asyncio.sleep(LOOK_EVERY)
-        file, ours = os.fdopen(ours, "wb", 0), -1
+                await asyncio.sleep(STARTUP_POLL_INTERVAL_S)
+        file, write_fd = os.fdopen(write_fd, "wb", 0), -1
         loop = asyncio.get_running_loop()
         stdin, _ = await loop.connect_write_pipe(asyncio.BaseProtocol, file)
-        return _Program(process, stdin)
+        return _ClientProcess(process, stdin)
     except BaseException as error:
         if process is not None and process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
             await process.wait()
         if isinstance(error, TimeoutError):
-            what = f"the client {command[0]} did not read its standard input"
+            problem = f"the client {command[0]} did not read its standard input"
             raise InfrastructureError(
-                f"{what} in {BEGIN_LIMIT:g} s",
+                f"{problem} in {STARTUP_TIMEOUT_S:g} s",
                 code=ErrorCode.CLIENT_START_FAILED,
                 program=command[0],
             ) from None
         raise
     finally:
-        os.close(theirs)
-        if ours >= 0:
-            os.close(ours)
+        os.close(read_fd)
+        if write_fd >= 0:
+            os.close(write_fd)
 
 
-def _unread(pipe: int) -> int:
+def _count_unread_bytes(fd: int) -> int:
     """How many bytes nobody has read yet."""
     count = array.array("i", [0])
-    fcntl.ioctl(pipe, termios.FIONREAD, count)
+    fcntl.ioctl(fd, termios.FIONREAD, count)
     return count[0]
 
 
-def _shown(line: bytes) -> str:
-    return repr(shortened(line.decode(errors="replace").rstrip("\n"), 200))
+def _format_line(line: bytes) -> str:
+    return repr(truncate_middle(line.decode(errors="replace").rstrip("\n"), 200))
 
 
-def _parts(error: Any) -> list[Any]:
+def _error_args(error: Any) -> list[Any]:
     """An error as the client told it: its code, and more."""
     return list(error) if isinstance(error, list) and error else [error]
 
 
-class _Line(Struct):
+class _JsonlResponse(Struct):
     id: int
     type: str
     value: Any = None

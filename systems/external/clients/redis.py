@@ -8,81 +8,101 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, shortened
-from weaklink.harness.contracts.external_system import ExternalClient, NodeAddress, error_text
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.contracts.external_system import (
+    ExternalClient,
+    NodeAddress,
+    format_client_error,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
-from weaklink.systems.external.clients.outcome import Refused, granted
-from weaklink.systems.external.clients.template import READS, TAKES, filled, words_of
+from weaklink.systems.external.clients.outcome import DefiniteFailureError, raise_if_rejected
+from weaklink.systems.external.clients.template import (
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
+    op_placeholders,
+    render_value,
+)
 
 
-class ByRedis:
-    """Words of a command by operation, as one types them. `follow` says whether clients go on to
-    the node that another one names (MOVED, in a cluster), whose place `find` gives."""
+class RedisClientFactory:
+    """Words of a command by operation, as one types them. `follow_redirects` says whether clients go on to
+    the node that another one names (MOVED, in a cluster), whose place `resolve_node` gives."""
 
     def __init__(
         self,
         commands: Mapping[str, list[Any]],
-        follow: bool = False,
-        find: Callable[[str], NodeAddress | None] = lambda name: None,
+        follow_redirects: bool = False,
+        resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
         password: str = "",
     ) -> None:
         self.supports = frozenset(commands)
-        self.reads = self.supports & READS
-        self.commands, self.follow, self.find = commands, follow, find
+        self.read_operations = self.supports & READ_OPERATIONS
+        self.commands, self.follow_redirects, self.resolve_node = (
+            commands,
+            follow_redirects,
+            resolve_node,
+        )
         self.password = password
 
-    async def open(self, place: NodeAddress) -> ExternalClient:
+    async def open(self, node: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""
-        return RedisClient(self, place)
+        return RedisTemplateClient(self, node)
 
 
-class RedisClient:
+class RedisTemplateClient:
     """A client at one node, which asks one thing at a time."""
 
-    def __init__(self, way: ByRedis, place: NodeAddress) -> None:
-        self._way, self._place = way, place
-        self._connections: dict[NodeId, _Connection] = {}
+    def __init__(self, factory: RedisClientFactory, node: NodeAddress) -> None:
+        self._factory, self._node = factory, node
+        self._connections: dict[NodeId, _RespConnection] = {}
 
     async def invoke(self, op: Op) -> Op:
         """Ask once."""
-        words = [_written(word) for word in filled(self._way.commands[op.f], words_of(op))]
-        place = self._place
+        args = [
+            _encode_argument(arg)
+            for arg in render_value(self._factory.commands[op.f], op_placeholders(op))
+        ]
+        node = self._node
         try:
-            answer = await self._ask(place, words)
-        except Refused as error:
-            kind, *rest = str(error.args[1]).split() or [""]
-            if not self._way.follow or kind != "MOVED" or not rest:
+            reply = await self._send(node, args)
+        except DefiniteFailureError as error:
+            error_prefix, *rest = str(error.args[1]).split() or [""]
+            if not self._factory.follow_redirects or error_prefix != "MOVED" or not rest:
                 raise
-            found = self._way.find(rest[-1])
-            if found is None:
-                raise Refused("not-leader", f"it names {rest[-1]}, which is no node") from None
-            place = found
-            answer = await self._ask(place, words)
-        if words[0].upper() == b"HGETALL" and isinstance(answer, list):
-            answer = dict(zip(answer[::2], answer[1::2], strict=True))
-        granted(op, answer)
-        return ok(op, answer if op.f in READS | TAKES else op.value, node=place.name)
+            target = self._factory.resolve_node(rest[-1])
+            if target is None:
+                raise DefiniteFailureError(
+                    "not-leader", f"it names {rest[-1]}, which is no node"
+                ) from None
+            node = target
+            reply = await self._send(node, args)
+        if args[0].upper() == b"HGETALL" and isinstance(reply, list):
+            reply = dict(zip(reply[::2], reply[1::2], strict=True))
+        raise_if_rejected(op, reply)
+        return ok(
+            op, reply if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value, node=node.name
+        )
 
-    async def _ask(self, place: NodeAddress, words: list[bytes]) -> Any:
-        connection = self._connections.pop(place.name, None)
+    async def _send(self, node: NodeAddress, args: list[bytes]) -> Any:
+        connection = self._connections.pop(node.name, None)
         if connection is None:
             try:
-                streams = await asyncio.open_connection(place.address, place.ports["client"])
+                streams = await asyncio.open_connection(node.address, node.ports["client"])
             except OSError as error:
-                raise Refused("unavailable", error_text(error)) from error
-            connection = _Connection(*streams)
-            if self._way.password:
-                await connection.ask([b"AUTH", self._way.password.encode()])
+                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
+            connection = _RespConnection(*streams)
+            if self._factory.password:
+                await connection.execute([b"AUTH", self._factory.password.encode()])
         try:
-            answer = await connection.ask(words)
+            reply = await connection.execute(args)
         except BaseException:  # or the next one would get this answer
             connection.close()
             raise
-        self._connections[place.name] = connection
-        if isinstance(answer, Refused):
-            raise answer
-        return answer
+        self._connections[node.name] = connection
+        if isinstance(reply, DefiniteFailureError):
+            raise reply
+        return reply
 
     async def close(self) -> None:
         """Close the connections."""
@@ -91,42 +111,44 @@ class RedisClient:
         self._connections.clear()
 
 
-class _Connection:
+class _RespConnection:
     """Redis' protocol, RESP2."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
 
-    async def ask(self, words: list[bytes]) -> Any:
+    async def execute(self, args: list[bytes]) -> Any:
         """The answer to a command; Refused, not raised, where it is an error."""
-        parts = b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
-        self._writer.write(b"*%d\r\n%b" % (len(words), parts))
-        return await self._read()
+        payload = b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
+        self._writer.write(b"*%d\r\n%b" % (len(args), payload))
+        return await self._read_reply()
 
-    async def _read(self) -> Any:
+    async def _read_reply(self) -> Any:
         line = await self._reader.readuntil(b"\r\n")
-        kind, rest = line[:1], line[1:-2]
-        if kind == b"-":
-            return Refused("refused", rest.decode(errors="replace"))
-        if kind == b"$":
-            size = int(rest)
+        type_byte, payload = line[:1], line[1:-2]
+        if type_byte == b"-":
+            return DefiniteFailureError("refused", payload.decode(errors="replace"))
+        if type_byte == b"$":
+            size = int(payload)
             if size < 0:
                 return None
             return (await self._reader.readexactly(size + 2))[:-2].decode(errors="replace")
-        if kind == b"*":
-            parts = [await self._read() for _ in range(int(rest))]
-            if wrong := next((part for part in parts if isinstance(part, Refused)), None):
+        if type_byte == b"*":
+            items = [await self._read_reply() for _ in range(int(payload))]
+            if error := next(
+                (item for item in items if isinstance(item, DefiniteFailureError)), None
+            ):
                 raise InfrastructureError(
-                    f"a part of the answer is an error: {wrong.args[1]}",
+                    f"a part of the answer is an error: {error.args[1]}",
                     code=ErrorCode.INVALID_RESPONSE,
                 )
-            return parts if int(rest) >= 0 else None
-        if kind == b":":
-            return int(rest)
-        if kind == b"+":
-            return rest.decode(errors="replace")
+            return items if int(payload) >= 0 else None
+        if type_byte == b":":
+            return int(payload)
+        if type_byte == b"+":
+            return payload.decode(errors="replace")
         raise InfrastructureError(
-            f"{shortened(repr(line), 100)} is no answer of Redis' protocol",
+            f"{truncate_middle(repr(line), 100)} is no answer of Redis' protocol",
             code=ErrorCode.INVALID_RESPONSE,
         )
 
@@ -134,5 +156,5 @@ class _Connection:
         self._writer.close()
 
 
-def _written(word: Any) -> bytes:
-    return (word if isinstance(word, str) else json.dumps(word)).encode()
+def _encode_argument(arg: Any) -> bytes:
+    return (arg if isinstance(arg, str) else json.dumps(arg)).encode()

@@ -21,67 +21,81 @@ from weaklink.harness.base.options import ExtraKeys, OneOrMany, OptionError, Opt
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
 from weaklink.harness.history.op import Op
 from weaklink.systems.external import galera, postgres, sql
-from weaklink.systems.external.clients.outcome import REFUSALS, Refused, granted
+from weaklink.systems.external.clients.outcome import (
+    REJECTION_CODES,
+    DefiniteFailureError,
+    raise_if_rejected,
+)
 from weaklink.systems.external.clients.template import (
-    READS,
-    TAKES,
-    WORD,
+    PLACEHOLDER_PATTERN,
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
     check_placeholders,
-    filled,
-    with_paths,
-    words_at,
-    words_of,
-    written,
+    node_placeholders,
+    op_placeholders,
+    pair_with_paths,
+    render_text,
+    render_value,
 )
 
 # Statements that are to change something. An insert may find a row and leave it, for the next one.
-CHANGES = frozenset(("update", "delete", "merge", "replace"))
-PLACES = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + WORD.pattern)  # where a word may stand
+MODIFYING_VERBS = frozenset(("update", "delete", "merge", "replace"))
+# where a word may stand
+QUOTED_OR_PLACEHOLDER = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + PLACEHOLDER_PATTERN.pattern)
 
-Driver = tuple[
-    ClientLibrary | None, Callable[[str, NodeAddress], Awaitable[sql.Session]]
-]  # connects to a URL
-POSTGRES: Driver = postgres.Postgres.client_settings.library, postgres.Session.connect
-MYSQL: Driver = galera.Galera.client_settings.library, galera.Session.connect
-DRIVERS = {"postgresql": POSTGRES, "postgres": POSTGRES, "mysql": MYSQL, "mariadb": MYSQL}
+# connects to a URL
+SqlDriver = tuple[ClientLibrary | None, Callable[[str, NodeAddress], Awaitable[sql.SqlSession]]]
+POSTGRES_DRIVER: SqlDriver = (
+    postgres.PostgresSystem.client_settings.library,
+    postgres.PostgresSession.connect,
+)
+MYSQL_DRIVER: SqlDriver = galera.GaleraSystem.client_settings.library, galera.MySqlSession.connect
+DRIVERS_BY_SCHEME = {
+    "postgresql": POSTGRES_DRIVER,
+    "postgres": POSTGRES_DRIVER,
+    "mysql": MYSQL_DRIVER,
+    "mariadb": MYSQL_DRIVER,
+}
 
 
-class Statement(Struct, frozen=True):
+class SqlStatement(Struct, frozen=True):
     """A statement with %s where a value belongs, and the templates of those values."""
 
     text: str
-    values: tuple[str, ...]
+    parameters: tuple[str, ...]
 
     @classmethod
-    def of(cls, text: str) -> Statement:
+    def parse(cls, text: str) -> SqlStatement:
         """A statement as a plan has it. A word becomes a value that the driver hands over, and so
         does a whole text in quotes that has some. Raises ValueError.
 
-        >>> Statement.of("select v from t where k = 'k{key}' and n % 2 = {value}")
+        >>> SqlStatement.parse("select v from t where k = 'k{key}' and n % 2 = {value}")
         Statement(text='select v from t where k = %s and n %% 2 = %s', values=('k{key}', '{value}'))
         """
-        values: list[str] = []
+        parameters: list[str] = []
 
-        def place(match: re.Match[str]) -> str:
-            if not WORD.search(match[0]):
+        def parameterize(match: re.Match[str]) -> str:
+            if not PLACEHOLDER_PATTERN.search(match[0]):
                 return match[0].replace("%", "%%")
             if match[0].startswith('"'):
                 raise ValueError(f"{match[0]}: a name cannot be filled in, only a value")
-            values.append(match[0] if match[1] is None else match[1].replace("''", "'"))
+            parameters.append(match[0] if match[1] is None else match[1].replace("''", "'"))
             return "%s"
 
         pieces, end = [], 0
-        for match in PLACES.finditer(text):
-            pieces += [text[end : match.start()].replace("%", "%%"), place(match)]
+        for match in QUOTED_OR_PLACEHOLDER.finditer(text):
+            pieces += [text[end : match.start()].replace("%", "%%"), parameterize(match)]
             end = match.end()
         pieces.append(text[end:].replace("%", "%%"))
-        return cls(restore_braces("".join(pieces)), tuple(values))
+        return cls(restore_braces("".join(pieces)), tuple(parameters))
 
-    def filled(self, words: Mapping[str, Any]) -> list[Any]:
+    def render_parameters(self, placeholders: Mapping[str, Any]) -> list[Any]:
         """The values with these words. Raises ValueError for a word that is not known."""
         return [
-            filled(value, words) if WORD.fullmatch(value) else sql.Literal(written(value, words))
-            for value in self.values
+            render_value(template, placeholders)
+            if PLACEHOLDER_PATTERN.fullmatch(template)
+            else sql.SqlStringLiteral(render_text(template, placeholders))
+            for template in self.parameters
         ]
 
 
@@ -101,137 +115,147 @@ class SqlClientOptions(Options):
     statements: ExtraKeys[str | list[str]] = field(default_factory=dict)
 
     def find_errors(self) -> Iterator[OptionError]:
-        if self.url.partition("://")[0] not in DRIVERS:
+        if self.url.partition("://")[0] not in DRIVERS_BY_SCHEME:
             expected = "postgresql://USER:PASSWORD@{address}:{client}/DATABASE or mysql://..."
             yield OptionError(("url",), f"expected {expected}, got {self.url!r}")
 
 
 def check_statements(
-    path: OptionPath, statements: str | list[str], known: Collection[str]
+    path: OptionPath, statements: str | list[str], known_names: Collection[str]
 ) -> Iterator[OptionError]:
     """Yield the errors in the placeholders of SQL statements."""
-    for at, text in with_paths(path, statements):
+    for statement_path, text in pair_with_paths(path, statements):
         try:
-            values = Statement.of(text).values
+            parameters = SqlStatement.parse(text).parameters
         except ValueError as error:
-            yield OptionError(at, str(error))
+            yield OptionError(statement_path, str(error))
         else:
-            yield from check_placeholders(at, " ".join(values), known)
+            yield from check_placeholders(statement_path, " ".join(parameters), known_names)
 
 
-class BySql:
+class SqlClientFactory:
     """Creates SQL clients. `find` returns the address of the node that `options.node` names."""
 
     def __init__(
         self,
         options: SqlClientOptions,
-        find: Callable[[str], NodeAddress | None] = lambda name: None,
+        resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
     ) -> None:
         self._url, self._setup = options.url, options.setup
-        self.node, self._find = options.node, find
-        self.library, self._connect = DRIVERS[self._url.partition("://")[0]]
+        self.node, self._resolve_node = options.node, resolve_node
+        self.library, self._connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
         self.supports = frozenset(options.statements)
-        self.reads = self.supports & READS
-        self._calls = {
-            f: [Statement.of(text) for text in (texts if isinstance(texts, list) else [texts])]
+        self.read_operations = self.supports & READ_OPERATIONS
+        self._statements = {
+            f: [
+                SqlStatement.parse(text) for text in (texts if isinstance(texts, list) else [texts])
+            ]
             for f, texts in options.statements.items()
         }
 
-    async def log_in(self, place: NodeAddress) -> None:
+    async def check_login(self, node: NodeAddress) -> None:
         """Connect and leave again: a port that is open may belong to a server that still starts.
         Raises InfrastructureError."""
         try:
-            (await self._session(place)).close()
-        except sql.Failed as failed:
+            (await self._open_session(node)).close()
+        except sql.SqlStatementError as error:
             raise InfrastructureError(
-                f"no login: {failed}", code=ErrorCode.CLIENT_LOGIN_FAILED, output=str(failed)
-            ) from failed
+                f"no login: {error}", code=ErrorCode.CLIENT_LOGIN_FAILED, output=str(error)
+            ) from error
 
-    async def prepare(self, place: NodeAddress) -> None:
+    async def run_setup(self, node: NodeAddress) -> None:
         """Run what is left of `setup`. Raises InfrastructureError."""
         while self._setup:
             try:
-                with closing(await self._session(place)) as session:
-                    await session.run(self._setup[0].replace("%", "%%"))
-            except sql.Failed as failed:
+                with closing(await self._open_session(node)) as session:
+                    await session.execute(self._setup[0].replace("%", "%%"))
+            except sql.SqlStatementError as error:
                 raise InfrastructureError(
-                    f"{failed}: {self._setup[0]}",
+                    f"{error}: {self._setup[0]}",
                     code=ErrorCode.SETUP_REQUEST_FAILED,
-                    output=str(failed),
-                ) from failed
+                    output=str(error),
+                ) from error
             self._setup = self._setup[1:]
 
-    async def open(self, place: NodeAddress) -> ExternalClient:
+    async def open(self, node: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""
-        place = self._find(self.node) or place
-        return sql.SqlClient(place.name, self, lambda: self._session(place))
+        node = self._resolve_node(self.node) or node
+        return sql.SqlClient(node.name, self, lambda: self._open_session(node))
 
-    async def rows(self, place: NodeAddress, words: Mapping[str, Any]) -> list[list[Any]]:
+    async def fetch_rows(
+        self, node: NodeAddress, placeholders: Mapping[str, Any]
+    ) -> list[list[Any]]:
         """What the only statement returns with these words, over a new connection. Raises
         Failed."""
-        ((statement,),) = self._calls.values()
-        with closing(await self._session(place)) as session:
-            found = await session.run(statement.text, *statement.filled(words))
-            return [[_plain(cell) for cell in row] for row in found or ()]
+        ((statement,),) = self._statements.values()
+        with closing(await self._open_session(node)) as session:
+            rows = await session.execute(statement.text, *statement.render_parameters(placeholders))
+            return [[_to_json_value(cell) for cell in row] for row in rows or ()]
 
-    async def _session(self, place: NodeAddress) -> sql.Session:
-        return await self._connect(self.url(place), place)
+    async def _open_session(self, node: NodeAddress) -> sql.SqlSession:
+        return await self._connect(self.url(node), node)
 
-    def url(self, place: NodeAddress) -> str:
+    def url(self, node: NodeAddress) -> str:
         """Where a node is reached. Raises ValueError."""
-        return written(self._url, words_at(place))
+        return render_text(self._url, node_placeholders(node))
 
     # --- sql.Speech
 
-    def only_reads(self, op: Op) -> bool:
+    def is_read_only(self, op: Op) -> bool:
         """Whether an operation changes nothing."""
-        return op.f in READS
+        return op.f in READ_OPERATIONS
 
-    def is_one(self, op: Op) -> bool:
+    def is_single_read(self, op: Op) -> bool:
         """Whether it is one statement that reads."""
-        return op.f in READS and len(self._calls[op.f]) == 1
+        return op.f in READ_OPERATIONS and len(self._statements[op.f]) == 1
 
-    async def answer(self, session: sql.Session, op: Op) -> Any:
+    async def execute_op(self, session: sql.SqlSession, op: Op) -> Any:
         """Run the statements; the answer is what the last one returned. Raises Differs where one
         found nothing to change."""
-        words, rows = words_of(op), None
-        for statement in self._calls[op.f]:
-            found = await session.run(statement.text, *statement.filled(words))
-            rows = found if session.changed is None else rows
+        placeholders, rows = op_placeholders(op), None
+        for statement in self._statements[op.f]:
+            fetched = await session.execute(
+                statement.text, *statement.render_parameters(placeholders)
+            )
+            rows = fetched if session.rows_affected is None else rows
             verb = statement.text.split(maxsplit=1)[0].lower()
-            if session.changed == 0 and (verb in CHANGES or len(self._calls[op.f]) == 1):
-                raise sql.Differs(REFUSALS.get(op.f) or ["refused", "there was no row to change"])
+            if session.rows_affected == 0 and (
+                verb in MODIFYING_VERBS or len(self._statements[op.f]) == 1
+            ):
+                raise sql.SqlPreconditionError(
+                    REJECTION_CODES.get(op.f) or ["refused", "there was no row to change"]
+                )
         try:
-            return _answer(op, rows)
-        except Refused as refused:
-            raise sql.Differs(refused.args[0]) from refused
+            return _result_from_rows(op, rows)
+        except DefiniteFailureError as error:
+            raise sql.SqlPreconditionError(error.args[0]) from error
 
 
-def _answer(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
+def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
     """What an operation is answered, whose last statement returned these rows; None: it was none
     that returns any. Raises Refused.
 
     >>> from weaklink.harness.history.op import invoke
-    >>> _answer(invoke("read", key=1), [(5,)]), _answer(invoke("read", key=1), [])
+    >>> _result_from_rows(invoke("read", key=1), [(5,)]), _result_from_rows(invoke("read", key=1), [])
     (5, None)
-    >>> _answer(invoke("read"), [("a", 5), ("b", 7)]), _answer(invoke("elements", key=1), [(5,)])
+    >>> _result_from_rows(invoke("read"), [("a", 5), ("b", 7)]), _result_from_rows(invoke("elements", key=1), [(5,)])
     ({'a': 5, 'b': 7}, [5])
     """
     if rows is None:
-        return None if op.f in READS | TAKES else op.value
+        return None if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
     if op.f in ("elements", "drain"):
-        return [_plain(row[0]) for row in rows]
+        return [_to_json_value(row[0]) for row in rows]
     if op.f == "read" and op.key is UNSET:
-        return {str(_plain(row[0])): _plain(row[-1]) for row in rows}
-    value = _plain(rows[0][0]) if rows else None
-    granted(op, value)
-    return value if op.f in READS | TAKES else op.value
+        return {str(_to_json_value(row[0])): _to_json_value(row[-1]) for row in rows}
+    value = _to_json_value(rows[0][0]) if rows else None
+    raise_if_rejected(op, value)
+    return value if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
 
 
-def _plain(cell: Any) -> Any:
+def _to_json_value(cell: Any) -> Any:
     """A value of a row in terms of JSON.
 
-    >>> _plain(Decimal("5")), _plain(b"a")
+    >>> _to_json_value(Decimal("5")), _to_json_value(b"a")
     (5, 'a')
     """
     if isinstance(cell, Decimal):

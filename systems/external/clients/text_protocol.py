@@ -8,29 +8,34 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from weaklink.harness.base.errors import shortened
+from weaklink.harness.base.errors import truncate_middle
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
-    error_text,
-    value_of,
+    decode_stored_value,
+    format_client_error,
 )
 from weaklink.harness.history.op import Op, info, ok
-from weaklink.systems.external.clients.outcome import REFUSALS, Refused, Unsure, granted
+from weaklink.systems.external.clients.outcome import (
+    REJECTION_CODES,
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
 from weaklink.systems.external.clients.template import (
-    READS,
-    TAKES,
-    WORD,
+    PLACEHOLDER_PATTERN,
+    READ_OPERATIONS,
+    TAKE_OPERATIONS,
     check_placeholders,
-    example,
-    with_paths,
-    words_of,
-    written,
+    example_placeholders,
+    op_placeholders,
+    pair_with_paths,
+    render_text,
 )
 
-END = re.compile("\r?\n")
+LINE_BREAK = re.compile("\r?\n")
 
 
 class TextRequest(Options):
@@ -53,16 +58,18 @@ class TextRequest(Options):
     not_found_on: OneOrMany[str] = ()
     fail_on: OneOrMany[str] = ()
 
-    def sent(self, words: Mapping[str, Any]) -> bytes:
+    def render(self, placeholders: Mapping[str, Any]) -> bytes:
         """The request with the words of an operation. Raises ValueError."""
-        is_ended = self.send.endswith("\n")
-        text = self.send if is_ended else "\r\n".join((*END.split(self.send), ""))
+        ends_with_newline = self.send.endswith("\n")
+        text = self.send if ends_with_newline else "\r\n".join((*LINE_BREAK.split(self.send), ""))
         lines = re.split("(?<=\n)", text)[:-1]
-        known, sent = {"size": 0, "value": "", **words}, ""
-        for line, following in zip(lines, [*lines[1:], "{value}"], strict=True):
-            data = "{value}" if "{value}" in line else following.rstrip("\r\n")
-            sent += written(line, {**words, "size": len(written(data, known).encode())})
-        return sent.encode()
+        with_defaults, rendered = {"size": 0, "value": "", **placeholders}, ""
+        for line, next_line in zip(lines, [*lines[1:], "{value}"], strict=True):
+            data = "{value}" if "{value}" in line else next_line.rstrip("\r\n")
+            rendered += render_text(
+                line, {**placeholders, "size": len(render_text(data, with_defaults).encode())}
+            )
+        return rendered.encode()
 
 
 def check_text_requests(
@@ -70,90 +77,106 @@ def check_text_requests(
 ) -> Iterator[OptionError]:
     """Yield the errors in the placeholders of the requests of the operation `f`."""
     captured: list[str] = []
-    for at, request in with_paths(path, requests):
-        yield from check_placeholders((*at, "send"), request.send, [*example(f), *captured, "size"])
-        captured += [match[2] for match in WORD.finditer(request.response) if match[2]]
-    if f in READS | TAKES - {"acquire"} and "value" not in captured:
-        yield OptionError((*at, "response"), "write {value} where the server sends the value")
+    for request_path, request in pair_with_paths(path, requests):
+        yield from check_placeholders(
+            (*request_path, "send"), request.send, [*example_placeholders(f), *captured, "size"]
+        )
+        captured += [
+            match[2] for match in PLACEHOLDER_PATTERN.finditer(request.response) if match[2]
+        ]
+    if f in READ_OPERATIONS | TAKE_OPERATIONS - {"acquire"} and "value" not in captured:
+        yield OptionError(
+            (*request_path, "response"), "write {value} where the server sends the value"
+        )
 
 
-class ByText:
+class TextClientFactory:
     """Requests by operation."""
 
-    def __init__(self, calls: Mapping[str, TextRequest | list[TextRequest]]) -> None:
-        self.supports = frozenset(calls)
-        self.reads = self.supports & READS
-        self.calls = {f: call if isinstance(call, list) else [call] for f, call in calls.items()}
+    def __init__(self, requests: Mapping[str, TextRequest | list[TextRequest]]) -> None:
+        self.supports = frozenset(requests)
+        self.read_operations = self.supports & READ_OPERATIONS
+        self.requests = {
+            f: spec if isinstance(spec, list) else [spec] for f, spec in requests.items()
+        }
 
-    async def open(self, place: NodeAddress) -> ExternalClient:
+    async def open(self, node: NodeAddress) -> ExternalClient:
         """A client that connects when it first asks."""
-        return TextClient(self, place)
+        return TextProtocolClient(self, node)
 
 
-class TextClient:
+class TextProtocolClient:
     """A client at one node, which asks one thing at a time."""
 
-    def __init__(self, way: ByText, place: NodeAddress) -> None:
-        self._way, self._place = way, place
+    def __init__(self, factory: TextClientFactory, node: NodeAddress) -> None:
+        self._factory, self._node = factory, node
         self._writer: asyncio.StreamWriter | None = None
 
     async def invoke(self, op: Op) -> Op:
         """Ask once. What was taken and could not be acknowledged is told with the outcome."""
         if self._writer is None:
-            address = self._place.address, self._place.ports["client"]
+            address = self._node.address, self._node.ports["client"]
             try:
                 self._reader, self._writer = await asyncio.open_connection(*address)
             except OSError as error:
-                raise Refused("unavailable", error_text(error)) from error
-        words, told = words_of(op), dict[str, str]()
-        is_over = False
+                raise DefiniteFailureError("unavailable", format_client_error(error)) from error
+        placeholders, captured = op_placeholders(op), dict[str, str]()
+        fully_read = False
         try:
-            for call in self._way.calls[op.f]:
-                self._writer.write(call.sent({**words, **told}))
-                found = await self._answer(call, {**told, "size": None, **words})
-                if found is None:
-                    is_over = True
-                    return ok(op, None, node=self._place.name)
-                told |= found
-            is_over = True
-        except Refused as error:
-            is_over = True
-            raise Refused(REFUSALS[op.f]) if op.f in REFUSALS else error from error
-        except (OSError, EOFError, Unsure) as error:
-            if op.f not in TAKES or "value" not in told:
+            for request in self._factory.requests[op.f]:
+                self._writer.write(request.render({**placeholders, **captured}))
+                new_captures = await self._read_response(
+                    request, {**captured, "size": None, **placeholders}
+                )
+                if new_captures is None:
+                    fully_read = True
+                    return ok(op, None, node=self._node.name)
+                captured |= new_captures
+            fully_read = True
+        except DefiniteFailureError as error:
+            fully_read = True
+            raise (
+                DefiniteFailureError(REJECTION_CODES[op.f]) if op.f in REJECTION_CODES else error
+            ) from error
+        except (OSError, EOFError, IndeterminateError) as error:
+            if op.f not in TAKE_OPERATIONS or "value" not in captured:
                 raise
-            what = ["connection-lost", error_text(error)]
-            return info(op, what, value=value_of(told["value"].encode()))
+            details = ["connection-lost", format_client_error(error)]
+            return info(op, details, value=decode_stored_value(captured["value"].encode()))
         finally:
-            if not is_over:  # or the next one would get this answer
+            if not fully_read:  # or the next one would get this answer
                 await self.close()
-        return ok(op, _value(op, told), node=self._place.name)
+        return ok(op, _result_value(op, captured), node=self._node.name)
 
-    async def _answer(self, call: TextRequest, words: Mapping[str, Any]) -> dict[str, str] | None:
+    async def _read_response(
+        self, request: TextRequest, placeholders: Mapping[str, Any]
+    ) -> dict[str, str] | None:
         """What the program said in the place of each word that is not known; None where there is no
         value. Raises Refused and Unsure."""
-        first, *more = END.split(call.response.rstrip("\r\n"))
-        line = await self._line()
-        found = _found(first, line, words)
-        if found is None:
-            if any(_found(text, line, words) is not None for text in call.not_found_on):
+        first, *rest = LINE_BREAK.split(request.response.rstrip("\r\n"))
+        line = await self._read_line()
+        captured = _match_line(first, line, placeholders)
+        if captured is None:
+            if any(
+                _match_line(text, line, placeholders) is not None for text in request.not_found_on
+            ):
                 return None
-            if any(_found(text, line, words) is not None for text in call.fail_on):
-                raise Refused("refused", line)
-            raise Unsure("odd-answer", shortened(line, 200))
-        for template in more:
-            if template == "{value}" and found.get("size", "").isdecimal():
-                data = await self._reader.readexactly(int(found["size"]))
-                line = data.decode(errors="replace") + await self._line()
+            if any(_match_line(text, line, placeholders) is not None for text in request.fail_on):
+                raise DefiniteFailureError("refused", line)
+            raise IndeterminateError("odd-answer", truncate_middle(line, 200))
+        for template in rest:
+            if template == "{value}" and captured.get("size", "").isdecimal():
+                data = await self._reader.readexactly(int(captured["size"]))
+                line = data.decode(errors="replace") + await self._read_line()
             else:
-                line = await self._line()
-            part = _found(template, line, {**words, **found})
-            if part is None:
-                raise Unsure("odd-answer", shortened(line, 200))
-            found |= part
-        return found
+                line = await self._read_line()
+            line_captures = _match_line(template, line, {**placeholders, **captured})
+            if line_captures is None:
+                raise IndeterminateError("odd-answer", truncate_middle(line, 200))
+            captured |= line_captures
+        return captured
 
-    async def _line(self) -> str:
+    async def _read_line(self) -> str:
         line = await self._reader.readuntil(b"\n")
         return line.decode(errors="replace").rstrip("\r\n")
 
@@ -164,38 +187,40 @@ class TextClient:
             self._writer = None
 
 
-def _found(template: str, line: str, words: Mapping[str, Any]) -> dict[str, str] | None:
+def _match_line(template: str, line: str, placeholders: Mapping[str, Any]) -> dict[str, str] | None:
     """What a line has where a template has words that are not known; None where it does not fit.
 
-    >>> _found("VALUE k{key} 0 {size}", "VALUE k3 0 5", {"key": 3, "value": None})
+    >>> _match_line("VALUE k{key} 0 {size}", "VALUE k3 0 5", {"key": 3, "value": None})
     {'size': '5'}
-    >>> _found("END", "VALUE k3 0 5", {})
+    >>> _match_line("END", "VALUE k3 0 5", {})
     """
     names: list[str] = []
-    match = re.fullmatch("".join(_pattern(template, words, names)), line, re.DOTALL)
+    match = re.fullmatch("".join(_regex_fragments(template, placeholders, names)), line, re.DOTALL)
     return None if match is None else dict(zip(names, match.groups(), strict=True))
 
 
-def _pattern(template: str, words: Mapping[str, Any], names: list[str]) -> Iterator[str]:
+def _regex_fragments(
+    template: str, placeholders: Mapping[str, Any], names: list[str]
+) -> Iterator[str]:
     end = 0
-    for word in WORD.finditer(template):
-        yield re.escape(restore_braces(template[end : word.start()]))
-        end = word.end()
-        if word[2] and words.get(word[2]) is None:
-            names.append(word[2])
+    for match in PLACEHOLDER_PATTERN.finditer(template):
+        yield re.escape(restore_braces(template[end : match.start()]))
+        end = match.end()
+        if match[2] and placeholders.get(match[2]) is None:
+            names.append(match[2])
             yield "(.*?)"
         else:
-            yield re.escape(written(word[0], words))
+            yield re.escape(render_text(match[0], placeholders))
     yield re.escape(restore_braces(template[end:]))
 
 
-def _value(op: Op, told: Mapping[str, str]) -> Any:
+def _result_value(op: Op, captured: Mapping[str, str]) -> Any:
     """What an operation is answered."""
-    if op.f not in READS | TAKES:
+    if op.f not in READ_OPERATIONS | TAKE_OPERATIONS:
         return op.value
-    value: Any = told.get("token", told.get("value"))
+    value: Any = captured.get("token", captured.get("value"))
     if value is not None:
-        granted(op, value)
+        raise_if_rejected(op, value)
     if op.f in ("elements", "drain") and value is not None and not value.startswith("["):
         return re.split(r"[\s,]+", value.strip()) if value.strip() else []
     return value

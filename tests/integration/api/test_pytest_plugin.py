@@ -25,18 +25,18 @@ rate: 60
 @pytest.fixture
 def plan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A plan that is right; what comes of it is not drawn."""
-    monkeypatch.setattr("weaklink.harness.report.draw", lambda *_, **__: [])
+    monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
     path = tmp_path / "toy.yaml"
     path.write_text(PLAN)
     return path
 
 
-def test_fixture_runs_a_plan_and_keeps_the_run(plan: Path, weaklink: Any, tmp_path: Path) -> None:
-    came = weaklink(plan, "seed=3")
-    assert came.seed == 3
-    assert came.folder.is_relative_to(tmp_path) and (came.folder / "history.jsonl").is_file()
+def test_fixture_runs_plan_and_saves_the_run(plan: Path, weaklink: Any, tmp_path: Path) -> None:
+    result = weaklink(plan, "seed=3")
+    assert result.seed == 3
+    assert result.folder.is_relative_to(tmp_path) and (result.folder / "history.jsonl").is_file()
 
 
-def test_fixture_fails_the_test_where_a_plan_is_not_right(plan: Path, weaklink: Any) -> None:
+def test_fixture_fails_test_when_run_does_not_pass(plan: Path, weaklink: Any) -> None:
     with pytest.raises(pytest.fail.Exception, match="too little observed"):
         weaklink(plan, "system.bug=refuse-all")

@@ -18,43 +18,43 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, describe_exception
 from weaklink.harness.cli.commands import fuzz
-from weaklink.harness.cli.execution import attempt, broken
+from weaklink.harness.cli.execution import error_result, run_catching_errors
 from weaklink.harness.cli.main import main
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import morning
+from weaklink.harness.store.triage import load_triage
 
 PLAN = (
     "system: toy\nworkload: {name: register, keys: 2}\ntime_limit: 8s\nconcurrency: 6\nrate: 90\n"
 )
-CUT = "nodes: 2\nnemesis: [{fault: partition, targets: [n1], at: 1s, duration: 6s}]\n"
+PARTITION = "nodes: 2\nnemesis: [{fault: partition, targets: [n1], at: 1s, duration: 6s}]\n"
 
 Output = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, here: None) -> Path:
+def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None) -> Path:
     """To be in; a look at the clock takes 100 ms, so that as many runs fit on every machine."""
     monkeypatch.chdir(tmp_path)
-    looks = count()
-    clock = SimpleNamespace(monotonic=lambda: next(looks) / 10)
+    clock_ticks = count()
+    clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 10)
     monkeypatch.setattr("weaklink.harness.cli.commands.fuzz.time", clock)
     seeds = count(0, 1000)  # with a few seeds split.yaml passes
-    monkeypatch.setattr("secrets.randbelow", lambda most: next(seeds))
+    monkeypatch.setattr("secrets.randbelow", lambda upper_bound: next(seeds))
     Path("good.yaml").write_text(PLAN)
-    Path("split.yaml").write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}") + CUT)
+    Path("split.yaml").write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}") + PARTITION)
     return tmp_path
 
 
-def known() -> Any:
+def load_known_failures() -> Any:
     return json.loads(Path("results/failures.json").read_text())
 
 
-def test_a_failure_is_kept_once_and_made_smaller(capsys: Output) -> None:
+def test_failure_is_saved_once_and_shrunk(capsys: Output) -> None:
     assert main(["chaos", "split.yaml", "--budget", "4s"]) == 1
     out = capsys.readouterr().out
-    ((name, failure),) = known().items()
+    ((name, failure),) = load_known_failures().items()
     assert out.count("NOT as the plan expects") == 1
     assert (
         "\nnew: " in out and f"  cause    {name}\n  so far   Seen in {failure['count']} run" in out
@@ -64,9 +64,9 @@ def test_a_failure_is_kept_once_and_made_smaller(capsys: Output) -> None:
     assert (Path("results") / example["plan"]).name == "shrunk.yaml"
 
 
-def test_what_is_mended_is_said_to_be_gone(capsys: Output) -> None:
+def test_fixed_failure_is_reported_as_resolved(capsys: Output) -> None:
     assert main(["chaos", "split.yaml", "--budget", "1s"]) == 1
-    (failure,) = known().values()
+    (failure,) = load_known_failures().values()
     for path in (Path("split.yaml"), Path("results") / failure["examples"][0]["plan"]):
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
     assert main(["chaos", "split.yaml", "--budget", "4s"]) == 0
@@ -74,15 +74,15 @@ def test_what_is_mended_is_said_to_be_gone(capsys: Output) -> None:
     assert "\ngone: " in out and "The plan that showed it passes now." in out
 
 
-def test_runs_that_pass_are_counted_though_they_leave_no_folder(capsys: Output) -> None:
+def test_passing_runs_are_counted_but_leave_no_directory(capsys: Output) -> None:
     assert main(["chaos", "good.yaml", "split.yaml", "--budget", "2s"]) == 1
-    (night,) = morning(Path("results")).nights
-    said = f"{night.runs} runs: {night.passed} as expected, {night.failed} not as expected"
-    assert said in capsys.readouterr().out
-    assert night.passed and not Path("results/good").exists()
+    (session,) = load_triage(Path("results")).sessions
+    message = f"{session.runs} runs: {session.passed} as expected, {session.failed} not as expected"
+    assert message in capsys.readouterr().out
+    assert session.passed and not Path("results/good").exists()
 
 
-def test_each_plan_is_run_before_a_failure_is_made_smaller(capsys: Output) -> None:
+def test_every_plan_runs_before_shrinking_starts(capsys: Output) -> None:
     for name in "abc":
         Path(f"{name}.yaml").write_text(PLAN.replace("8s", "1s"))
     plans = ["split.yaml", "a.yaml", "b.yaml", "c.yaml"]
@@ -90,53 +90,57 @@ def test_each_plan_is_run_before_a_failure_is_made_smaller(capsys: Output) -> No
     assert len(xml.parse("c.xml").getroot().findall("testsuite")) == 4
 
 
-def test_shrinking_leaves_a_campaign_most_of_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shrinking_uses_at_most_a_quarter_of_campaign_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each run fails in a new way, and shrinking takes all the time that it is given."""
-    now, taken, runs = [0.0], [], count()
-    first = attempt(load_plan(Path("split.yaml")), RunOptions(results=Path("results"), command=""))
+    now, shrink_times_s, runs = [0.0], [], count()
+    first = run_catching_errors(
+        load_plan(Path("split.yaml")), RunOptions(results_dir=Path("results"), command="")
+    )
 
-    def do(results: Path, retention: Retention, piece: fuzz.Run | fuzz.Shrink) -> RunResult | None:
-        if isinstance(piece, fuzz.Run):
+    def fake_execute(
+        results: Path, retention: Retention, task: fuzz.RunTask | fuzz.ShrinkTask
+    ) -> RunResult | None:
+        if isinstance(task, fuzz.RunTask):
             now[0] += 3
             return replace(first, failure=f"failure {next(runs)}")
-        taken.append(piece.limit / SECOND + 1)
-        now[0] += taken[-1]
+        shrink_times_s.append(task.time_limit / SECOND + 1)
+        now[0] += shrink_times_s[-1]
         return None
 
     monkeypatch.setattr(fuzz, "time", SimpleNamespace(monotonic=lambda: now[0]))
-    monkeypatch.setattr(fuzz, "_do", do)
+    monkeypatch.setattr(fuzz, "_execute_task", fake_execute)
     assert main(["chaos", "split.yaml", "--budget", "90s", "--jobs", "1"]) == 1
-    assert len(taken) > 1 and taken[0] > 10 and sum(taken) <= 90 / 4 + 1
+    assert len(shrink_times_s) > 1 and shrink_times_s[0] > 10 and sum(shrink_times_s) <= 90 / 4 + 1
 
 
-def test_a_mended_example_without_a_verdict_is_no_new_failure() -> None:
+def test_fixed_example_with_unknown_verdict_is_not_a_new_failure() -> None:
     assert main(["chaos", "split.yaml", "--budget", "1s"]) == 1
-    (failure,) = known().values()
+    (failure,) = load_known_failures().values()
     Path("split.yaml").write_text(PLAN.replace("8s", "1s"))
     (Path("results") / failure["examples"][0]["plan"]).write_text(PLAN + "ops: []")
     assert main(["chaos", "split.yaml", "--budget", "2s"]) == 0
 
 
-def test_a_campaign_in_which_all_passes_has_its_page() -> None:
+def test_passing_campaign_writes_index_page() -> None:
     assert main(["chaos", "good.yaml", "--budget", "0s"]) == 0
     assert "<h1>Nothing failed</h1>" in Path("results/index.html").read_text()
 
 
-def test_one_run_that_is_repeated_by_its_command_begins_no_new_night() -> None:
+def test_reproducing_a_single_run_does_not_start_a_new_session() -> None:
     for budget in ("1ms", "0s"):
         assert main(["chaos", "split.yaml", "--seed", "0", "--budget", budget]) == 1
         assert "<h1>1 new</h1>" in Path("results/index.html").read_text()
 
 
-def test_what_cannot_be_remembered_is_told_all_the_same(capsys: Output) -> None:
+def test_failure_is_reported_when_results_cannot_be_saved(capsys: Output) -> None:
     Path("results").touch()
     assert main(["chaos", "split.yaml", "--budget", "0s"]) == 1
-    said = capsys.readouterr()
-    assert "\nnew: " in said.out and "  again    weaklink run split.yaml" in said.out
-    assert "these runs are not counted" in said.err
+    captured = capsys.readouterr()
+    assert "\nnew: " in captured.out and "  again    weaklink run split.yaml" in captured.out
+    assert "these runs are not counted" in captured.err
 
 
-def test_a_drawn_run_of_which_nobody_knows_fails_where_there_is_no_other(capsys: Output) -> None:
+def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
     Path("slow.yaml").write_text(PLAN + "driver_options: {latency: 2s}\n")
     command = ["explore", "slow.yaml", "--budget", "0s", "--seed", "0", "--junit", "c.xml"]
     assert main(command) == 2
@@ -144,58 +148,60 @@ def test_a_drawn_run_of_which_nobody_knows_fails_where_there_is_no_other(capsys:
     assert xml.parse("c.xml").getroot().get("errors") == "1"
 
 
-def test_what_has_ended_before_its_turn_is_told_where_the_rest_is_stopped(
+def test_run_finished_out_of_order_is_reported_after_interrupt(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    def stopped(do: Any, work: Any, jobs: int, patience: Any) -> Iterator[Any]:
-        yield 1, work[1], do(work[1])
+    def interrupt(execute: Any, tasks: Any, jobs: int, timeout_s: Any) -> Iterator[Any]:
+        yield 1, tasks[1], execute(tasks[1])
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("weaklink.harness.cli.execution.carry_out", stopped)
+    monkeypatch.setattr("weaklink.harness.cli.execution.imap_unordered", interrupt)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit", "c.xml"]) == 130
     assert "toy: not linearizable" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
 
 
-def test_a_failure_is_told_also_where_somebody_stops_its_drawing(
+def test_failure_is_reported_when_rendering_is_interrupted(
     monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:
-    def stopped(*_: Any, **__: Any) -> None:
+    def interrupt(*_: Any, **__: Any) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("weaklink.harness.report.draw", stopped)
+    monkeypatch.setattr("weaklink.harness.report.write_report", interrupt)
     assert main(["chaos", "split.yaml", "--budget", "4s"]) == 130
-    ((name, failure),) = known().items()
+    ((name, failure),) = load_known_failures().items()
     assert f"{name}\n  so far   Seen in 1 run, first on " in capsys.readouterr().out
     assert failure["count"] == 1
 
 
-def test_the_plan_of_a_run_that_broke_off_is_kept_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    def breaks(*_: Any, **__: Any) -> None:
+def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    def raise_error(*_: Any, **__: Any) -> None:
         raise RuntimeError("no luck today")
 
-    monkeypatch.setattr("weaklink.harness.cli.execution.run_plan", breaks)
+    monkeypatch.setattr("weaklink.harness.cli.execution.run_plan", raise_error)
     assert main(["chaos", "good.yaml", "--budget", "1s"]) == 255
-    (failure,) = known().values()
+    (failure,) = load_known_failures().values()
     assert failure["count"] > 1
     (example,) = failure["examples"]
     assert [*Path("results/good").glob("2*/plan.yaml")] == [Path("results", example["plan"])]
 
 
-PICKY = """\
+PLAN_WITH_BATCH_FLAG = """\
 system:
   command: [sleep, "{client}", --batch, 500]
   client: {http: {read: {get: "/{key}"}, write: {put: "/{key}", text: "{value}"}}}
 workload: register
 nodes: 1
 """
-REFUSED = ErrorInfo(ErrorCode.NODE_START_FAILED, "no start", {"log_tail": "\n  no batch below 100"})
+START_FAILURE = ErrorInfo(
+    ErrorCode.NODE_START_FAILED, "no start", {"log_tail": "\n  no batch below 100"}
+)
 
 
 @pytest.mark.parametrize(
-    ("error", "ops", "code", "said"),
+    ("error", "ops", "code", "message"),
     [
-        (REFUSED, 0, 0, "runs: node-crashes: no start: no batch below 100 (dr"),
+        (START_FAILURE, 0, 0, "runs: node-crashes: no start: no batch below 100 (dr"),
         (
             ErrorInfo(ErrorCode.OPERATION_NEVER_SUCCEEDED, "no reads"),
             9,
@@ -205,26 +211,27 @@ REFUSED = ErrorInfo(ErrorCode.NODE_START_FAILED, "no start", {"log_tail": "\n  n
         (describe_exception(KeyError(3)), 9, 255, "note: drawn for this run: --batch "),
     ],
 )
-def test_a_program_that_refuses_what_was_drawn_has_not_failed(
+def test_program_rejecting_generated_settings_is_not_a_failure(
     error: ErrorInfo,
     ops: int,
     code: int,
-    said: str,
+    message: str,
     monkeypatch: pytest.MonkeyPatch,
     capsys: Output,
 ) -> None:
-    good = attempt(
-        load_plan(Path("good.yaml"), ["time_limit=1s"]), RunOptions(results=Path("r"), command="")
+    passing_result = run_catching_errors(
+        load_plan(Path("good.yaml"), ["time_limit=1s"]),
+        RunOptions(results_dir=Path("r"), command=""),
     )
 
-    def do(results: Path, retention: Retention, piece: fuzz.Run) -> RunResult:
-        now, plan = datetime.now().astimezone(), piece.plan
-        broke = broken(
-            plan, now, None, piece.command, error.with_context(log_path=f"{plan.seed}/node.log")
+    def fake_execute(results: Path, retention: Retention, task: fuzz.RunTask) -> RunResult:
+        now, plan = datetime.now().astimezone(), task.plan
+        broke = error_result(
+            plan, now, None, task.command, error.with_context(log_path=f"{plan.seed}/node.log")
         )
-        return replace(broke, ops=ops) if plan.overrides else replace(good, folder=None)
+        return replace(broke, ops=ops) if plan.overrides else replace(passing_result, folder=None)
 
-    monkeypatch.setattr(fuzz, "_do", do)
-    Path("picky.yaml").write_text(PICKY)
+    monkeypatch.setattr(fuzz, "_execute_task", fake_execute)
+    Path("picky.yaml").write_text(PLAN_WITH_BATCH_FLAG)
     assert main(["explore", "picky.yaml", "--budget", "5s", "--seed", "0", "--jobs", "1"]) == code
-    assert capsys.readouterr().out.count(said) == 1
+    assert capsys.readouterr().out.count(message) == 1

@@ -19,19 +19,23 @@ import pytest
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import ErrorInfo, PlanError
-from weaklink.harness.base.exit_codes import worst_across, worst_within
+from weaklink.harness.base.exit_codes import combine_check_exit_codes, combine_run_exit_codes
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.yaml_source import AsWritten
-from weaklink.harness.runner.build import load_plan, validate
-from weaklink.harness.runner.plan_loader import Flags, load_all
-from weaklink.harness.runner.repro_command import program, replay_command, run_command
-from weaklink.systems import DATABASES
+from weaklink.harness.plan.yaml_source import UnexpandedEnviron
+from weaklink.harness.runner.build import find_plan_errors, load_plan
+from weaklink.harness.runner.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.runner.repro_command import (
+    executable_name,
+    format_replay_command,
+    format_repro_command,
+)
+from weaklink.systems import EXTERNAL_SYSTEMS
 
 pytestmark = pytest.mark.xdist_group("cli")  # `made` is made once
 
 # A node of nothing that answers nobody, and one whose very making fails.
-SYSTEM = """
+BROKEN_SYSTEM_SOURCE = """
 from weaklink.systems.toy import Toy
 
 class Broken(Toy):
@@ -50,7 +54,7 @@ concurrency: 3
 rate: 60
 """
 
-SPLIT = """
+SPLIT_BRAIN_PLAN = """
 system: toy
 nodes: 2
 workload: {name: register, keys: 3}
@@ -64,93 +68,93 @@ rate: 60
 
 
 @pytest.fixture(autouse=True)
-def one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def run_in_process(monkeypatch: pytest.MonkeyPatch) -> None:
     """Runs in this process: others take seconds to start, and know nothing of what is patched."""
-    monkeypatch.setattr("weaklink.harness.cli.execution.cores", lambda: 1)
+    monkeypatch.setattr("weaklink.harness.cli.execution.available_cpus", lambda: 1)
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """An empty folder with two plans, to be in."""
     monkeypatch.chdir(tmp_path)
-    put_plans()
+    write_plans()
     return tmp_path
 
 
-def put_plans() -> None:
+def write_plans() -> None:
     Path("plans").mkdir()
     Path("plans/toy.yaml").write_text(PLAN)
-    Path("plans/split.yaml").write_text(SPLIT)
+    Path("plans/split.yaml").write_text(SPLIT_BRAIN_PLAN)
 
 
 Output = pytest.CaptureFixture[str]
 
 
-class Made(NamedTuple):
+class CompletedCommand(NamedTuple):
     """What a command made: its exit code, what it said, and the folder that it was called in."""
 
-    code: int
-    out: str
-    folder: Path
+    exit_code: int
+    stdout: str
+    cwd: Path
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Made:
+def sample_runs(tmp_path_factory: pytest.TempPathFactory) -> CompletedCommand:
     """A run that is not as expected and one that is, with pictures and reports: these take long."""
-    folder, out = tmp_path_factory.mktemp("made"), io.StringIO()
-    words = ["run", "plans/split.yaml", "toy", "--seed", "1", "--set", "system.timeout=500ms"]
-    with contextlib.chdir(folder), contextlib.redirect_stdout(out):
-        put_plans()
-        code = main(words)
-    return Made(code, out.getvalue(), folder)
+    cwd, out = tmp_path_factory.mktemp("made"), io.StringIO()
+    args = ["run", "plans/split.yaml", "toy", "--seed", "1", "--set", "system.timeout=500ms"]
+    with contextlib.chdir(cwd), contextlib.redirect_stdout(out):
+        write_plans()
+        code = main(args)
+    return CompletedCommand(code, out.getvalue(), cwd)
 
 
 @pytest.fixture
-def toy(made: Made, folder: Path) -> Path:
+def passing_run(sample_runs: CompletedCommand, project_dir: Path) -> Path:
     """The folder of a run of toy that was as expected, a copy of one's own."""
-    return copied(made, folder, "toy")
+    return copy_sample_run(sample_runs, project_dir, "toy")
 
 
 @pytest.fixture
-def split(made: Made, folder: Path) -> Path:
+def failing_run(sample_runs: CompletedCommand, project_dir: Path) -> Path:
     """The same of a run of split, which is not linearizable."""
-    return copied(made, folder, "split")
+    return copy_sample_run(sample_runs, project_dir, "split")
 
 
-def copied(made: Made, folder: Path, name: str) -> Path:
-    (run,) = (made.folder / "results" / name).glob("2*")
-    there = folder / "results" / name / run.name
-    shutil.copytree(run, there)
-    (folder / "results/latest").symlink_to(Path(name, run.name))
-    (folder / f"results/{name}/latest").symlink_to(run.name)
-    return there.relative_to(folder)
+def copy_sample_run(sample_runs: CompletedCommand, project_dir: Path, name: str) -> Path:
+    (run,) = (sample_runs.cwd / "results" / name).glob("2*")
+    destination = project_dir / "results" / name / run.name
+    shutil.copytree(run, destination)
+    (project_dir / "results/latest").symlink_to(Path(name, run.name))
+    (project_dir / f"results/{name}/latest").symlink_to(run.name)
+    return destination.relative_to(project_dir)
 
 
 @pytest.fixture
-def undrawn(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
+def skip_rendering(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     """The folders of runs that would be drawn: for tests that look at no picture, as each takes a
     second."""
-    folders: list[Path] = []
+    run_dirs: list[Path] = []
 
-    def draw(folder: Path, *_: object, **__: object) -> list[str]:
-        folders.append(folder)
+    def fake_render(run_dir: Path, *_: object, **__: object) -> list[str]:
+        run_dirs.append(run_dir)
         return []
 
-    monkeypatch.setattr("weaklink.harness.report.draw", draw)
-    return folders
+    monkeypatch.setattr("weaklink.harness.report.write_report", fake_render)
+    return run_dirs
 
 
-def objects(output: Output) -> list[Any]:
+def read_json_lines(output: Output) -> list[Any]:
     """The JSON objects that were printed, a line each."""
     return [json.loads(line) for line in output.readouterr().out.splitlines()]
 
 
-def said(output: Output) -> str:
+def read_output(output: Output) -> str:
     captured = output.readouterr()
     return captured.out + captured.err
 
 
-USAGE = {
+USAGE_ERRORS = {
     "no command": ([], "Usage: weaklink"),
     "unknown command": (["rn"], "No such command 'rn'"),
     "no plan": (["run"], "Missing argument 'PLAN...'"),
@@ -201,9 +205,9 @@ USAGE = {
 }
 
 
-@pytest.mark.parametrize("case", USAGE)
+@pytest.mark.parametrize("case", USAGE_ERRORS)
 def test_bad_argument_is_named_and_exits_254(case: str, capsys: Output) -> None:
-    arguments, expected = USAGE[case]
+    arguments, expected = USAGE_ERRORS[case]
     assert main(arguments) == 254
     captured = capsys.readouterr()
     assert expected in captured.err + (captured.out if case == "no command" else "")
@@ -211,7 +215,7 @@ def test_bad_argument_is_named_and_exits_254(case: str, capsys: Output) -> None:
 
 
 # The start of a plan, and its only issue as "line path code".
-NAMES = {
+INVALID_COMPONENTS = {
     "system: toi": "1 system unknown-name",
     "system:\n  timeout: 1s\n  name: toi": "3 system.name unknown-name",
     "system: '../x:y'": "1 system unknown-name",
@@ -242,7 +246,7 @@ NAMES = {
 }
 
 
-@pytest.mark.parametrize("text", NAMES)
+@pytest.mark.parametrize("text", INVALID_COMPONENTS)
 def test_invalid_component_is_reported_with_line_and_path(text: str, capsys: Output) -> None:
     base = {"system": "toy", "workload": "register"}
     rest = "\n".join(f"{key}: {name}" for key, name in base.items() if not text.startswith(key))
@@ -250,17 +254,17 @@ def test_invalid_component_is_reported_with_line_and_path(text: str, capsys: Out
     with pytest.raises(PlanError) as raised:
         load_plan(Path("p.yaml"))
     (issue,) = raised.value.issues
-    assert f"{issue.location.line} {issue.path} {issue.code}" == NAMES[text]
+    assert f"{issue.location.line} {issue.path} {issue.code}" == INVALID_COMPONENTS[text]
     assert main(["validate", "p.yaml"]) == 254
     assert capsys.readouterr().err == f"{issue}\n"
 
 
-def test_all_mistakes_of_all_plans_come_at_once(capsys: Output) -> None:
+def test_validate_reports_all_issues_of_all_plans(capsys: Output) -> None:
     Path("plans/a.yaml").write_text("system: toi\nworkload: register\nrate: fast\n")
     Path("plans/b.yaml").write_text("seed: [1]\n")
     assert main(["validate", "plans"]) == 254
-    places = [line.split(" ")[0] for line in capsys.readouterr().err.splitlines()]
-    assert places == [
+    locations = [line.split(" ")[0] for line in capsys.readouterr().err.splitlines()]
+    assert locations == [
         "plans/a.yaml:1:",
         "plans/a.yaml:3:",
         "plans/b.yaml:1:",
@@ -269,14 +273,14 @@ def test_all_mistakes_of_all_plans_come_at_once(capsys: Output) -> None:
     ]
 
 
-def test_right_plan_is_said_to_be_right(capsys: Output) -> None:
+def test_validate_confirms_valid_plan(capsys: Output) -> None:
     assert main(["validate", "toy"]) == 0
     assert capsys.readouterr().out == "plans/toy.yaml: right: A toy (expects every check valid)\n"
 
 
-def test_run_prints_one_object_a_run(capsys: Output) -> None:
+def test_run_prints_one_json_object_per_run(capsys: Output) -> None:
     assert main(["run", "toy", "--seed", "5", "--test-count", "2", "--json"]) == 0
-    first, second = objects(capsys)
+    first, second = read_json_lines(capsys)
     assert list(first) == ["plan", "seed", "driver", "folder", "results", "exit"]
     assert (first["plan"], first["seed"], first["driver"], first["exit"]) == ("toy", 5, "sim", 0)
     assert first["results"]["linearizable"] == {
@@ -290,59 +294,63 @@ def test_run_prints_one_object_a_run(capsys: Output) -> None:
     assert Path("results/index.html").is_file()
 
 
-KEPT = {"history.edn", "history.jsonl", "n1", "plan.yaml", "results.json", "weaklink.log"}
-DRAWN = {"latency.svg", "rate.svg", "report.html", "timeline.svg"}
+SAVED_FILES = {"history.edn", "history.jsonl", "n1", "plan.yaml", "results.json", "weaklink.log"}
+RENDERED_FILES = {"latency.svg", "rate.svg", "report.html", "timeline.svg"}
 
 
-def test_run_keeps_history_results_and_pictures(toy: Path) -> None:
-    assert {path.name for path in toy.iterdir() if path.suffix != ".png"} == KEPT | DRAWN
+def test_run_saves_history_results_and_plots(passing_run: Path) -> None:
+    assert {
+        path.name for path in passing_run.iterdir() if path.suffix != ".png"
+    } == SAVED_FILES | RENDERED_FILES
 
 
-def test_many_runs_of_one_plan_are_kept_and_not_drawn(capsys: Output) -> None:
+def test_repeated_runs_are_saved_but_not_rendered(capsys: Output) -> None:
     assert main(["run", "toy", "--test-count", "2"]) == 0
     out = capsys.readouterr().out
     assert out.count(" operations in ") == out.count(" s): results/toy/2") == 2
-    assert {path.name for path in Path("results/latest").iterdir()} == KEPT
+    assert {path.name for path in Path("results/latest").iterdir()} == SAVED_FILES
 
 
-def test_run_that_is_not_as_expected_says_why_and_how_to_have_it_again(made: Made) -> None:
-    code, out, folder = made
+def test_failing_run_prints_cause_and_reproduce_command(sample_runs: CompletedCommand) -> None:
+    code, out, cwd = sample_runs
     assert code == 1
     assert "split: Stale read: n2 returned " in out
     assert "\n  toy: not linearizable, NOT as the plan expects" in out
     assert "\ntoy: linearizable, as expected" in out
     assert "again    weaklink run plans/split.yaml --driver sim --seed 1 " in out
     assert "--set system.timeout=500ms" in out
-    picture = next(line.split()[1] for line in out.splitlines() if "  picture  " in line)
-    assert (folder / picture).is_file()
+    plot_path = next(line.split()[1] for line in out.splitlines() if "  picture  " in line)
+    assert (cwd / plot_path).is_file()
     assert out.splitlines()[-1] == "2 runs: 1 as expected, 1 not as expected"
 
 
-def test_expected_anomaly_is_exit_0(capsys: Output, undrawn: list[Path]) -> None:
+def test_expected_anomaly_exits_0(capsys: Output, skip_rendering: list[Path]) -> None:
     assert main(["run", "split", "--seed", "1", "--set", "expect.linearizable=invalid"]) == 0
     assert "not linearizable, as expected" in capsys.readouterr().out
 
 
-def test_expected_anomaly_that_does_not_come_is_exit_1(capsys: Output, undrawn: list[Path]) -> None:
+def test_missing_expected_anomaly_exits_1(capsys: Output, skip_rendering: list[Path]) -> None:
     assert main(["run", "toy", "--set", "expect.linearizable=invalid"]) == 1
     assert "linearizable, NOT as the plan expects" in capsys.readouterr().out
 
 
-def test_run_without_evidence_is_unknown_and_exit_2(capsys: Output, undrawn: list[Path]) -> None:
-    assert main(["run", "toy", "--set", "system.bug=refuse-all", "--json"]) == 2
-    (found,) = objects(capsys)
-    assert found["results"]["linearizable"]["verdict"] == "unknown"
-    assert "too little observed" in found["results"]["linearizable"]["cause"]
-
-
-def test_broken_harness_is_255_and_the_next_plan_still_runs(
-    capsys: Output, folder: Path, undrawn: list[Path], monkeypatch: pytest.MonkeyPatch
+def test_run_without_evidence_is_unknown_and_exits_2(
+    capsys: Output, skip_rendering: list[Path]
 ) -> None:
-    (folder / "luckless.py").write_text(SYSTEM)
-    monkeypatch.syspath_prepend(folder)
+    assert main(["run", "toy", "--set", "system.bug=refuse-all", "--json"]) == 2
+    (result,) = read_json_lines(capsys)
+    assert result["results"]["linearizable"]["verdict"] == "unknown"
+    assert "too little observed" in result["results"]["linearizable"]["cause"]
+
+
+def test_run_error_exits_255_and_next_plan_still_runs(
+    capsys: Output, project_dir: Path, skip_rendering: list[Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (project_dir / "luckless.py").write_text(BROKEN_SYSTEM_SOURCE)
+    monkeypatch.syspath_prepend(project_dir)
     Path("plans/bad.yaml").write_text(PLAN.replace("toy\n", "luckless:Broken\n", 2))
     assert main(["run", "bad", "toy", "--json"]) == 255
-    bad, good = objects(capsys)
+    bad, good = read_json_lines(capsys)
     assert (bad["exit"], bad["results"], good["exit"]) == (255, {}, 0)
     assert bad["error"]["code"] == "user-code-error"
     assert bad["error"]["fields"]["exception"] == "RuntimeError"
@@ -352,13 +360,13 @@ def test_broken_harness_is_255_and_the_next_plan_still_runs(
     assert 'raise RuntimeError("no such luck")' in log.read_text()
     assert json.loads(log.with_name("results.json").read_text())["exit"] == 255
     for page in ("index.html", "runs.html"):
-        listed = Path("results", page).read_text()
-        assert "no such luck" in listed
+        page_html = Path("results", page).read_text()
+        assert "no such luck" in page_html
     assert Path("results/latest").resolve() != log.parent.resolve()
 
     errors: list[ErrorInfo] = []
     monkeypatch.setattr(
-        "weaklink.harness.report.draw", lambda *_, error, **__: errors.append(error) or []
+        "weaklink.harness.report.write_report", lambda *_, error, **__: errors.append(error) or []
     )
     assert main(["report", bad["folder"]]) == 0
     saved = json.loads(log.with_name("results.json").read_text())
@@ -390,19 +398,19 @@ def test_json_output_lists_the_issues_of_a_plan(capsys: Output) -> None:
     assert (issue["code"], issue["path"]) == ("unknown-key", "nodez")
 
 
-def test_bug_of_ours_is_one_line_and_its_traceback_is_kept(
+def test_internal_error_prints_one_line_and_saves_traceback(
     capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("weaklink.harness.cli.commands.list_plans.list_all", lambda _: 1 / 0)
     assert main(["list"]) == 255
-    said = capsys.readouterr().err
-    assert said.startswith("weaklink broke: ZeroDivisionError: division by zero (")
-    assert said.endswith(" (all of it: results/weaklink.log)\n")
+    stderr = capsys.readouterr().err
+    assert stderr.startswith("weaklink broke: ZeroDivisionError: division by zero (")
+    assert stderr.endswith(" (all of it: results/weaklink.log)\n")
     assert "Traceback" in Path("results/weaklink.log").read_text()
 
 
 @pytest.mark.parametrize(
-    ("line", "code", "said"),
+    ("shell_command", "code", "message"),
     [
         ("exec $WEAKLINK list >&-", 254, "standard output is closed: "),
         ("mkdir gone; cd gone; rmdir ../gone; exec $WEAKLINK list", 254, "the folder that you are"),
@@ -411,20 +419,22 @@ def test_bug_of_ours_is_one_line_and_its_traceback_is_kept(
     ],
     ids=["no output", "no folder", "no room", "no files"],
 )
-def test_surroundings_in_which_nothing_works_are_one_error(line: str, code: int, said: str) -> None:
-    if "/dev/full" in line and not Path("/dev/full").exists():
+def test_unusable_environment_gives_one_error_without_traceback(
+    shell_command: str, code: int, message: str
+) -> None:
+    if "/dev/full" in shell_command and not Path("/dev/full").exists():
         pytest.skip("only Linux has /dev/full")
     paths = str(ROOT / "src")
-    words = {"WEAKLINK": f"{sys.executable} -P -m weaklink.harness.cli.main", "PYTHONPATH": paths}
-    done = subprocess.run(
-        ["sh", "-c", line], env={**os.environ, **words}, capture_output=True, text=True
+    env = {"WEAKLINK": f"{sys.executable} -P -m weaklink.harness.cli.main", "PYTHONPATH": paths}
+    process = subprocess.run(
+        ["sh", "-c", shell_command], env={**os.environ, **env}, capture_output=True, text=True
     )
-    assert done.returncode == code
-    assert (done.stdout + done.stderr).count(said) == 1
-    assert "Traceback" not in done.stderr and "broke:" not in done.stderr
+    assert process.returncode == code
+    assert (process.stdout + process.stderr).count(message) == 1
+    assert "Traceback" not in process.stderr and "broke:" not in process.stderr
 
 
-def test_results_that_cannot_be_written_are_254(capsys: Output) -> None:
+def test_unwritable_results_directory_exits_254(capsys: Output) -> None:
     Path("results").write_text("in the way")
     assert main(["run", "toy"]) == 254
     err = capsys.readouterr().err
@@ -432,24 +442,26 @@ def test_results_that_cannot_be_written_are_254(capsys: Output) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may look into every folder")
-def test_results_in_a_folder_that_nobody_lets_us_into_are_254(capsys: Output) -> None:
+def test_results_directory_without_permission_exits_254(capsys: Output) -> None:
     Path("closed").mkdir(mode=0)
     assert main(["run", "toy", "--results", "closed/results"]) == 254
     assert capsys.readouterr().err.endswith(": results cannot be kept: Permission denied\n")
 
 
-def test_command_again_is_one_that_the_shell_finds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reproduce_command_uses_an_executable_the_shell_can_find(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     script = Path("some/bin/weaklink")
     script.parent.mkdir(parents=True)
     script.touch(mode=0o755)
     monkeypatch.setattr("sys.argv", [str(script.absolute())])
     monkeypatch.setenv("PATH", "/nowhere")
-    assert program() == "some/bin/weaklink"
+    assert executable_name() == "some/bin/weaklink"
     monkeypatch.setenv("PATH", str(script.parent.absolute()))
-    assert program() == "weaklink"
+    assert executable_name() == "weaklink"
 
 
-def test_command_again_names_variables_and_keeps_their_values(
+def test_reproduce_command_names_variables_but_hides_their_values(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     command = '[./kvd, "{client}", "--bug=${BUG:-}", "${PASSWORD}", "${UNSET:-3}"]'
@@ -458,28 +470,33 @@ def test_command_again_names_variables_and_keeps_their_values(
     Path("kvd.yaml").write_text(text)
     monkeypatch.setenv("BUG", "split")
     monkeypatch.setenv("PASSWORD", "hunter2")
-    (plan,) = load_all(["kvd.yaml"], Flags())
-    given = "BUG=... PASSWORD=... weaklink"
-    assert run_command(plan, Flags()) == f"{given} run kvd.yaml --driver live --seed 0"
-    assert replay_command(Path("there"), plan) == f"{given} replay there"
+    (plan,) = load_plans(["kvd.yaml"], PlanOverrides())
+    prefix = "BUG=... PASSWORD=... weaklink"
+    assert (
+        format_repro_command(plan, PlanOverrides())
+        == f"{prefix} run kvd.yaml --driver live --seed 0"
+    )
+    assert format_replay_command(Path("there"), plan) == f"{prefix} replay there"
     # Whoever judges a kept run has no variables, and takes them for no words of the program's.
-    assert validate(read_plan(Path("kvd.yaml"), environ=AsWritten())) == []
+    assert find_plan_errors(read_plan(Path("kvd.yaml"), environ=UnexpandedEnviron())) == []
 
 
-def test_junit_tells_a_failure_from_an_unknown_verdict(capsys: Output, undrawn: list[Path]) -> None:
+def test_junit_distinguishes_failure_from_unknown_verdict(
+    capsys: Output, skip_rendering: list[Path]
+) -> None:
     Path("plans/unknown.yaml").write_text(PLAN + "thresholds: {min_ok_ops: 100000}\n")
     assert main(["run", "toy", "split", "unknown", "--seed", "1", "--junit", "out/ci.xml"]) == 2
-    top = xml.parse("out/ci.xml").getroot()
-    found = [
-        [problem.tag + ": " + problem.get("type", "") for problem in c]
-        for c in top.iter("testcase")
+    root = xml.parse("out/ci.xml").getroot()
+    problems = [
+        [problem.tag + ": " + problem.get("type", "") for problem in case]
+        for case in root.iter("testcase")
     ]
-    assert found == [[], ["failure: not as expected"], ["error: unknown"]]
-    assert (top.get("tests"), top.get("failures"), top.get("errors")) == ("3", "1", "1")
+    assert problems == [[], ["failure: not as expected"], ["error: unknown"]]
+    assert (root.get("tests"), root.get("failures"), root.get("errors")) == ("3", "1", "1")
 
 
 @pytest.mark.usefixtures("here")
-def test_chaos_keeps_what_fails_under_a_cause_that_stays(capsys: Output) -> None:
+def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     def campaign(seed: int) -> tuple[int, str]:
         code = main(
             ["chaos", "split", "--budget", "0.01s", "--seed", str(seed), "--junit", "c.xml"]
@@ -496,7 +513,7 @@ def test_chaos_keeps_what_fails_under_a_cause_that_stays(capsys: Output) -> None
     assert len([*Path("results/split").glob("2*/history.jsonl")]) == 2
 
 
-def test_chaos_leaves_nothing_of_what_passes(capsys: Output) -> None:
+def test_chaos_discards_passing_runs(capsys: Output) -> None:
     assert main(["chaos", "toy", "--budget", "2s", "--seed", "3", "--junit", "c.xml"]) == 0
     runs = [case.get("name") for case in xml.parse("c.xml").getroot().iter("testcase")]
     assert runs[0] == "seed 3 (sim)"
@@ -505,16 +522,18 @@ def test_chaos_leaves_nothing_of_what_passes(capsys: Output) -> None:
     assert capsys.readouterr().out.splitlines()[-1].endswith("as expected")
 
 
-def test_replay_gives_the_same_history(capsys: Output, toy: Path, undrawn: list[Path]) -> None:
+def test_replay_gives_the_same_history(
+    capsys: Output, passing_run: Path, skip_rendering: list[Path]
+) -> None:
     assert main(["replay", "latest"]) == 0
     assert "the same history, byte for byte" in capsys.readouterr().out
 
 
-def test_replay_of_a_copy_is_kept_in_results(
-    capsys: Output, toy: Path, undrawn: list[Path]
+def test_replay_of_copied_run_is_saved_in_results_directory(
+    capsys: Output, passing_run: Path, skip_rendering: list[Path]
 ) -> None:
     Path("here").mkdir()
-    toy.rename("here/copy")
+    passing_run.rename("here/copy")
     shutil.rmtree("results")
     assert main(["replay", "here/copy"]) == 0
     assert "the same history, byte for byte" in capsys.readouterr().out
@@ -522,18 +541,22 @@ def test_replay_of_a_copy_is_kept_in_results(
     assert not Path("latest").exists()
 
 
-def test_latest_is_that_of_the_results_asked_for(toy: Path, undrawn: list[Path]) -> None:
-    toy.parent.parent.rename("others")
+def test_latest_resolves_in_the_given_results_directory(
+    passing_run: Path, skip_rendering: list[Path]
+) -> None:
+    passing_run.parent.parent.rename("others")
     assert main(["replay", "latest"]) == 254
     assert main(["replay", "latest", "--results", "others"]) == 0
     assert not Path("results").exists()
 
 
-def test_replay_notices_another_history(capsys: Output, toy: Path, undrawn: list[Path]) -> None:
-    path = toy / "history.jsonl"
+def test_replay_detects_a_different_history(
+    capsys: Output, passing_run: Path, skip_rendering: list[Path]
+) -> None:
+    path = passing_run / "history.jsonl"
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join([*lines[:4], lines[4].replace(b'"time":', b'"time":1'), *lines[5:]]))
-    assert main(["replay", str(toy)]) == 1
+    assert main(["replay", str(passing_run)]) == 1
     assert "NOT the same history: it differs from line 5 on" in capsys.readouterr().out
 
 
@@ -542,7 +565,7 @@ def test_replay_notices_another_history(capsys: Output, toy: Path, undrawn: list
     [(b'"shape":"', b'"shape":"reworded ', 0), (b'"state":"installed"', b'"state":"skipped"', 1)],
 )
 def test_replay_compares_the_effects_of_faults_but_not_their_descriptions(
-    undrawn: list[Path], old: bytes, new: bytes, exit_code: int
+    skip_rendering: list[Path], old: bytes, new: bytes, exit_code: int
 ) -> None:
     assert main(["run", "toy-split-brain"]) == 0
     path = Path("results/latest/history.jsonl")
@@ -551,28 +574,27 @@ def test_replay_compares_the_effects_of_faults_but_not_their_descriptions(
     assert main(["replay", "latest"]) == exit_code
 
 
-def test_what_a_run_keeps_and_nobody_may_read_or_write_is_the_users_mistake(
-    capsys: Output, toy: Path
-) -> None:
-    (toy / "report.html").unlink()
-    (toy / "report.html").mkdir()
-    assert main(["report", str(toy)]) == 254
-    assert f"{toy}: the report cannot be written: Is a dir" in capsys.readouterr().err
-    (toy / "report.html").rmdir()
-    (toy / "history.jsonl").unlink()
-    (toy / "history.jsonl").symlink_to("/proc/self/mem")  # a file whose reading fails, for root
+def test_unreadable_or_unwritable_run_file_exits_254(capsys: Output, passing_run: Path) -> None:
+    (passing_run / "report.html").unlink()
+    (passing_run / "report.html").mkdir()
+    assert main(["report", str(passing_run)]) == 254
+    assert f"{passing_run}: the report cannot be written: Is a dir" in capsys.readouterr().err
+    (passing_run / "report.html").rmdir()
+    (passing_run / "history.jsonl").unlink()
+    # a file whose reading fails, for root
+    (passing_run / "history.jsonl").symlink_to("/proc/self/mem")
     for command in (["check"], ["report"], ["check", "--model", "register"]):
-        assert main([*command, str(toy)]) == 254
-        assert capsys.readouterr().err == f"{toy}/history.jsonl: Input/output error\n"
-    assert not (toy / "report.html").exists()
+        assert main([*command, str(passing_run)]) == 254
+        assert capsys.readouterr().err == f"{passing_run}/history.jsonl: Input/output error\n"
+    assert not (passing_run / "report.html").exists()
 
 
-def test_a_run_is_found_by_its_plans_name_and_with_a_model_too(
-    capsys: Output, toy: Path, undrawn: list[Path]
+def test_run_is_found_by_plan_name_with_or_without_model(
+    capsys: Output, passing_run: Path, skip_rendering: list[Path]
 ) -> None:
     for name in ("toy", "results/toy"):
         assert main(["report", name]) == 0
-        assert capsys.readouterr().out == f"{toy}/report.html\n"
+        assert capsys.readouterr().out == f"{passing_run}/report.html\n"
     for name in ("latest", "toy/latest", "toy"):
         assert main(["check", name, "--model", "register", "--split", "key"]) == 0
         assert capsys.readouterr().out.startswith(f"{name}: linearizable (register, ")
@@ -580,8 +602,8 @@ def test_a_run_is_found_by_its_plans_name_and_with_a_model_too(
     assert capsys.readouterr().err == "lates: No such file or directory\n"
 
 
-def test_a_run_that_a_broken_invariant_ended_is_judged_again_as_it_was(
-    capsys: Output, undrawn: list[Path]
+def test_recheck_of_run_stopped_by_invariant_gives_same_verdict(
+    capsys: Output, skip_rendering: list[Path]
 ) -> None:
     bug = ["--set", "system.bug=elect-shorter-log", "--set", "expect={}", "--seed", "3"]
     assert main(["run", "raft-votes", *bug]) == 1
@@ -589,37 +611,37 @@ def test_a_run_that_a_broken_invariant_ended_is_judged_again_as_it_was(
     assert "convergence" not in capsys.readouterr().out
 
 
-def test_a_workload_that_is_wrong_does_not_make_expectations_wrong(capsys: Output) -> None:
+def test_invalid_workload_causes_no_spurious_expect_error(capsys: Output) -> None:
     Path("p.yaml").write_text(f"{PLAN}expect: {{linearizable: invalid}}\n")
     assert main(["validate", "p.yaml", "--set", "workload.readmode=sync"]) == 254
-    said_ = capsys.readouterr().err
-    assert "readmode" in said_
-    assert "linearizable" not in said_
+    stderr = capsys.readouterr().err
+    assert "readmode" in stderr
+    assert "linearizable" not in stderr
 
 
-def test_a_bare_number_after_a_flag_is_of_seconds(capsys: Output) -> None:
+def test_duration_flag_without_unit_means_seconds(capsys: Output) -> None:
     assert main(["chaos", "toy", "--budget", "0.5", "--seed", "3"]) == 0
     assert "for 500 ms\n" in capsys.readouterr().out
 
 
-def test_report_and_check_work_on_a_run_that_was_cut_short(capsys: Output, split: Path) -> None:
-    before = json.loads((split / "results.json").read_text())["results"]["linearizable"]
-    for path in split.rglob("*"):
+def test_report_and_check_work_on_unfinished_run(capsys: Output, failing_run: Path) -> None:
+    before = json.loads((failing_run / "results.json").read_text())["results"]["linearizable"]
+    for path in failing_run.rglob("*"):
         if path.is_file() and path.name not in ("plan.yaml", "history.jsonl"):
             path.unlink()
-    assert main(["check", str(split), "--json"]) == 1
-    (again,) = objects(capsys)
-    said = again["results"]["linearizable"]
-    assert said == {key: before[key] for key in said} and said["verdict"] == "invalid"
-    assert main(["report", str(split)]) == 0
-    assert (split / "report.html").is_file()
-    assert list(split.glob("anomalies/*.svg"))
-    said = "this run has not ended: what it recorded until 12"
-    assert f"note: {said}" in capsys.readouterr().out
-    assert said in (split / "report.html").read_text()
+    assert main(["check", str(failing_run), "--json"]) == 1
+    (rechecked,) = read_json_lines(capsys)
+    actual = rechecked["results"]["linearizable"]
+    assert actual == {key: before[key] for key in actual} and actual["verdict"] == "invalid"
+    assert main(["report", str(failing_run)]) == 0
+    assert (failing_run / "report.html").is_file()
+    assert list(failing_run.glob("anomalies/*.svg"))
+    actual = "this run has not ended: what it recorded until 12"
+    assert f"note: {actual}" in capsys.readouterr().out
+    assert actual in (failing_run / "report.html").read_text()
 
 
-HISTORIES = {
+INVALID_HISTORIES = {
     "cut short": (
         '{"index":0,"time":1,"process":0,"type":"invoke","f":"read"}\n{"index":1,"ti',
         "h.jsonl:2: the last line is cut short",
@@ -643,40 +665,40 @@ HISTORIES = {
 }
 
 
-@pytest.mark.parametrize("case", HISTORIES)
-def test_bad_history_is_named_with_its_line(case: str, capsys: Output) -> None:
-    text, expected = HISTORIES[case]
+@pytest.mark.parametrize("case", INVALID_HISTORIES)
+def test_invalid_history_is_reported_with_its_line(case: str, capsys: Output) -> None:
+    text, expected = INVALID_HISTORIES[case]
     Path("h.jsonl").write_text(text)
     assert main(["check", "h.jsonl", "--model", "register"]) == 254
     assert expected in capsys.readouterr().err
 
 
-GOOD_HISTORY = (
+VALID_HISTORY = (
     '{"index":0,"time":1,"process":0,"type":"invoke","f":"write","value":1}\n'
     '{"index":1,"time":2,"process":0,"type":"ok","f":"write","value":1}\n'
 )
-STALE_HISTORY = GOOD_HISTORY + (
+STALE_HISTORY = VALID_HISTORY + (
     '{"index":2,"time":3,"process":1,"type":"invoke","f":"read"}\n'
     '{"index":3,"time":4,"process":1,"type":"ok","f":"read","value":null}\n'
 )
 
 
-def test_check_judges_every_file_though_one_cannot_be_read(capsys: Output) -> None:
-    Path("good.jsonl").write_text(GOOD_HISTORY)
+def test_check_continues_after_an_unreadable_file(capsys: Output) -> None:
+    Path("good.jsonl").write_text(VALID_HISTORY)
     Path("stale.jsonl").write_text(STALE_HISTORY)
     files = ["good.jsonl", "nope.jsonl", "stale.jsonl"]
     assert main(["check", *files, "--model", "register", "--json"]) == 254
-    found = objects(capsys)
-    assert [(line["file"], line["verdict"], line["ops"]) for line in found] == [
+    results = read_json_lines(capsys)
+    assert [(line["file"], line["verdict"], line["ops"]) for line in results] == [
         ("good.jsonl", "valid", 1),
         ("nope.jsonl", "unknown", 0),
         ("stale.jsonl", "invalid", 2),
     ]
-    assert list(found[0]) == ["file", "model", "verdict", "ops", "check_ms", "total_ms", "cause"]
+    assert list(results[0]) == ["file", "model", "verdict", "ops", "check_ms", "total_ms", "cause"]
     assert main(["check", "good.jsonl", "stale.jsonl", "--model", "register"]) == 1
 
 
-def test_check_shows_what_contradicts_what_and_draws_it(capsys: Output) -> None:
+def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
     assert main(["check", "stale.jsonl", "--model", "register", "--pictures", "pics"]) == 1
     out = capsys.readouterr().out
@@ -687,7 +709,7 @@ def test_check_shows_what_contradicts_what_and_draws_it(capsys: Output) -> None:
     assert anomaly["verified"] and anomaly["kind"] and len(anomaly["core"]) <= 6
 
 
-def test_pictures_need_a_folder(capsys: Output) -> None:
+def test_check_rejects_plot_path_that_is_not_a_directory(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
     command = ["check", "stale.jsonl", "--model", "register", "--pictures"]
     assert main([*command, "stale.jsonl"]) == 254
@@ -696,7 +718,7 @@ def test_pictures_need_a_folder(capsys: Output) -> None:
     assert "--pictures: stale.jsonl/pics/stale: Not a directory" in capsys.readouterr().err
 
 
-def test_check_says_how_far_behind_reads_are(capsys: Output) -> None:
+def test_check_reports_read_staleness(capsys: Output) -> None:
     keyed = STALE_HISTORY.replace('"f":', '"key":1,"position":1,"f":')
     Path("stale.jsonl").write_text(keyed)
     command = ["check", "stale.jsonl", "--model", "bounded-staleness"]
@@ -717,14 +739,14 @@ def test_check_reads_the_standard_input() -> None:
         "--model",
         "register",
     ]
-    done = subprocess.run(
+    process = subprocess.run(
         command, input=STALE_HISTORY, capture_output=True, text=True, check=False, timeout=60
     )
-    assert (done.returncode, done.stderr) == (1, "")
-    assert done.stdout.startswith("standard input: not linearizable (register, 2 ops,")
+    assert (process.returncode, process.stderr) == (1, "")
+    assert process.stdout.startswith("standard input: not linearizable (register, 2 ops,")
 
 
-def test_check_takes_keyed_values_apart_when_told_to(capsys: Output) -> None:
+def test_check_partitions_keyed_values_on_request(capsys: Output) -> None:
     Path("h.edn").write_text(
         "{:process 0 :type :invoke :f :write :value [1 5]}\n"
         "{:process 0 :type :ok :f :write :value [1 5]}\n"
@@ -742,7 +764,7 @@ ZNODE_HISTORY = (
 )
 
 
-def test_check_judges_znodes_by_zookeepers_own_guarantee(capsys: Output) -> None:
+def test_check_verifies_zookeeper_guarantees(capsys: Output) -> None:
     Path("good.jsonl").write_text(ZNODE_HISTORY % 1)
     Path("bad.jsonl").write_text(ZNODE_HISTORY % 2)
     assert main(["check", "good.jsonl", "--model", "zookeeper"]) == 0
@@ -750,12 +772,12 @@ def test_check_judges_znodes_by_zookeepers_own_guarantee(capsys: Output) -> None
     assert out.startswith("good.jsonl: all that ZooKeeper promises; whether it is linearizable is ")
     assert "not judged: Z7, Z8, Z9: no node said at the end what its log is" in out
     assert main(["check", "bad.jsonl", "--model", "zookeeper", "--json"]) == 1
-    (found,) = objects(capsys)
-    assert found["cause"].startswith("reply differs from the state: getData /a by process 1 saw 2")
-    assert found["data"]["names"] == {"reply differs from the state": 1}
+    (result,) = read_json_lines(capsys)
+    assert result["cause"].startswith("reply differs from the state: getData /a by process 1 saw 2")
+    assert result["data"]["names"] == {"reply differs from the state": 1}
 
 
-def test_check_by_zookeepers_guarantee_names_the_line_that_lacks_a_field(capsys: Output) -> None:
+def test_zookeeper_check_reports_line_with_missing_field(capsys: Output) -> None:
     Path("h.jsonl").write_text('{"process":0,"type":"invoke","f":"setData","value":["/a",1]}\n')
     assert main(["check", "h.jsonl", "--model", "zookeeper"]) == 254
     assert "h.jsonl:1: setData takes [path, data, version]" in capsys.readouterr().err
@@ -769,20 +791,20 @@ TXN_HISTORY = (
 )
 
 
-def test_check_judges_list_append_for_strict_serializability(capsys: Output) -> None:
+def test_check_verifies_strict_serializability_of_list_append(capsys: Output) -> None:
     Path("good.edn").write_text(TXN_HISTORY % "[1]")
     Path("bad.edn").write_text(TXN_HISTORY % "nil")
     assert main(["check", "good.edn", "--model", "list-append"]) == 0
     assert capsys.readouterr().out.startswith("good.edn: strict serializable (list-append, 2 ops")
     assert main(["check", "bad.edn", "--model", "list-append", "--json"]) == 1
-    (found,) = objects(capsys)
-    assert found["data"]["statement"] == (
+    (result,) = read_json_lines(capsys)
+    assert result["data"]["statement"] == (
         "not strict serializable, but strong session serializable"
     )
-    assert "T1 had returned 2 ms before T2 was called" in found["cause"]
+    assert "T1 had returned 2 ms before T2 was called" in result["cause"]
 
 
-def test_check_of_list_append_names_the_line_that_is_no_transaction(capsys: Output) -> None:
+def test_list_append_check_reports_line_of_malformed_transaction(capsys: Output) -> None:
     Path("h.edn").write_text(TXN_HISTORY % "7")
     assert main(["check", "h.edn", "--model", "list-append"]) == 2
     assert "line 4: a read gives a list, not 7" in capsys.readouterr().out
@@ -790,7 +812,7 @@ def test_check_of_list_append_names_the_line_that_is_no_transaction(capsys: Outp
     assert "--split: list-append judges all keys together" in capsys.readouterr().err
 
 
-def test_check_asks_for_the_level_that_is_named(capsys: Output) -> None:
+def test_check_uses_the_requested_consistency_model(capsys: Output) -> None:
     Path("h.edn").write_text(TXN_HISTORY % "nil")  # a stale read
     level = ["--level", "Strong-Session-Serializable"]
     assert main(["check", "h.edn", "--model", "list-append", *level]) == 0
@@ -801,7 +823,7 @@ def test_check_asks_for_the_level_that_is_named(capsys: Output) -> None:
     assert "--level: only with --model list-append or rw-register" in capsys.readouterr().err
 
 
-def test_list_names_all_there_is(capsys: Output) -> None:
+def test_list_shows_plans_and_components(capsys: Output) -> None:
     Path("plans/wrong.yaml").write_text("rate: fast")
     assert main(["list"]) == 0
     out = capsys.readouterr().out
@@ -809,10 +831,10 @@ def test_list_names_all_there_is(capsys: Output) -> None:
     assert "  wrong  not right: plans/wrong.yaml:1: " in out
     for name in ("zookeeper", "cas-register", "partition", "linearizable", "kv-append"):
         assert name in out
-    assert f"which are here): {', '.join(DATABASES)}\n" in out
+    assert f"which are here): {', '.join(EXTERNAL_SYSTEMS)}\n" in out
 
 
-def test_plans_below_the_folder_are_listed_and_found_by_their_bare_names(capsys: Output) -> None:
+def test_plans_in_subdirectories_are_listed_and_found_by_name(capsys: Output) -> None:
     Path("plans/recipes").mkdir()
     tiny = Path("plans/toy.yaml").read_text().replace("A toy", "Tiny")
     Path("plans/recipes/tiny.yaml").write_text(tiny)
@@ -825,8 +847,10 @@ def test_plans_below_the_folder_are_listed_and_found_by_their_bare_names(capsys:
     assert "did you mean 'tiny'?" in capsys.readouterr().err
 
 
-def test_within_a_run_the_worst_is_broken_then_wrong_then_unknown() -> None:
-    assert [worst_within(codes) for codes in ([], [0, 0], [0, 2], [2, 1, 0], [1, 255])] == [
+def test_exit_code_within_run_ranks_error_then_fail_then_unknown() -> None:
+    assert [
+        combine_check_exit_codes(codes) for codes in ([], [0, 0], [0, 2], [2, 1, 0], [1, 255])
+    ] == [
         0,
         0,
         2,
@@ -835,8 +859,10 @@ def test_within_a_run_the_worst_is_broken_then_wrong_then_unknown() -> None:
     ]
 
 
-def test_across_runs_the_worst_is_broken_then_unknown_then_wrong() -> None:
-    assert [worst_across(codes) for codes in ([], [0, 1], [0, 2, 1], [2, 254], [254, 255])] == [
+def test_exit_code_across_runs_ranks_error_then_unknown_then_fail() -> None:
+    assert [
+        combine_run_exit_codes(codes) for codes in ([], [0, 1], [0, 2, 1], [2, 254], [254, 255])
+    ] == [
         0,
         1,
         2,
@@ -853,14 +879,16 @@ assert main(["--help"]) == 0
 heavy = {"rich", "yaml", "msgspec", "numpy", "numba", "networkx", "matplotlib", "asyncio"}
 print(sorted(heavy & set(sys.modules)))
 """
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True, timeout=60
     )
-    assert done.stdout.splitlines()[-1] == "[]"
+    assert process.stdout.splitlines()[-1] == "[]"
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_stopped_run_says_what_is_kept(number: signal.Signals, folder: Path) -> None:
+@pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
+def test_interrupted_run_reports_where_its_history_is_saved(
+    signum: signal.Signals, project_dir: Path
+) -> None:
     command = [
         sys.executable,
         "-m",
@@ -870,13 +898,15 @@ def test_stopped_run_says_what_is_kept(number: signal.Signals, folder: Path) -> 
         "--time-limit",
         "100h",
     ]
-    history = folder / "results/current/history.jsonl"
+    history = project_dir / "results/current/history.jsonl"
     process = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
     try:
-        end = time.monotonic() + 30
-        while time.monotonic() < end and not (history.exists() and history.stat().st_size > 10_000):
+        deadline = time.monotonic() + 30
+        while time.monotonic() < deadline and not (
+            history.exists() and history.stat().st_size > 10_000
+        ):
             time.sleep(0.02)
-        process.send_signal(number)
+        process.send_signal(signum)
         _, err = process.communicate(timeout=30)
     finally:
         process.kill()
@@ -884,19 +914,19 @@ def test_stopped_run_says_what_is_kept(number: signal.Signals, folder: Path) -> 
     assert "stopped; its history so far is kept in results/toy/" in err
     lines = history.read_bytes().splitlines()
     assert json.loads(lines[-1])["index"] == len(lines) - 1
-    assert main(["check", "latest" if (folder / "results/latest").exists() else "current"]) in (
+    assert main(
+        ["check", "latest" if (project_dir / "results/latest").exists() else "current"]
+    ) in (
         0,
         2,
     )
 
 
-def test_check_of_a_history_in_which_nothing_was_ok_is_unknown(
-    tmp_path: Path, capsys: Output
-) -> None:
+def test_check_of_history_without_ok_operations_is_unknown(tmp_path: Path, capsys: Output) -> None:
     line = '{{"index":{},"time":{},"process":0,"type":"{}","f":"write","value":1}}\n'
-    refused = tmp_path / "refused.jsonl"
-    refused.write_text(line.format(0, 1, "invoke") + line.format(1, 2, "fail"))
-    assert main(["check", str(refused), "--model", "register"]) == 2
+    history_path = tmp_path / "refused.jsonl"
+    history_path.write_text(line.format(0, 1, "invoke") + line.format(1, 2, "fail"))
+    assert main(["check", str(history_path), "--model", "register"]) == 2
     assert "too little observed" in capsys.readouterr().out
 
 
@@ -908,16 +938,18 @@ def test_bugs_are_listed_by_kind(capsys: Output) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flags", "said"),
+    ("flags", "message"),
     [
         (["--jobs", "0"], "--jobs: expected at least 1, got 0"),
         (["--seeds", "0"], "nothing to run"),
         (["--seeds", "-1"], "--seeds: expected at least 0, got -1"),
     ],
 )
-def test_a_hunt_that_cannot_be_is_refused(flags: list[str], said: str, capsys: Output) -> None:
+def test_bugs_command_rejects_invalid_counts(
+    flags: list[str], message: str, capsys: Output
+) -> None:
     assert main(["bugs", "zookeeper", *flags]) == 254
-    assert said in capsys.readouterr().err
+    assert message in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("arguments", [["toy", "--seed", "x"], ["toy", "--no-such-option"]])

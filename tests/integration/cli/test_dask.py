@@ -19,7 +19,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.cli.commands.fuzz import Shrink
+from weaklink.harness.cli.commands.fuzz import ShrinkTask
 from weaklink.harness.cli.main import main
 
 pytest.importorskip("distributed", reason="pip install distributed")
@@ -30,7 +30,7 @@ from weaklink.harness.runner import process_pool
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.xdist_group("cluster")]
 
-OWN = """
+USER_MODULE_SOURCE = """
 import os
 import signal
 import time
@@ -78,57 +78,61 @@ rate: 60
 """
 
 
-class Cluster(NamedTuple):
+class LocalDaskCluster(NamedTuple):
     """A scheduler's address, and the folder of its workers."""
 
     address: str
-    folder: Path
+    directory: Path
 
 
 @pytest.fixture(scope="module")
-def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalDaskCluster]:
     """A scheduler and three workers, each a process."""
-    folder = tmp_path_factory.mktemp("dask")
-    file = folder / "scheduler.json"
-    words = ["--scheduler-file", str(file), "--no-dashboard"]
-    started = [start(folder, "scheduler", "--port", "0", "--host", "127.0.0.1", *words)]
+    directory = tmp_path_factory.mktemp("dask")
+    scheduler_file = directory / "scheduler.json"
+    args = ["--scheduler-file", str(scheduler_file), "--no-dashboard"]
+    processes = [
+        start_dask_process(directory, "scheduler", "--port", "0", "--host", "127.0.0.1", *args)
+    ]
     try:
-        while not file.exists():
+        while not scheduler_file.exists():
             time.sleep(0.05)
-        more = ["--no-nanny", "--nthreads", "1", "--local-directory", str(folder)]
-        started += [start(folder, "worker", *words, *more) for _ in range(3)]
-        yield Cluster(json.loads(file.read_text())["address"], folder)
+        worker_args = ["--no-nanny", "--nthreads", "1", "--local-directory", str(directory)]
+        processes += [
+            start_dask_process(directory, "worker", *args, *worker_args) for _ in range(3)
+        ]
+        yield LocalDaskCluster(json.loads(scheduler_file.read_text())["address"], directory)
     finally:
-        for process in started:
+        for process in processes:
             process.kill()
             process.wait()
 
 
-def start(folder: Path, *words: str) -> subprocess.Popen[bytes]:
-    with (folder / "log").open("a") as log:
-        command = [sys.executable, "-P", "-m", "dask", *words]
-        return subprocess.Popen(command, cwd=folder, stdout=log, stderr=log)
+def start_dask_process(directory: Path, *args: str) -> subprocess.Popen[bytes]:
+    with (directory / "log").open("a") as log:
+        command = [sys.executable, "-P", "-m", "dask", *args]
+        return subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
 
 
 @pytest.fixture(autouse=True)
-def own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+def user_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """A module that is only in the user's folder, which we are in."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
-    Path("cluster_own.py").write_text(OWN)
+    Path("cluster_own.py").write_text(USER_MODULE_SOURCE)
     yield import_module("cluster_own")
     del sys.modules["cluster_own"]
 
 
-def test_each_piece_comes_back_with_what_came_of_it_and_its_files(dask: Cluster, own: Any) -> None:
-    words = ["a", "dies", "b", "hangs", "c"]
-    seconds = {"hangs": 0.5}
-    came = cluster.carry_out(
-        dask.address, own.handled, words, 0, lambda word: seconds.get(word, 200)
+def test_each_task_returns_its_result_and_files(dask: LocalDaskCluster, user_module: Any) -> None:
+    tasks = ["a", "dies", "b", "hangs", "c"]
+    timeouts_s = {"hangs": 0.5}
+    results = cluster.imap_unordered(
+        dask.address, user_module.handled, tasks, 0, lambda task: timeouts_s.get(task, 200)
     )
-    done = list(came)
-    assert sorted((place, word) for place, word, _ in done) == list(enumerate(words))
-    assert {word: getattr(answer, "code", answer) for _, word, answer in done} == {
+    completed = list(results)
+    assert sorted((index, task) for index, task, _ in completed) == list(enumerate(tasks))
+    assert {task: getattr(result, "code", result) for _, task, result in completed} == {
         **{"a": "A", "b": "B", "c": "C"},
         "dies": "worker-crashed",
         "hangs": "worker-timeout",
@@ -137,38 +141,42 @@ def test_each_piece_comes_back_with_what_came_of_it_and_its_files(dask: Cluster,
     assert "/weaklink/run-" in Path("made/a").read_text()  # the code that was sent
 
 
-def test_what_a_killed_worker_was_at_is_done_by_another(dask: Cluster, own: Any) -> None:
+def test_task_of_killed_worker_is_retried_on_another(
+    dask: LocalDaskCluster, user_module: Any
+) -> None:
     Path("begun").mkdir()
-    begun = Path("begun").absolute()
+    started_dir = Path("begun").absolute()
 
-    def kill_the_first() -> None:
-        while not (workers := os.listdir(begun)):
+    def kill_first_worker() -> None:
+        while not (workers := os.listdir(started_dir)):
             time.sleep(0.01)
         os.kill(int(workers[0]), signal.SIGKILL)
-        while len(os.listdir(begun)) < 2:
+        while len(os.listdir(started_dir)) < 2:
             time.sleep(0.01)
-        (begun / "go").touch()
+        (started_dir / "go").touch()
 
-    Thread(target=kill_the_first).start()
-    words = [str(begun), *"abcdef"]
-    done = list(cluster.carry_out(dask.address, own.handled, words, 0))
-    assert sorted(done) == [(place, word, word.upper()) for place, word in enumerate(words)]
+    Thread(target=kill_first_worker).start()
+    tasks = [str(started_dir), *"abcdef"]
+    completed = list(cluster.imap_unordered(dask.address, user_module.handled, tasks, 0))
+    assert sorted(completed) == [(index, task, task.upper()) for index, task in enumerate(tasks)]
 
 
-def test_whoever_leaves_stops_all_which_leave_nothing(dask: Cluster, own: Any) -> None:
+def test_closing_the_iterator_stops_tasks_and_cleans_up(
+    dask: LocalDaskCluster, user_module: Any
+) -> None:
     Path("begun").mkdir()
-    begun = Path("begun").absolute()
-    before = {*dask.folder.rglob("weaklink-*")}  # of a worker that was killed
-    came = cluster.carry_out(dask.address, own.handled, [str(begun), "a"], 0)
-    assert next(came) == (1, "a", "A")
-    while not os.listdir(begun):
+    started_dir = Path("begun").absolute()
+    before = {*dask.directory.rglob("weaklink-*")}  # of a worker that was killed
+    results = cluster.imap_unordered(dask.address, user_module.handled, [str(started_dir), "a"], 0)
+    assert next(results) == (1, "a", "A")
+    while not os.listdir(started_dir):
         time.sleep(0.01)
-    came.close()  # type: ignore[attr-defined]
-    assert {*dask.folder.rglob("weaklink-*")} <= before
+    results.close()  # type: ignore[attr-defined]
+    assert {*dask.directory.rglob("weaklink-*")} <= before
 
 
 # A client that has what it is told done, until it is killed.
-CLIENT = """
+CLIENT_SOURCE = """
 import sys
 from cluster_own import handled
 from weaklink.harness.cli.executors import dask as cluster
@@ -176,13 +184,13 @@ list(cluster.carry_out(sys.argv[1], handled, [sys.argv[2]], 0))
 """
 
 
-def test_what_a_killed_client_asked_for_ends(dask: Cluster) -> None:
-    begun = Path("begun").absolute()
-    begun.mkdir()
+def test_tasks_of_killed_client_are_stopped(dask: LocalDaskCluster) -> None:
+    started_dir = Path("begun").absolute()
+    started_dir.mkdir()
     paths = os.pathsep.join([str(Path.cwd()), os.environ.get("PYTHONPATH", "")])
-    command = [sys.executable, "-c", CLIENT, dask.address, str(begun)]
+    command = [sys.executable, "-c", CLIENT_SOURCE, dask.address, str(started_dir)]
     with subprocess.Popen(command, env={**os.environ, "PYTHONPATH": paths}) as client:
-        while not (workers := os.listdir(begun)):
+        while not (workers := os.listdir(started_dir)):
             time.sleep(0.01)
         worker = psutil.Process(int(workers[0]))
         assert worker.children()
@@ -191,64 +199,92 @@ def test_what_a_killed_client_asked_for_ends(dask: Cluster) -> None:
         time.sleep(0.01)
 
 
-def test_sets_have_the_same_order_there_as_in_a_worker_here(dask: Cluster, own: Any) -> None:
-    here = list(process_pool.carry_out(own.hashed, ["n1"], 1))
-    assert list(cluster.carry_out(dask.address, own.hashed, ["n1"], 0)) == here
+def test_remote_and_local_workers_use_the_same_hash_seed(
+    dask: LocalDaskCluster, user_module: Any
+) -> None:
+    local = list(process_pool.imap_unordered(user_module.hashed, ["n1"], 1))
+    assert list(cluster.imap_unordered(dask.address, user_module.hashed, ["n1"], 0)) == local
 
 
-def test_a_mistake_is_raised_as_it_was(dask: Cluster, own: Any) -> None:
-    with pytest.raises(PlanError) as wrong:
-        list(cluster.carry_out(dask.address, own.handled, ["a", "is wrong"], 0))
-    assert wrong.value.issues == ((("x.yaml", 1), "", "a", "invalid-yaml"),)
+def test_plan_error_in_worker_is_reraised_unchanged(
+    dask: LocalDaskCluster, user_module: Any
+) -> None:
+    with pytest.raises(PlanError) as raised:
+        list(cluster.imap_unordered(dask.address, user_module.handled, ["a", "is wrong"], 0))
+    assert raised.value.issues == ((("x.yaml", 1), "", "a", "invalid-yaml"),)
 
 
-def test_runs_are_kept_as_if_they_had_been_here(dask: Cluster) -> None:
+def test_remote_runs_are_saved_like_local_runs(dask: LocalDaskCluster) -> None:
     Path("own.yaml").write_text(PLAN)
-    words = ["run", "own.yaml", "--test-count", "3"]
-    assert main([*words, "--jobs", "1"]) == 0
-    assert main([*words, "--results", str(Path("far").absolute()), "--cluster", dask.address]) == 0
-    near, far = (sorted(Path(kept, "own").glob("2*")) for kept in ("results", "far"))
-    assert len(far) == 3 and histories(near) == histories(far)
-    assert names(near) == names(far)
-    assert Path("far/latest").resolve() in [folder.resolve() for folder in far]
+    args = ["run", "own.yaml", "--test-count", "3"]
+    assert main([*args, "--jobs", "1"]) == 0
+    assert main([*args, "--results", str(Path("far").absolute()), "--cluster", dask.address]) == 0
+    local_runs, remote_runs = (
+        sorted(Path(results_dir, "own").glob("2*")) for results_dir in ("results", "far")
+    )
+    assert len(remote_runs) == 3 and read_histories(local_runs) == read_histories(remote_runs)
+    assert list_file_names(local_runs) == list_file_names(remote_runs)
+    assert Path("far/latest").resolve() in [run_dir.resolve() for run_dir in remote_runs]
 
 
-def histories(folders: list[Path]) -> set[bytes]:
-    return {(folder / "history.jsonl").read_bytes() for folder in folders}
+def read_histories(run_dirs: list[Path]) -> set[bytes]:
+    return {(run_dir / "history.jsonl").read_bytes() for run_dir in run_dirs}
 
 
-def names(folders: list[Path]) -> set[str]:
-    return {str(path.relative_to(folder)) for folder in folders for path in folder.rglob("*")}
+def list_file_names(run_dirs: list[Path]) -> set[str]:
+    return {str(path.relative_to(run_dir)) for run_dir in run_dirs for path in run_dir.rglob("*")}
 
 
-def test_a_piece_finds_its_folder_there(dask: Cluster, own: Any) -> None:
+def test_task_directory_is_copied_to_worker_and_back(
+    dask: LocalDaskCluster, user_module: Any
+) -> None:
     """As a failed run does whose plan is made smaller."""
     Path("run").mkdir()
     Path("run/plan.yaml").write_text("a")
-    piece = Shrink("", Path("run").absolute(), 0)
-    assert list(cluster.carry_out(dask.address, own.noted, [piece], 0)) == [(0, piece, None)]
+    task = ShrinkTask("", Path("run").absolute(), 0)
+    assert list(cluster.imap_unordered(dask.address, user_module.on_report, [task], 0)) == [
+        (0, task, None)
+    ]
     assert Path("run/shrunk.yaml").read_text() == "a, smaller"
     assert Path("run/plan.yaml").read_text() == "a"
 
 
-def test_a_cluster_that_is_of_no_use_is_one_error(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unreachable_scheduler_is_reported_as_error(capsys: pytest.CaptureFixture[str]) -> None:
     Path("own.yaml").write_text(PLAN)
     assert main(["run", "own.yaml", "--cluster", "tcp://127.0.0.1:9"]) == 255
     assert "no Dask scheduler answers at tcp://127.0.0.1:9" in capsys.readouterr().err
 
 
-def test_a_worker_needs_what_is_here() -> None:
-    here = {"python": "3.11.7.final.0", "numpy": "2.1.0", "rich": "14.0", "httpx": "0.28.1"}
-    there = {"python": "3.12.1.final.0", "numpy": "1.26.4", "rich": None, "httpx": "0.27.0"}
-    wrong = ["python 3.11 (it has 3.12)", "numpy 2.1 (it has 1.26)", "rich 14.0 (it has none)"]
-    assert cluster.unlike(here, there) == wrong
-    assert cluster.unlike(here, here) == []
+def test_worker_version_mismatches_are_listed() -> None:
+    local = {"python": "3.11.7.final.0", "numpy": "2.1.0", "rich": "14.0", "httpx": "0.28.1"}
+    remote = {"python": "3.12.1.final.0", "numpy": "1.26.4", "rich": None, "httpx": "0.27.0"}
+    mismatches = ["python 3.11 (it has 3.12)", "numpy 2.1 (it has 1.26)", "rich 14.0 (it has none)"]
+    assert cluster.find_version_mismatches(local, remote) == mismatches
+    assert cluster.find_version_mismatches(local, local) == []
 
 
 @pytest.mark.real
-def test_a_worker_simulates_a_program_of_the_project(dask: Cluster, tmp_path: Path) -> None:
+def test_worker_simulates_a_program_from_the_project(
+    dask: LocalDaskCluster, tmp_path: Path
+) -> None:
     (tmp_path / "docs").symlink_to(ROOT / "docs")
-    short = ["--driver", "sim", "--set", "nemesis=[]", "--time-limit", "1s", "--set", "rate=100"]
-    words = ["docs/examples/kvd.yaml", *short, "--test-count", "2", "--cluster", dask.address]
-    assert main(["run", *words]) == 0
+    short_run_args = [
+        "--driver",
+        "sim",
+        "--set",
+        "nemesis=[]",
+        "--time-limit",
+        "1s",
+        "--set",
+        "rate=100",
+    ]
+    args = [
+        "docs/examples/kvd.yaml",
+        *short_run_args,
+        "--test-count",
+        "2",
+        "--cluster",
+        dask.address,
+    ]
+    assert main(["run", *args]) == 0
     assert "serving" in (tmp_path / "results/kvd/latest/n1/node.log").read_text()

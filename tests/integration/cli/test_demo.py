@@ -16,71 +16,73 @@ PYTHON = ("yes", sys.version)
 
 
 @pytest.fixture
-def machine(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, str]]:
+def probe_results(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, str]]:
     """What is found on this machine: at first nothing but Python, and an ordinary user."""
-    findings = {"python": PYTHON, "root": ("no", "an ordinary user")}
-    monkeypatch.setattr(demo, "probe", lambda: findings)
+    results = {"python": PYTHON, "root": ("no", "an ordinary user")}
+    monkeypatch.setattr(demo, "probe_host", lambda: results)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    return findings
+    return results
 
 
 @pytest.fixture
-def done(
-    machine: dict[str, tuple[str, str]], monkeypatch: pytest.MonkeyPatch
+def executed_commands(
+    probe_results: dict[str, tuple[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> list[tuple[str, ...]]:
     """The commands that were carried out, which install what they name, and the plans run."""
-    carried: list[tuple[str, ...]] = []
+    commands: list[tuple[str, ...]] = []
 
     def install(command: list[str], **_: Any) -> Any:
-        carried.append(tuple(command))
-        machine.update({word: ("yes", "") for word in command if not word.startswith("-")})
+        commands.append(tuple(command))
+        probe_results.update({word: ("yes", "") for word in command if not word.startswith("-")})
         return subprocess.CompletedProcess(command, 0, "", "")
 
     def run(plans: list[str], *_: Any, **__: Any) -> int:
-        carried.append(("run", *plans))
+        commands.append(("run", *plans))
         return 0
 
     monkeypatch.setattr(demo.subprocess, "run", install)
-    monkeypatch.setattr(demo.run, "run", run)
-    return carried
+    monkeypatch.setattr(demo.run, "run_plans", run)
+    return commands
 
 
-def test_findings_are_listed_with_what_they_take(
-    machine: dict[str, tuple[str, str]], capsys: Output
+def test_demos_are_listed_with_their_requirements(
+    probe_results: dict[str, tuple[str, str]], capsys: Output
 ) -> None:
     assert main(["known"]) == 0
-    said = capsys.readouterr().out
-    assert "no   redis-failover " in said and "takes: apt-get install redis-server" in said
-    machine.update(dict.fromkeys(("redis-server", "redis"), ("yes", "")))
-    machine.update(dict.fromkeys(("ip", "nft", "networks-as-local"), ("yes", "")))
+    output = capsys.readouterr().out
+    assert "no   redis-failover " in output and "takes: apt-get install redis-server" in output
+    probe_results.update(dict.fromkeys(("redis-server", "redis"), ("yes", "")))
+    probe_results.update(dict.fromkeys(("ip", "nft", "networks-as-local"), ("yes", "")))
     assert main(["known"]) == 0
     assert "yes  redis-failover " in capsys.readouterr().out
 
 
-def test_what_is_installed_is_said_first(
-    done: list[tuple[str, ...]],
-    machine: dict[str, tuple[str, str]],
+def test_installation_is_announced_before_the_demo_runs(
+    executed_commands: list[tuple[str, ...]],
+    probe_results: dict[str, tuple[str, str]],
     monkeypatch: pytest.MonkeyPatch,
     capsys: Output,
 ) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    machine.update(dict.fromkeys(("ip", "nft", "networks-as-local"), ("yes", "")))
+    probe_results.update(dict.fromkeys(("ip", "nft", "networks-as-local"), ("yes", "")))
     assert main(["known", "redis"]) == 0
-    said = capsys.readouterr().out
-    assert said.index("installing: apt-get install") < said.index("Redis with Sentinel loses")
-    assert [command[0] for command in done[:-1]] != []
-    assert done[-1][0] == "run" and done[-1][1].endswith("databases/redis-failover.yaml")
+    output = capsys.readouterr().out
+    assert output.index("installing: apt-get install") < output.index("Redis with Sentinel loses")
+    assert [command[0] for command in executed_commands[:-1]] != []
+    assert executed_commands[-1][0] == "run" and executed_commands[-1][1].endswith(
+        "databases/redis-failover.yaml"
+    )
 
 
-def test_what_only_root_can_install_is_left_to_the_user(
-    done: list[tuple[str, ...]], capsys: Output
+def test_packages_that_need_root_are_left_to_the_user(
+    executed_commands: list[tuple[str, ...]], capsys: Output
 ) -> None:
     assert main(["known", "redis-failover"]) == 255
-    said = capsys.readouterr().err
-    assert "redis-failover takes more than this machine has: apt-get install redis-server" in said
-    assert not any(command[0] in ("run", "apt-get") for command in done)
+    output = capsys.readouterr().err
+    assert "redis-failover takes more than this machine has: apt-get install redis-server" in output
+    assert not any(command[0] in ("run", "apt-get") for command in executed_commands)
 
 
-def test_an_unknown_name_is_told_with_the_nearest(capsys: Output) -> None:
+def test_unknown_demo_name_suggests_closest_match(capsys: Output) -> None:
     assert main(["known", "redsi"]) == 254
     assert "nothing is known of 'redsi': did you mean 'redis'?" in capsys.readouterr().err

@@ -9,34 +9,35 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.cli.execution import attempt
+from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.run_directory import open_run
+from weaklink.harness.store.run_directory import create_run_directory
 
 
 @pytest.mark.parametrize("error", [RuntimeError, KeyboardInterrupt])
-def test_run_that_breaks_off_names_its_own_folder_whoever_began_after_it(
+def test_aborted_run_reports_its_own_directory_despite_later_run(
     error: type[BaseException], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    plan = load_plan(bundled_plan("toy-split-brain"))
+    plan = load_plan(find_bundled_plan("toy-split-brain"))
 
     def drive(*_: Any) -> None:
-        open_run(tmp_path, replace(plan, name="another"), datetime.now(UTC), "")
+        create_run_directory(tmp_path, replace(plan, name="another"), datetime.now(UTC), "")
         raise error
 
-    monkeypatch.setattr("weaklink.harness.runner.run._drive", drive)
+    monkeypatch.setattr("weaklink.harness.runner.run._drive_test", drive)
     try:
-        said = str(attempt(plan, RunOptions(results=tmp_path, command="")).folder)
-    except KeyboardInterrupt as stopped:
-        said = stopped.__notes__[0]
-    assert f"{tmp_path}/{plan.name}/2" in said
+        output = str(run_catching_errors(plan, RunOptions(results_dir=tmp_path, command="")).folder)
+    except KeyboardInterrupt as interrupt:
+        output = interrupt.__notes__[0]
+    assert f"{tmp_path}/{plan.name}/2" in output
 
 
-def test_run_that_breaks_off_has_a_brief(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("weaklink.harness.runner.run._drive", lambda *_: {}["nothing"])
-    folder = attempt(
-        load_plan(bundled_plan("toy-split-brain")), RunOptions(results=tmp_path, command="")
+def test_aborted_run_has_a_failure_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("weaklink.harness.runner.run._drive_test", lambda *_: {}["nothing"])
+    run_dir = run_catching_errors(
+        load_plan(find_bundled_plan("toy-split-brain")),
+        RunOptions(results_dir=tmp_path, command=""),
     ).folder
-    assert folder and "could not be finished: KeyError" in (folder / "brief.md").read_text()
+    assert run_dir and "could not be finished: KeyError" in (run_dir / "brief.md").read_text()

@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.exit_codes import EXIT_USAGE
 from weaklink.harness.base.log import LOGGER, log_command, log_to_stderr, redacting
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.external_system import secret
+from weaklink.harness.contracts.external_system import database_password
 
 PLAN = "{system: toy, nodes: 1, workload: register, time_limit: 1s, recovery_time: 0s}"
 
@@ -32,9 +32,9 @@ def test_version_is_that_of_the_project(capsys: pytest.CaptureFixture[str]) -> N
     assert capsys.readouterr().out == f"weaklink {version}\n"
 
 
-@pytest.mark.parametrize("words", [["-q", "run", "plan.yaml"], ["run", "plan.yaml", "--quiet"]])
-def test_quiet_hides_runs_that_pass(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(words) == 0
+@pytest.mark.parametrize("args", [["-q", "run", "plan.yaml"], ["run", "plan.yaml", "--quiet"]])
+def test_quiet_hides_runs_that_pass(args: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(args) == 0
     assert tuple(capsys.readouterr()) == ("", "")
     assert LOGGER.level == logging.NOTSET and not LOGGER.handlers
 
@@ -47,8 +47,8 @@ def test_quiet_shows_runs_that_fail(capsys: pytest.CaptureFixture[str]) -> None:
 def test_verbose_shows_the_commands_of_worker_processes() -> None:
     command = [sys.executable, "-m", "weaklink.harness.cli.main", "-v", "run", "plan.yaml"]
     command += ["--driver", "live", "--test-count", "2", "--jobs", "2"]
-    done = subprocess.run(command, capture_output=True, text=True)
-    assert done.stderr.count("node_main n1") == 2, done.stderr
+    process = subprocess.run(command, capture_output=True, text=True)
+    assert process.stderr.count("node_main n1") == 2, process.stderr
 
 
 def test_logged_commands_hold_no_secrets_or_control_characters(
@@ -57,7 +57,9 @@ def test_logged_commands_hold_no_secrets_or_control_characters(
     log_to_stderr(logging.DEBUG)
     try:
         with redacting(lambda text: text.replace("it's secret", "KEY")):
-            log_command("local", ["x", "it's secret", secret(), "redis://:pw@h/0", "\x1b[2J"])
+            log_command(
+                "local", ["x", "it's secret", database_password(), "redis://:pw@h/0", "\x1b[2J"]
+            )
     finally:
         log_to_stderr(logging.NOTSET)
     assert capsys.readouterr().err.endswith("local: x KEY '***' 'redis://:***@h/0' '\\x1b[2J'\n")
@@ -78,10 +80,10 @@ def test_bash_completes_commands_and_options(
 
 def test_show_completion_prints_a_script_for_the_calling_shell() -> None:
     command = ["bash", "-c", '"$0" -m weaklink.harness.cli.main --show-completion; exit $?']
-    done = subprocess.run(
+    process = subprocess.run(
         [*command, sys.executable], env=os.environ, capture_output=True, text=True
     )
-    assert done.returncode == 0 and "_WEAKLINK_COMPLETE=complete_bash" in done.stdout
+    assert process.returncode == 0 and "_WEAKLINK_COMPLETE=complete_bash" in process.stdout
 
 
 def test_completion_is_never_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.hash_seed import UNFIXED
+from weaklink.harness.base.hash_seed import RANDOM_HASH_SEED_WARNING
 
-PROTOCOL = """
+PROTOCOL_SOURCE = """
 from msgspec import Struct
 from weaklink import SECOND, Ask, Core, Script, Send, Sleep, StateMachineSystem, info, ok
 
@@ -43,64 +43,70 @@ class Sets(StateMachineSystem):
     def client(self, me, home, rng):
         return Script(ask, timeout=SECOND)
 """
-LOAD = {"workload": {"name": "register", "keys": 1}, "time_limit": "2s", "rate": 50}
-PLAN = {"system": "sets:Sets", "nodes": 1, "seed": 3, **LOAD}
+WORKLOAD_SETTINGS = {"workload": {"name": "register", "keys": 1}, "time_limit": "2s", "rate": 50}
+PLAN = {"system": "sets:Sets", "nodes": 1, "seed": 3, **WORKLOAD_SETTINGS}
 WEAKLINK = str(Path(sys.executable).with_name("weaklink"))
-KEPT = "print(weaklink.run({plan!r}, results={results!r}).notes)"
+RUN_PLAN_TEMPLATE = "print(weaklink.run({plan!r}, results={results!r}).notes)"
 
 
 @pytest.fixture(autouse=True)
-def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "sets.py").write_text(PROTOCOL)
+def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "sets.py").write_text(PROTOCOL_SOURCE)
     (tmp_path / "sets.yaml").write_text(repr(PLAN))
     monkeypatch.chdir(tmp_path)
 
 
-def said(hash_seed: str, *command: str, ends_with: int = 0) -> str:
+def run_command(hash_seed: str, *command: str, exit_code: int = 0) -> str:
     environment = {**os.environ, "PYTHONPATH": ".", "PYTHONHASHSEED": hash_seed}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300)
-    assert done.returncode == ends_with, done.stdout + done.stderr
-    return done.stdout
+    process = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300)
+    assert process.returncode == exit_code, process.stdout + process.stderr
+    return process.stdout
 
 
-def library(hash_seed: str, plan: object, results: str) -> str:
-    code = f"import weaklink; {KEPT.format(plan=plan, results=results)}"
-    return said(hash_seed, sys.executable, "-c", code)
+def run_via_library(hash_seed: str, plan: object, results: str) -> str:
+    code = f"import weaklink; {RUN_PLAN_TEMPLATE.format(plan=plan, results=results)}"
+    return run_command(hash_seed, sys.executable, "-c", code)
 
 
-def history(results: str) -> bytes:
+def read_history(results: str) -> bytes:
     return next(Path(results).glob("*/2*/history.jsonl")).read_bytes()
 
 
 @pytest.mark.real
 @pytest.mark.ci
-def test_commands_workers_replays_and_the_library_agree():
-    said("1", WEAKLINK, "run", "sets.yaml", "--results", "one")
-    said("2", WEAKLINK, "run", "sets.yaml", "--results", "jobs", "--jobs", "2", "--test-count", "2")
-    assert UNFIXED not in library("2", "sets.yaml", "file")
-    assert history("one") == history("file")
-    assert history("one") in {it.read_bytes() for it in Path("jobs").glob("*/2*/history.jsonl")}
-    assert "the same history" in said("3", WEAKLINK, "replay", "one/sets/latest")
+def test_cli_workers_replay_and_library_give_the_same_history():
+    run_command("1", WEAKLINK, "run", "sets.yaml", "--results", "one")
+    run_command(
+        "2", WEAKLINK, "run", "sets.yaml", "--results", "jobs", "--jobs", "2", "--test-count", "2"
+    )
+    assert RANDOM_HASH_SEED_WARNING not in run_via_library("2", "sets.yaml", "file")
+    assert read_history("one") == read_history("file")
+    assert read_history("one") in {
+        path.read_bytes() for path in Path("jobs").glob("*/2*/history.jsonl")
+    }
+    assert "the same history" in run_command("3", WEAKLINK, "replay", "one/sets/latest")
     # A plan in code stays in its process. It says so, and shows that the order matters here.
-    assert UNFIXED in library("2", PLAN, "code")
-    assert history("code") != history("one")
+    assert RANDOM_HASH_SEED_WARNING in run_via_library("2", PLAN, "code")
+    assert read_history("code") != read_history("one")
 
 
 @pytest.mark.real
 @pytest.mark.ci
 @pytest.mark.parametrize("campaign", ["explore", "chaos"])
-def test_campaigns_agree_too(campaign: str):
+def test_campaign_history_is_independent_of_hash_seed_and_jobs(campaign: str):
     kill = {"fault": "kill", "targets": "n1", "at": "300ms", "duration": "50ms", "every": "300ms"}
     Path("lossy.yaml").write_text(repr({**PLAN, "nemesis": [kill]}))  # only failures are kept
-    for it in "12":
-        options = "--seed", "0", "--budget", "0s", "--jobs", it, "--results", it
-        said(it, WEAKLINK, campaign, "lossy.yaml", *options, ends_with=1)
-    assert history("1") in {it.read_bytes() for it in Path("2").glob("*/2*/history.jsonl")}
+    for path in "12":
+        options = "--seed", "0", "--budget", "0s", "--jobs", path, "--results", path
+        run_command(path, WEAKLINK, campaign, "lossy.yaml", *options, exit_code=1)
+    assert read_history("1") in {path.read_bytes() for path in Path("2").glob("*/2*/history.jsonl")}
 
 
-def test_the_command_starts_again_once_and_leaves_the_users_value_to_what_it_starts():
+def test_reexec_fixes_hash_seed_and_restores_users_value():
     code = "import os; from weaklink.harness.base.hash_seed import start_again; start_again(); "
     code += "print(hash('n1'), os.environ.get('PYTHONHASHSEED'))"
-    one, two, none = (said(seed, sys.executable, "-c", code).split() for seed in ("1", "2", ""))
-    assert one[0] == two[0] == none[0]
-    assert (one[1], two[1], none[1]) == ("1", "2", "None")
+    one, two, unset = (
+        run_command(seed, sys.executable, "-c", code).split() for seed in ("1", "2", "")
+    )
+    assert one[0] == two[0] == unset[0]
+    assert (one[1], two[1], unset[1]) == ("1", "2", "None")

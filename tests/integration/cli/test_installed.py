@@ -13,36 +13,36 @@ from msgspec.structs import replace
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.base.plugins import OF_CHECKOUT
+from weaklink.harness.base.plugins import DEV_PACKAGES
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
 from weaklink.harness.runner import build, plan_loader, seeded_bugs
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 
 
-def test_name_of_a_bundled_plan_is_found_from_any_folder(
+def test_bundled_plan_is_found_by_name_from_any_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert plan_loader.find("demo-craq") == [bundled_plan("demo-craq")]
-    assert plan_loader.find("recipes/counter") == [bundled_plan("recipes/counter")]
+    assert plan_loader.find_plan_files("demo-craq") == [find_bundled_plan("demo-craq")]
+    assert plan_loader.find_plan_files("recipes/counter") == [find_bundled_plan("recipes/counter")]
     with pytest.raises(PlanError, match="did you mean 'demo-craq'"):
-        plan_loader.find("demo-crak")
+        plan_loader.find_plan_files("demo-crak")
 
 
-def test_plan_of_ones_own_comes_before_a_bundled_one(
+def test_user_plan_takes_precedence_over_bundled_plan(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    own = Path("plans", "mine", "demo-craq.yaml")
-    own.parent.mkdir(parents=True)
-    own.write_text("system: craq\n")
-    assert plan_loader.find("demo-craq") == [own]
-    assert plan_loader.find("demo-zookeeper") == [bundled_plan("demo-zookeeper")]
+    user_plan = Path("plans", "mine", "demo-craq.yaml")
+    user_plan.parent.mkdir(parents=True)
+    user_plan.write_text("system: craq\n")
+    assert plan_loader.find_plan_files("demo-craq") == [user_plan]
+    assert plan_loader.find_plan_files("demo-zookeeper") == [find_bundled_plan("demo-zookeeper")]
 
 
-def test_tests_of_a_checkout_refuse_to_judge_an_installed_copy(tmp_path: Path) -> None:
+def test_test_suite_refuses_to_run_against_an_installed_copy(tmp_path: Path) -> None:
     copy = tmp_path / "weaklink"
     copy.mkdir()
     for part in (ROOT / "src/weaklink").iterdir():
@@ -50,39 +50,39 @@ def test_tests_of_a_checkout_refuse_to_judge_an_installed_copy(tmp_path: Path) -
             (copy / part.name).symlink_to(part)
         else:
             (copy / part.name).write_bytes(part.read_bytes())
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-m", "pytest", "tests/test_architecture.py"],
         cwd=ROOT,
         env={**os.environ, "PYTHONPATH": str(tmp_path)},
         capture_output=True,
         text=True,
     )
-    assert done.returncode
-    assert done.stderr == (
+    assert process.returncode
+    assert process.stderr == (
         f"these tests are of {ROOT}, but `import weaklink` finds {copy}; "
         f"this mends it: {sys.executable} -m pip install -e {ROOT}\n"
     )
 
 
-class Lacking:
+class CheckoutModuleBlocker:
     """Finds none of what only a checkout has."""
 
     def find_spec(self, name: str, *_: object) -> None:
-        if name in OF_CHECKOUT:
+        if name in DEV_PACKAGES:
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
 
 
 @pytest.fixture
 def without_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
     """As if weaklink came from a wheel, which has nothing of bench/."""
-    for name in [name for name in sys.modules if name.startswith(OF_CHECKOUT)]:
+    for name in [name for name in sys.modules if name.startswith(DEV_PACKAGES)]:
         monkeypatch.delitem(sys.modules, name)
-    monkeypatch.setattr(sys, "meta_path", [Lacking(), *sys.meta_path])
+    monkeypatch.setattr(sys, "meta_path", [CheckoutModuleBlocker(), *sys.meta_path])
 
 
 @pytest.mark.usefixtures("without_checkout")
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ["bugs", "zookeeper"],
         ["claims"],
@@ -90,17 +90,19 @@ def without_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
         ["validate", "lock-simple", "--set", "workload.bug=any"],
     ],
 )
-def test_planted_bug_takes_a_checkout(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(words) == 254
-    said = capsys.readouterr().err
-    assert "come with a checkout of the project only" in said and said.count("\n") == 1
+def test_seeded_bugs_require_a_checkout(
+    args: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(args) == 254
+    stderr = capsys.readouterr().err
+    assert "come with a checkout of the project only" in stderr and stderr.count("\n") == 1
 
 
 @pytest.mark.usefixtures("without_checkout")
-def test_kept_run_with_a_planted_bug_is_judged_without_a_checkout() -> None:
+def test_saved_run_with_seeded_bug_is_checked_without_a_checkout() -> None:
     plan = load_plan(ROOT / "plans/demo/demo-craq.yaml")
     plan = replace(plan, system=replace(plan.system, options={"bug": "any"}))
-    assert "linearizable" in build.checkers_again(plan, History([]))
+    assert "linearizable" in build.build_recheck_checkers(plan, History([]))
     assert seeded_bugs.bugs_in_plan(plan) == {}
 
 
@@ -113,7 +115,7 @@ recovery_time: 1s
 concurrency: 3
 rate: 60
 """
-PROJECT = {  # of somebody who has folders of the names that our rooms have, two of them packages
+PROJECT_FILES = {  # of somebody who has folders of the names that our rooms have, two of them packages
     "checker/__init__.py": "raise RuntimeError('not ours')",
     "systems/__init__.py": "raise RuntimeError('not ours')",
     "workloads/notes.txt": "",
@@ -142,20 +144,20 @@ assert weaklink.check(sys.argv[1], "register").verdict == "invalid"
 @pytest.mark.real
 @pytest.mark.ci
 @pytest.mark.timeout(900)  # a dozen processes, each of which imports a lot for the first time
-def test_wheel_does_all_in_a_project_with_folders_of_the_same_names(tmp_path: Path) -> None:
+def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> None:
     pip = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(tmp_path), str(ROOT)]
     subprocess.run(pip, check=True)
     site, project = tmp_path / "site", tmp_path / "project"
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         wheel.extractall(site)
     assert {path.name for path in site.iterdir() if path.suffix != ".dist-info"} == {"weaklink"}
-    for name, text in PROJECT.items():
+    for name, text in PROJECT_FILES.items():
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(text)
 
-    def python(*words: str, code: int = 0) -> str:
-        ran = subprocess.run(
-            [sys.executable, *words],
+    def run_python(*args: str, code: int = 0) -> str:
+        process = subprocess.run(
+            [sys.executable, *args],
             cwd=project,
             env={
                 **os.environ,
@@ -165,17 +167,17 @@ def test_wheel_does_all_in_a_project_with_folders_of_the_same_names(tmp_path: Pa
             capture_output=True,
             text=True,
         )
-        assert ran.returncode == code, (words, ran.stdout, ran.stderr)
-        assert str(ROOT) not in ran.stdout
-        return ran.stdout + ran.stderr
+        assert process.returncode == code, (args, process.stdout, process.stderr)
+        assert str(ROOT) not in process.stdout
+        return process.stdout + process.stderr
 
     weaklink = ("-P", "-m", "weaklink.harness.cli.main")
-    python(*weaklink, "list")
-    python(*weaklink, "run", "toy-split-brain")
-    python(*weaklink, "report", "latest")
+    run_python(*weaklink, "list")
+    run_python(*weaklink, "run", "toy-split-brain")
+    run_python(*weaklink, "report", "latest")
     history = "results/latest/history.jsonl"
-    python(*weaklink, "check", history, "--model", "register", code=1)
-    python("judge.py", history)
-    python(*weaklink, "run", "mine.yaml", "craq.yaml", "--driver", "live")
-    python("-m", "pytest", "-q", "test_mine.py")
-    assert "checkout of the project only" in python(*weaklink, "bugs", "zookeeper", code=254)
+    run_python(*weaklink, "check", history, "--model", "register", code=1)
+    run_python("judge.py", history)
+    run_python(*weaklink, "run", "mine.yaml", "craq.yaml", "--driver", "live")
+    run_python("-m", "pytest", "-q", "test_mine.py")
+    assert "checkout of the project only" in run_python(*weaklink, "bugs", "zookeeper", code=254)

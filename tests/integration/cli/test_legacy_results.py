@@ -14,18 +14,24 @@ from tests.support.paths import DATA
 from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.cli import legacy_results
-from weaklink.harness.cli.execution import attempt
+from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.cli.legacy_records import is_same_failure
-from weaklink.harness.cli.legacy_results import convert_signatures, results_with_findings
+from weaklink.harness.cli.legacy_results import convert_signatures, load_results_with_findings
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.findings import Finding, Scalar
+from weaklink.harness.contracts.findings import Finding, IdentityValue
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.campaign_stats import Tally, tallies
-from weaklink.harness.store.run_directory import decoded, write_json
+from weaklink.harness.store.campaign_stats import RunTally, load_tallies
+from weaklink.harness.store.run_directory import safe_read_json, write_json
 from weaklink.harness.store.run_result import failure_signatures
-from weaklink.harness.store.triage import FAILURES, STILL, Example, Failure, morning
+from weaklink.harness.store.triage import (
+    FAILURES_FILE,
+    ONGOING,
+    FailureExample,
+    FailureRecord,
+    load_triage,
+)
 
 RESULTS = Path("results")
 OLD_STALE_READ = "toy: linearizable: read returned #, after another operation"
@@ -47,11 +53,11 @@ def saved_plan(name: str) -> Plan:
     return read_plan(saved_run(name) / "plan.yaml")
 
 
-def known_failures() -> dict[str, Failure]:
-    return decoded(RESULTS / FAILURES, dict[str, Failure])
+def known_failures() -> dict[str, FailureRecord]:
+    return safe_read_json(RESULTS / FAILURES_FILE, dict[str, FailureRecord])
 
 
-def contents() -> dict[Path, bytes]:
+def read_json_files() -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in RESULTS.rglob("*.json")}
 
 
@@ -70,16 +76,16 @@ def test_known_failure_is_not_new_when_it_recurs(
     name: str, seed: int, needs_replay: bool, tmp_path: Path
 ) -> None:
     convert_signatures(RESULTS, lambda plan: needs_replay and plan.name == name)
-    options = RunOptions(results=tmp_path / "scratch", retention=Retention.NONE)
-    outcome = attempt(replace(saved_plan(name), seed=seed), options)
-    next_day = morning(RESULTS).nights[-1].ended + timedelta(days=1)
-    next_night = Tally(next_day, next_day)
-    next_night.count(outcome, next_day, "", outcome.failure)
+    options = RunOptions(results_dir=tmp_path / "scratch", retention=Retention.NONE)
+    outcome = run_catching_errors(replace(saved_plan(name), seed=seed), options)
+    next_day = load_triage(RESULTS).sessions[-1].end_time + timedelta(days=1)
+    next_session = RunTally(next_day, next_day)
+    next_session.add_run(outcome, next_day, "", outcome.failure)
 
-    causes = morning(RESULTS, unsaved=next_night).causes
+    groups = load_triage(RESULTS, unsaved=next_session).groups
 
-    (recurred,) = (cause for cause in causes if cause.name == outcome.failure)
-    assert (recurred.state, recurred.runs, len(causes)) == (STILL, 2, 6)
+    (recurred,) = (group for group in groups if group.signature == outcome.failure)
+    assert (recurred.state, recurred.runs, len(groups)) == (ONGOING, 2, 6)
 
 
 def test_conversion_keeps_the_record_of_a_failure() -> None:
@@ -109,9 +115,9 @@ def test_failure_that_no_longer_reproduces_keeps_its_signature() -> None:
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
     assert OLD_INVARIANT in known_failures()
 
-    converted = contents()
+    converted = read_json_files()
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and pytest.fail("replayed"))
-    assert contents() == converted
+    assert read_json_files() == converted
 
 
 @pytest.mark.usefixtures("here")
@@ -119,10 +125,11 @@ def test_failure_that_no_longer_reproduces_keeps_its_signature() -> None:
 def test_commands_that_run_plans_convert_first(
     command: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("weaklink.harness.cli.failure_db.forget", lambda *_: None)  # By age.
+    # By age.
+    monkeypatch.setattr("weaklink.harness.cli.failure_db.prune_old_results", lambda *_: None)
     Path("layouts.yaml").write_text(dump_plan(saved_plan("layouts")))
     assert main([*command, "layouts.yaml"]) == 1
-    signatures = {run.failure for run in morning(RESULTS).runs if run.plan == "layouts"}
+    signatures = {run.failure for run in load_triage(RESULTS).runs if run.plan == "layouts"}
     assert len(signatures) == 1 and signatures <= known_failures().keys()
     assert OLD_ERROR in known_failures()  # Another program's plan is not run.
 
@@ -150,7 +157,9 @@ def test_old_run_can_be_checked_again(
 def test_report_and_index_of_an_old_run_can_be_written(name: str) -> None:
     assert main(["report", str(saved_run(name))]) == 0
     assert (saved_run(name) / "report.html").is_file()
-    assert report.index(RESULTS).read_text().count("<article ") == len(known_failures())
+    assert report.write_results_index(RESULTS).read_text().count("<article ") == len(
+        known_failures()
+    )
 
 
 @pytest.mark.usefixtures("here")
@@ -166,7 +175,7 @@ def test_replay_of_an_old_run_gives_the_same_history() -> None:
     ("name", "code"), [("toy", "real-time-conflict"), ("layouts", "craq-layout-conflict")]
 )
 def test_shrinker_gets_the_findings_of_an_old_run(name: str, code: str) -> None:
-    results = results_with_findings(saved_run(name), saved_plan(name))
+    results = load_results_with_findings(saved_run(name), saved_plan(name))
     assert failure_signatures(results)[0].code == code
 
 
@@ -176,7 +185,7 @@ def edit_results(name: str, **changes: object) -> None:
 
 
 def converted_signature(name: str) -> str:
-    return signature_of(saved_run(name))
+    return read_signature(saved_run(name))
 
 
 def test_replay_with_another_history_is_no_evidence() -> None:
@@ -185,7 +194,7 @@ def test_replay_with_another_history_is_no_evidence() -> None:
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
     assert converted_signature("layouts") == OLD_INVARIANT
     with pytest.raises(UserError):
-        results_with_findings(saved_run("layouts"), saved_plan("layouts"))
+        load_results_with_findings(saved_run("layouts"), saved_plan("layouts"))
 
 
 @pytest.mark.live
@@ -241,8 +250,8 @@ def copy_run(name: str, number: int, old: str = "", new: str = "") -> Path:
     return copy
 
 
-def signature_of(folder: Path) -> str:
-    return str(json.loads((folder / "results.json").read_text())["failure"])
+def read_signature(run_dir: Path) -> str:
+    return str(json.loads((run_dir / "results.json").read_text())["failure"])
 
 
 def test_crashes_with_one_old_signature_are_converted_separately(
@@ -251,13 +260,15 @@ def test_crashes_with_one_old_signature_are_converted_separately(
     old = converted_signature("crash")
     types = ["Corrupt", "queue.Empty", "OSError", "ValueError", "ValueError"]
     copies = [copy_run("crash", n, "KeyError: 5", name) for n, name in enumerate(types)]
-    folders = [str(copy.relative_to(RESULTS)) for copy in copies]
-    known, example = known_failures(), Example(f"{folders[0]}/plan.yaml")
+    run_dirs = [str(copy.relative_to(RESULTS)) for copy in copies]
+    known, example = known_failures(), FailureExample(f"{run_dirs[0]}/plan.yaml")
     known[old].count += len(copies)
     known[old].examples.append(example)
-    write_json(RESULTS / FAILURES, known)
-    ((path, tally),) = ((path, it) for path, it in tallies(RESULTS).items() if old in it.seen)
-    tally.folders += folders
+    write_json(RESULTS / FAILURES_FILE, known)
+    ((path, tally),) = (
+        (path, tally) for path, tally in load_tallies(RESULTS).items() if old in tally.seen
+    )
+    tally.folders += run_dirs
     tally.seen[old].runs += len(copies)
     write_json(path, tally)
     monkeypatch.setattr(legacy_results, "_rechecked_signature", lambda *_: "")
@@ -265,12 +276,12 @@ def test_crashes_with_one_old_signature_are_converted_separately(
     convert_signatures(RESULTS, lambda plan: False)
 
     template = 'server: node-crashes: node-crashed(output="{}", service="api")'
-    assert list(map(signature_of, copies)) == list(map(template.format, types))
+    assert list(map(read_signature, copies)) == list(map(template.format, types))
     counts = {template.format(name): types.count(name) or 1 for name in [*types, "KeyError"]}
     known = known_failures()
     assert {name: known[name].count for name in counts} == counts and old not in known
     assert known[template.format("Corrupt")].examples == [example]
-    assert {name: seen.runs for name, seen in tallies(RESULTS)[path].seen.items()} == counts
+    assert {name: seen.runs for name, seen in load_tallies(RESULTS)[path].seen.items()} == counts
 
 
 def test_run_with_another_record_does_not_inherit_a_signature() -> None:
@@ -278,14 +289,14 @@ def test_run_with_another_record_does_not_inherit_a_signature() -> None:
     (other / "plan.yaml").write_text(dump_plan(replace(saved_plan("layouts"), seed=99)))
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and plan.seed != 99)
     assert converted_signature("layouts").endswith("craq-layout-conflict")
-    assert signature_of(other) == OLD_INVARIANT and OLD_INVARIANT in known_failures()
+    assert read_signature(other) == OLD_INVARIANT and OLD_INVARIANT in known_failures()
 
 
 def test_number_of_replays_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(legacy_results.MAX_REPLAYS + 1):
         copy_run("layouts", number, '"cause": "', f'"cause": "x{"x" * number} ')
     replayed: list[Path] = []
-    monkeypatch.setattr(legacy_results, "_reproduce", lambda folder, *_: replayed.append(folder))
+    monkeypatch.setattr(legacy_results, "_reproduce", lambda run_dir, *_: replayed.append(run_dir))
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
     assert len(replayed) == legacy_results.MAX_REPLAYS
 
@@ -331,7 +342,7 @@ def test_one_trusted_run_converts_all_runs_with_its_signature() -> None:
         shrunk = shutil.copytree(original, original.with_name(f"2027010{day + 1}T000000.000+0000"))
         (shrunk / "plan.yaml").write_text(dump_plan(replace(saved_plan("layouts"), seed=99)))
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and plan.seed != 99)
-    (signature,) = {run.failure for run in morning(RESULTS).runs if run.plan == "layouts"}
+    (signature,) = {run.failure for run in load_triage(RESULTS).runs if run.plan == "layouts"}
     assert signature.endswith("craq-layout-conflict")
 
 
@@ -349,7 +360,7 @@ def test_one_trusted_run_converts_all_runs_with_its_signature() -> None:
     ],
 )
 def test_replay_must_agree_with_the_record(
-    identity: dict[str, Scalar], same_history: bool, expected: bool
+    identity: dict[str, IdentityValue], same_history: bool, expected: bool
 ) -> None:
     finding = Finding("user-code-error", "any wording", identity)
     record, traceback = "KeyError: no order 7", 'File "own.py", line 3, in launch\n'

@@ -13,15 +13,19 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.commands import maelstrom
-from weaklink.harness.cli.commands.maelstrom import Flags, command, plan_of
+from weaklink.harness.cli.commands.maelstrom import (
+    MaelstromFlags,
+    format_maelstrom_command,
+    plan_from_flags,
+)
 from weaklink.harness.cli.main import main
-from weaklink.harness.plan.schema import Named
-from weaklink.harness.runner.build import validate
+from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.harness.runner.build import find_plan_errors
 
 
 def test_flags_become_a_plan() -> None:
-    plan = plan_of(
-        Flags(
+    plan = plan_from_flags(
+        MaelstromFlags(
             workload="broadcast",
             bin="./node",
             node_count=25,
@@ -40,24 +44,26 @@ def test_flags_become_a_plan() -> None:
     assert [fault.name for fault in plan.nemesis] == ["partition"]
 
 
-def exercises() -> list[str]:
+def documented_exercises() -> list[str]:
     """What the page on the Gossip Glomers says to type after the program."""
     page = ROOT / "docs/how-to/glomers.md"
     return re.findall(r"^\| \d.* \| `(-w .*)` \|$", page.read_text(), re.MULTILINE)
 
 
-@pytest.mark.parametrize("words", exercises())
-def test_each_exercise_is_a_plan(words: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    given: list[Flags] = []
-    monkeypatch.setattr(maelstrom, "carry_out", lambda flags, *, json: given.append(flags))
-    assert main(["maelstrom", "test", "--bin", "./node", *shlex.split(words)]) == 0
-    plan = plan_of(given[0])
-    assert plan.workload.name == shlex.split(words)[1]
-    assert len(plan.nemesis) == words.count("partition")
+@pytest.mark.parametrize("command_line", documented_exercises())
+def test_each_exercise_is_a_plan(command_line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    parsed_flags: list[MaelstromFlags] = []
+    monkeypatch.setattr(
+        maelstrom, "run_maelstrom_test", lambda flags, *, json: parsed_flags.append(flags)
+    )
+    assert main(["maelstrom", "test", "--bin", "./node", *shlex.split(command_line)]) == 0
+    plan = plan_from_flags(parsed_flags[0])
+    assert plan.workload.name == shlex.split(command_line)[1]
+    assert len(plan.nemesis) == command_line.count("partition")
 
 
 @pytest.mark.parametrize(
-    ("flag", "value", "said"),
+    ("flag", "value", "message"),
     [
         ("workload", "lin-vk", "did you mean 'lin-kv'?"),
         ("nemesis", "partitoin", "did you mean 'partition'?"),
@@ -67,37 +73,35 @@ def test_each_exercise_is_a_plan(words: str, monkeypatch: pytest.MonkeyPatch) ->
         ("time_limit", "soon", "not a duration"),
     ],
 )
-def test_wrong_flag_is_named(flag: str, value: str, said: str) -> None:
+def test_invalid_flag_is_named_in_the_error(flag: str, value: str, message: str) -> None:
     with pytest.raises(PlanError) as error:
-        plan_of(Flags(**{"bin": "./node", flag: value}))
+        plan_from_flags(MaelstromFlags(**{"bin": "./node", flag: value}))
     assert f"--{flag.replace('_', '-')}" in str(error.value)
-    assert said in str(error.value)
+    assert message in str(error.value)
 
 
-def test_command_again_has_what_was_typed() -> None:
-    typed = Flags(workload="echo", bin="./my node", log_net_send=True, args=("a", "b"))
-    words = shlex.split(command(typed))[1:]
+def test_reproduce_command_repeats_the_given_flags() -> None:
+    flags = MaelstromFlags(workload="echo", bin="./my node", log_net_send=True, args=("a", "b"))
+    args = shlex.split(format_maelstrom_command(flags))[1:]
     expected = "maelstrom test --workload echo --bin|./my node|--log-net-send --seed 0 -- a b"
-    assert words == [
+    assert args == [
         w for part in expected.split("|") for w in ([part] if "./" in part else part.split())
     ]
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "message"),
     [
         ({"driver": "sim"}, "cannot be simulated"),
         ({"hosts": "namespaces"}, "run on this machine"),
-        ({"nemesis": (Named("bump-clock"),)}, "bump-clock is not for 'node'"),
-        ({"nemesis": (Named("packet", {"duplicate": 0.5}),)}, "must not come twice"),
-        ({"nemesis": (Named("kill", {"targets": ["n5"]}),)}, "there is no node 'n5'"),
-        ({"workload": Named("echo", {"keys": 3})}, "workload.keys"),
-        ({"workload": Named("cas-register")}, "unknown workload 'cas-register'"),
+        ({"nemesis": (ComponentSpec("bump-clock"),)}, "bump-clock is not for 'node'"),
+        ({"nemesis": (ComponentSpec("packet", {"duplicate": 0.5}),)}, "must not come twice"),
+        ({"nemesis": (ComponentSpec("kill", {"targets": ["n5"]}),)}, "there is no node 'n5'"),
+        ({"workload": ComponentSpec("echo", {"keys": 3})}, "workload.keys"),
+        ({"workload": ComponentSpec("cas-register")}, "unknown workload 'cas-register'"),
     ],
 )
-def test_plan_that_asks_for_what_programs_cannot_do_is_refused(
-    change: dict[str, Any], said: str
-) -> None:
-    plan = plan_of(Flags(workload="echo", bin="./node"))
-    assert not validate(plan)
-    assert said in str(validate(replace(plan, **change)))
+def test_plan_with_unsupported_feature_is_rejected(change: dict[str, Any], message: str) -> None:
+    plan = plan_from_flags(MaelstromFlags(workload="echo", bin="./node"))
+    assert not find_plan_errors(plan)
+    assert message in str(find_plan_errors(replace(plan, **change)))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_USAGE, EXIT_WRONG
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.cli.main import main
 
 PLAN = """\
@@ -19,31 +19,33 @@ rate: 60
 """
 
 
-def doubted(folder: Path, **words: object) -> int:
-    plan = folder / "some.yaml"
-    plan.write_text(PLAN.format(**words))
-    return main(["doubt", str(plan), "--seeds", "2", "--jobs", "1", "--results", str(folder)])
+def run_mutate(directory: Path, **fields: object) -> int:
+    plan = directory / "some.yaml"
+    plan.write_text(PLAN.format(**fields))
+    return main(["doubt", str(plan), "--seeds", "2", "--jobs", "1", "--results", str(directory)])
 
 
-def test_plan_that_looks_notices_every_lie(
+def test_thorough_plan_detects_every_mutation(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert doubted(tmp_path, reads=0.5, targets="all") == EXIT_OK
-    said = capsys.readouterr().out
-    assert said.count("  noticed") == 4 and "half of a transaction is shown       not" in said
+    assert run_mutate(tmp_path, reads=0.5, targets="all") == EXIT_OK
+    output = capsys.readouterr().out
+    assert output.count("  noticed") == 4 and "half of a transaction is shown       not" in output
     assert list(tmp_path.iterdir()) == [tmp_path / "some.yaml"]  # nothing is kept
 
 
-def test_plan_that_does_not_look_is_told_what_helps(
+def test_weak_plan_gets_suggestions_for_surviving_mutations(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert doubted(tmp_path, reads=0, targets="one") == EXIT_WRONG
-    said = capsys.readouterr().out
-    assert "dropped  MISSED" in said and "write `read_ratio: 0.5` under `workload`: then 2" in said
-    assert "its data   MISSED" in said and "{fault: kill, targets: all, interval: 4s}" in said
+    assert run_mutate(tmp_path, reads=0, targets="one") == EXIT_FAILED
+    output = capsys.readouterr().out
+    assert (
+        "dropped  MISSED" in output and "write `read_ratio: 0.5` under `workload`: then 2" in output
+    )
+    assert "its data   MISSED" in output and "{fault: kill, targets: all, interval: 4s}" in output
 
 
-def test_plan_that_expects_something_wrong_is_refused(
+def test_plan_that_expects_a_violation_is_rejected(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     plan = tmp_path / "wrong.yaml"

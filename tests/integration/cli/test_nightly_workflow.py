@@ -17,8 +17,8 @@ def test_nightly_chaos_command_runs_all_plans_for_bundled_systems() -> None:
     workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())
     _, command, *arguments = shlex.split(workflow["env"]["CHAOS"])
     names = takewhile(lambda argument: not argument.startswith("--"), arguments)
-    selected = [path for name in names for path in plan_loader.find(str(ROOT / name))]
-    plans = plan_loader.plans_below(ROOT / "plans")
+    selected = [path for name in names for path in plan_loader.find_plan_files(str(ROOT / name))]
+    plans = plan_loader.list_plans_recursively(ROOT / "plans")
     expected = [path for path in plans if read_plan(path).system.name in REGISTRY]
     assert command == "chaos" and expected
     assert sorted(selected) == sorted(expected)

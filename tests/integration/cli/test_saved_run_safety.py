@@ -13,18 +13,18 @@ from weaklink.harness.cli.main import main
 
 
 @pytest.fixture
-def run(tmp_path: Path) -> Path:
+def saved_run(tmp_path: Path) -> Path:
     return shutil.copytree(ROOT / "tests/data/run_of_5af1fd2", tmp_path / "run")
 
 
 @pytest.mark.parametrize(
     "name", ["report.html", "brief.md", "brief.json", "rate.svg", "anomalies/1.png"]
 )
-def test_report_does_not_replace_a_file_of_the_user(run: Path, name: str) -> None:
-    (run / name).parent.mkdir(exist_ok=True)
-    (run / name).write_text("mine")
-    assert main(["report", str(run)]) == EXIT_USAGE
-    assert (run / name).read_text() == "mine"
+def test_report_does_not_replace_a_file_of_the_user(saved_run: Path, name: str) -> None:
+    (saved_run / name).parent.mkdir(exist_ok=True)
+    (saved_run / name).write_text("mine")
+    assert main(["report", str(saved_run)]) == EXIT_USAGE
+    assert (saved_run / name).read_text() == "mine"
 
 
 def test_report_replaces_its_own_files_in_a_copy_of_a_failed_run(
@@ -41,5 +41,5 @@ def test_report_replaces_its_own_files_in_a_copy_of_a_failed_run(
 @pytest.mark.parametrize(
     "option", ["--pictures=out", "--unique", "--bound-versions=0", "--jobs=1", "--memory-limit=1GB"]
 )
-def test_check_of_a_run_rejects_options_that_need_a_model(run: Path, option: str) -> None:
-    assert main(["check", str(run), option]) == EXIT_USAGE
+def test_check_of_a_run_rejects_options_that_need_a_model(saved_run: Path, option: str) -> None:
+    assert main(["check", str(saved_run), option]) == EXIT_USAGE

@@ -15,11 +15,11 @@ import pytest
 
 from weaklink.harness import report
 from weaklink.harness.cli.main import main
-from weaklink.harness.store.triage import morning
+from weaklink.harness.store.triage import load_triage
 
 pytestmark = [pytest.mark.real, pytest.mark.ci]
 
-STORE = """
+SYSTEM_TEMPLATE = """
 from weaklink import for_plans
 from weaklink.bugs.craq import VARIANTS
 from weaklink.harness.base.options import convert_options
@@ -63,7 +63,7 @@ workload: {name: register, keys: 5}
 nemesis: [{fault: packet, targets: all, loss: 0.1, at: 0s, duration: 4s}]
 """,
 }
-EVERY_PLAN = "time_limit: 5s\nconcurrency: 10\nrate: 100\n"
+COMMON_SETTINGS = "time_limit: 5s\nconcurrency: 10\nrate: 100\n"
 BUGS = {  # Each with a part of its signature.
     "abort-forgotten": "craq-transaction-atomicity",
     "two-configs-one-epoch": "craq-layout-conflict",
@@ -71,54 +71,65 @@ BUGS = {  # Each with a part of its signature.
     "ack-skips": "craq-log-divergence",
     "move-forgets-requests": "craq-migration-mismatch",
 }
-STAY, MENDED, LATE = [*BUGS][:3], "ack-skips", "move-forgets-requests"
-NIGHTS = ([*STAY, MENDED], STAY, [*STAY, LATE])
+ONGOING_BUGS, FIXED_BUG, LATE_BUG = [*BUGS][:3], "ack-skips", "move-forgets-requests"
+BUGS_PER_SESSION = ([*ONGOING_BUGS, FIXED_BUG], ONGOING_BUGS, [*ONGOING_BUGS, LATE_BUG])
 
 
-def write_project(folder: Path, bugs: Collection[str]) -> None:
-    (folder / "shop.py").write_text(STORE.format(bugs=bugs))
-    (folder / "plans").mkdir(exist_ok=True)
+def write_project(directory: Path, bugs: Collection[str]) -> None:
+    (directory / "shop.py").write_text(SYSTEM_TEMPLATE.format(bugs=bugs))
+    (directory / "plans").mkdir(exist_ok=True)
     for name, plan in PLANS.items():
-        (folder / f"plans/{name}.yaml").write_text(plan + EVERY_PLAN)
+        (directory / f"plans/{name}.yaml").write_text(plan + COMMON_SETTINGS)
 
 
-def test_the_page_says_which_bug_is_new_which_are_still_there_and_which_is_gone(
+def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
-    draw = report.draw
+    real_render = report.write_report
     request.getfixturevalue("here")
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
-    looks, seeds = count(), count(0, 1000)  # so that as many runs fit on every machine
-    clock = SimpleNamespace(monotonic=lambda: next(looks) / 40)
+    clock_ticks, seeds = count(), count(0, 1000)  # so that as many runs fit on every machine
+    clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 40)
     monkeypatch.setattr("weaklink.harness.cli.commands.fuzz.time", clock)
     monkeypatch.setattr("weaklink.harness.cli.commands.fuzz._first_seed", lambda _: next(seeds))
-    for bugs in NIGHTS:
+    for bugs in BUGS_PER_SESSION:
         write_project(tmp_path, bugs)
         try:
             assert main(["chaos", "plans", "--budget", "2s"]) == 1
         finally:
             sys.modules.pop("shop", None)
 
-    monkeypatch.setattr(report, "draw", draw)  # of one cause only, since that takes seconds
-    assert main(["report", str(morning(Path("results")).causes[0].folder)]) == 0
-    causes = morning(Path("results")).causes
-    assert len(causes) == len(BUGS), [cause.name for cause in causes]
-    assert not [cause for cause in causes for bug in BUGS if bug in cause.name]
-    of = {bug: next(cause for cause in causes if BUGS[bug] in cause.name) for bug in BUGS}
-    assert {bug: [mark.state for mark in cause.marks] for bug, cause in of.items()} == {
-        **{bug: ["new", "still there", "still there"] for bug in STAY},
-        MENDED: ["new", "gone", "gone"],
-        LATE: ["", "", "new"],
+    # of one cause only, since that takes seconds
+    monkeypatch.setattr(report, "write_report", real_render)
+    assert main(["report", str(load_triage(Path("results")).groups[0].run_dir)]) == 0
+    groups = load_triage(Path("results")).groups
+    assert len(groups) == len(BUGS), [group.signature for group in groups]
+    assert not [group for group in groups for bug in BUGS if bug in group.signature]
+    group_by_bug = {
+        bug: next(group for group in groups if BUGS[bug] in group.signature) for bug in BUGS
+    }
+    assert {
+        bug: [mark.state for mark in group.statuses] for bug, group in group_by_bug.items()
+    } == {
+        **{bug: ["new", "still there", "still there"] for bug in ONGOING_BUGS},
+        FIXED_BUG: ["new", "gone", "gone"],
+        LATE_BUG: ["", "", "new"],
     }
     page = Path("results/index.html").read_text()
     assert "<h1>1 new, 3 still there, 1 gone</h1>" in page
-    for path in (of[LATE].picture, of[LATE].report, of[LATE].brief):
+    for path in (
+        group_by_bug[LATE_BUG].plot,
+        group_by_bug[LATE_BUG].report,
+        group_by_bug[LATE_BUG].failure_report,
+    ):
         assert path and f'"{quote(str(path.relative_to("results")))}"' in page
     sections = dict(re.findall(r'<section id="([\w-]+)"(.*?)</section>', page, re.DOTALL))
-    assert {state: [bug for bug in BUGS if BUGS[bug] in s] for state, s in sections.items()} == {
-        "new": [LATE],
-        "still-there": STAY,
-        "gone": [MENDED],
+    assert {
+        state: [bug for bug in BUGS if BUGS[bug] in section] for state, section in sections.items()
+    } == {
+        "new": [LATE_BUG],
+        "still-there": ONGOING_BUGS,
+        "gone": [FIXED_BUG],
     }

@@ -14,30 +14,36 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.nemesis import Cut, Pause
+from weaklink.harness.contracts.nemesis import DropLinks, PauseNode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import Act, Do, Rest, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
 
 
-def story() -> Any:
-    done = yield Do("put", 1, node="n2")
-    assert done.type == "ok", done
-    outcomes = yield Act((Cut("cut", (("n1", "n3"),)), Pause("n2")))
-    assert all(outcome.done for outcome in outcomes), outcomes
-    fork = os.fork() if sys.argv[3:] == ["fork"] else -1
-    if fork == 0:
+def pause_node_and_wait() -> Any:
+    completion = yield RunOp("put", 1, node="n2")
+    assert completion.type == "ok", completion
+    outcomes = yield InjectActions((DropLinks("cut", (("n1", "n3"),)), PauseNode("n2")))
+    assert all(outcome.applied for outcome in outcomes), outcomes
+    fork_pid = os.fork() if sys.argv[3:] == ["fork"] else -1
+    if fork_pid == 0:
         time.sleep(20)
         os._exit(0)
-    sys.stdout.write(f"paused {fork}\n")
+    sys.stdout.write(f"paused {fork_pid}\n")
     sys.stdout.flush()
-    yield Rest(60 * SECOND)
+    yield WaitFor(60 * SECOND)
 
 
 if __name__ == "__main__":
-    where, port = Path(sys.argv[1]), int(sys.argv[2])
+    run_dir, port = Path(sys.argv[1]), int(sys.argv[2])
     try:
-        words = sys.argv[4].split(",") if sys.argv[3:4] == ["--hosts"] else ["local"]
-        hosts = tuple(words) if "ssh" in words[0] else words[0]
-        tell(LiveDriver(), story, folder=where, options={"base_port": port}, hosts=hosts)
+        host_args = sys.argv[4].split(",") if sys.argv[3:4] == ["--hosts"] else ["local"]
+        hosts = tuple(host_args) if "ssh" in host_args[0] else host_args[0]
+        tell(
+            LiveDriver(),
+            pause_node_and_wait,
+            directory=run_dir,
+            options={"base_port": port},
+            hosts=hosts,
+        )
     except KeyboardInterrupt:
         sys.exit(130)

@@ -11,18 +11,22 @@ from pathlib import Path
 
 from antithesis.assertions import always, sometimes
 
-asked = count()
+status_requests = count()
 
 
-def role() -> dict[str, object]:
+def current_role() -> dict[str, object]:
     """n1 leads term 1. So does n2 if it is a usurper; and for one answer if it is hasty."""
-    leads = node == "n1" or mood == "usurper" or (mood == "hasty" and next(asked) == 1)
-    return {"role": "leader" if leads else "follower", "term": 1}
+    is_leader = (
+        node == "n1"
+        or behavior == "usurper"
+        or (behavior == "hasty" and next(status_requests) == 1)
+    )
+    return {"role": "leader" if is_leader else "follower", "term": 1}
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        body = json.dumps(role() if self.path == "/status" else {}).encode()
+        body = json.dumps(current_role() if self.path == "/status" else {}).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -33,15 +37,15 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    address, node, data, mood = sys.argv[1:]
+    address, node, data_dir, behavior = sys.argv[1:]
     host, port = address.split(":")
-    mark = Path(data, "started")
-    is_again = mark.exists()
-    mark.touch()
+    marker_file = Path(data_dir, "started")
+    is_restart = marker_file.exists()
+    marker_file.touch()
     sometimes(False, "pigs fly", {})
-    sometimes(is_again, "a node restarts", {})
-    always(not (is_again and mood == "broken"), "a node starts once", {"node": node})
+    sometimes(is_restart, "a node restarts", {})
+    always(not (is_restart and behavior == "broken"), "a node starts once", {"node": node})
     sys.stderr.write("before\n")
-    if is_again and mood == "broken":
+    if is_restart and behavior == "broken":
         sys.stderr.write("data inconsistency\nafter\n")
     ThreadingHTTPServer((host, int(port)), Handler).serve_forever()

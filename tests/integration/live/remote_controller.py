@@ -9,17 +9,19 @@ import asyncio
 import sys
 from pathlib import Path
 
-from weaklink.harness.drivers.live.hosts import upload
-from weaklink.harness.drivers.live.hosts.host import Task
+from weaklink.harness.drivers.live.hosts import ssh_upload
+from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
-from weaklink.harness.plan.ssh_target import SshOptions, remote
+from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 
-async def visit(address: str, token: str) -> None:
-    host = SshHost(remote(address), SshOptions(), Path("/nowhere"), token, str)
-    await host.prepare(upload.archives("raft"))
-    folder = host.folder("n1")
-    task = Task(name="n1", folder=folder, log=f"{folder}/node.log", argv=("sleep", "60"))
+async def start_remote_process(address: str, token: str) -> None:
+    host = SshHost(parse_ssh_target(address), SshOptions(), Path("/nowhere"), token, str)
+    await host.connect(ssh_upload.build_agent_archives("raft"))
+    node_dir = host.node_directory("n1")
+    task = ProcessSpec(
+        name="n1", directory=node_dir, log_path=f"{node_dir}/node.log", argv=("sleep", "60")
+    )
     await host.start(task)
     sys.stdout.write("started\n")
     sys.stdout.flush()
@@ -27,4 +29,4 @@ async def visit(address: str, token: str) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(visit(*sys.argv[1:]))
+    asyncio.run(start_remote_process(*sys.argv[1:]))

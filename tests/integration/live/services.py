@@ -8,16 +8,16 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Lock
 
-LEASE = 2
+LEASE_S = 2
 BUG = os.environ.get("BUG", "")
-GUARD = Lock()
+STATE_LOCK = Lock()
 jobs: list[int] = []
 counter = {"value": 0, "asked": 0}
 accounts = dict.fromkeys(range(8), 100)
 lock = {"token": 0, "until": 0.0}
 
 
-def errs(name: str) -> bool:
+def should_inject_bug(name: str) -> bool:
     """Now and then the one that BUG names does."""
     counter["asked"] += 1
     return name == BUG and counter["asked"] % 5 == 0
@@ -29,16 +29,16 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         size = int(self.headers.get("Content-Length", 0))
         body = json.loads(self.rfile.read(size) or "null")
-        with GUARD:
-            status, answer = getattr(self, self.path.strip("/"))(body)
-        data = json.dumps(answer).encode()
+        with STATE_LOCK:
+            status, response = getattr(self, self.path.strip("/"))(body)
+        data = json.dumps(response).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(data)))
         self.end_headers()
         self.wfile.write(data)
 
     def push(self, body: dict) -> tuple:
-        if not errs("queue"):
+        if not should_inject_bug("queue"):
             jobs.append(body["job"])
         return 201, {}
 
@@ -46,7 +46,7 @@ class Handler(BaseHTTPRequestHandler):
         return (200, {"job": jobs.pop(0)}) if jobs else (404, {"error": "empty"})
 
     def increment(self, body: None) -> tuple:
-        counter["value"] += not errs("counter")
+        counter["value"] += not should_inject_bug("counter")
         return 200, {"value": counter["value"]}
 
     def value(self, body: None) -> tuple:
@@ -56,16 +56,16 @@ class Handler(BaseHTTPRequestHandler):
         if accounts[body["from"]] < body["amount"]:
             return 409, {"error": "too little money"}
         accounts[body["from"]] -= body["amount"]
-        accounts[body["to"]] += 0 if errs("bank") else body["amount"]
+        accounts[body["to"]] += 0 if should_inject_bug("bank") else body["amount"]
         return 200, {}
 
     def balances(self, body: None) -> tuple:
         return 200, [{"id": name, "balance": money} for name, money in accounts.items()]
 
     def lock(self, body: None) -> tuple:
-        if lock["until"] > time.monotonic() and not errs("lock"):
+        if lock["until"] > time.monotonic() and not should_inject_bug("lock"):
             return 423, {"error": "locked"}
-        lock.update(token=lock["token"] + 1, until=time.monotonic() + LEASE)
+        lock.update(token=lock["token"] + 1, until=time.monotonic() + LEASE_S)
         return 200, {"token": lock["token"]}
 
     def unlock(self, body: dict) -> tuple:

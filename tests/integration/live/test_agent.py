@@ -16,16 +16,16 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.hosts.host import GONE, Task
+from weaklink.harness.drivers.live.hosts.host import KILLED, ProcessSpec
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
-from weaklink.harness.plan.ssh_target import SshOptions, remote
+from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 pytestmark = pytest.mark.live
 
-LONG = 600_000  # bytes: a log that is fetched in several parts
+LOG_SIZE_BYTES = 600_000  # bytes: a log that is fetched in several parts
 
 
-class Pipes:
+class PipeChannel:
     """The agent's process, as an SSH channel shows it."""
 
     def __init__(self, command: Sequence[str]) -> None:
@@ -51,39 +51,44 @@ class Pipes:
             pass
 
 
-class NearHost(SshHost):
+class LocalAgentHost(SshHost):
     """A host that nobody has to log in to."""
 
     def _open_channel(self, archives: Any) -> Any:
-        agent = "weaklink.harness.drivers.live.hosts.agent"
-        return Pipes([sys.executable, "-P", "-m", agent, self.name, self._there])
+        agent = "weaklink.harness.drivers.live.hosts.remote_agent"
+        return PipeChannel([sys.executable, "-P", "-m", agent, self.name, self._remote_directory])
 
 
 def test_agent_runs_and_ends_processes_and_their_logs_are_fetched(tmp_path: Path) -> None:
-    host = asyncio.run(_visit(tmp_path))
-    assert (tmp_path / "n1" / "n.log").read_bytes() == bytes(LONG)
-    assert not Path(host.folder("n1")).exists()
+    host = asyncio.run(_exercise_agent(tmp_path))
+    assert (tmp_path / "n1" / "n.log").read_bytes() == bytes(LOG_SIZE_BYTES)
+    assert not Path(host.node_directory("n1")).exists()
 
 
-async def _visit(results: Path) -> SshHost:
-    host = NearHost(remote("ssh://root@near"), SshOptions(), results, "token", str)
-    await host.prepare(())
+async def _exercise_agent(results_dir: Path) -> SshHost:
+    host = LocalAgentHost(
+        parse_ssh_target("ssh://root@near"), SshOptions(), results_dir, "token", str
+    )
+    await host.connect(())
     try:
-        assert abs(host.offset) < 60 * SECOND  # one machine has one clock
+        assert abs(host.clock_offset) < 60 * SECOND  # one machine has one clock
         assert (await host.run(["sh", "-c", 'echo "<$PYTHONPATH>"'])).text == "<>"  # none of ours
-        folder = host.folder("n1")
-        task = Task(
-            name="n1", folder=folder, log=f"{folder}/n.log", argv=("head", f"-c{LONG}", "/dev/zero")
+        node_dir = host.node_directory("n1")
+        task = ProcessSpec(
+            name="n1",
+            directory=node_dir,
+            log_path=f"{node_dir}/n.log",
+            argv=("head", f"-c{LOG_SIZE_BYTES}", "/dev/zero"),
         )
-        writes = await host.start(task)
-        await writes.ended.wait()
-        assert await writes.reap() == 0
-        sleeps = await host.start(replace(task, argv=("sleep", "600")))
-        assert await sleeps.peak_mb() > 0
-        await sleeps.make(GONE)
+        writer = await host.start(task)
+        await writer.exited.wait()
+        assert await writer.reap() == 0
+        sleeper = await host.start(replace(task, argv=("sleep", "600")))
+        assert await sleeper.peak_memory_mb() > 0
+        await sleeper.set_state(KILLED)
         with pytest.raises(InfrastructureError, match=re.escape("near: [Errno 2]")):
-            await host.call(os.listdir, f"{folder}/missing")
-        await host.fetch()
+            await host.call(os.listdir, f"{node_dir}/missing")
+        await host.fetch_logs()
     finally:
         await host.close()
     return host

@@ -16,17 +16,17 @@ import pytest
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.contracts.nemesis import Kill, Pause, Resume, Start, Wipe
-from weaklink.harness.drivers.live.cluster import Cluster
+from weaklink.harness.contracts.nemesis import KillNode, PauseNode, ResumeNode, StartNode, WipeNode
+from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.network.proxy_fabric import Proxied
-from weaklink.harness.testing.driver_conformance import until, view
-from weaklink.harness.testing.scenario import Act, Do, Look, Rest, tell
+from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
+from weaklink.harness.testing.driver_conformance import get_view, poll_until
+from weaklink.harness.testing.scenario import GetView, InjectActions, RunOp, WaitFor, tell
 
 pytestmark = pytest.mark.live
 
-CRASHING = """
-from weaklink.harness.testing.echo import Echo, EchoNode
+CRASHING_SYSTEM_SOURCE = """
+from weaklink.harness.testing.echo_system import Echo, EchoNode
 
 class Node(EchoNode):
     def start(self, stored, now):
@@ -39,7 +39,7 @@ class System(Echo):
 
 # What a node's process has imported, and its children cannot see: asked of the modules it starts
 # from and of every bundled system.
-IMPORTED = """
+LIST_IMPORTS_SCRIPT = """
 import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
 from weaklink.harness.runner.components import build_system
@@ -51,157 +51,166 @@ print(*sorted({name.split(".")[0] for name in sys.modules}))
 """
 
 
-def nothing() -> Any:
-    yield Rest(0)
+def empty_scenario() -> Any:
+    yield WaitFor(0)
 
 
-def answered(node: str) -> Any:
-    return (yield Do("echo", 1, node=node))
+def send_echo(node: str) -> Any:
+    return (yield RunOp("echo", 1, node=node))
 
 
-def node_pid(name: str, folder: Path) -> int:
+def find_node_pid(name: str, run_dir: Path) -> int:
     """The process of a node, by its working files."""
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
         try:
-            words = (entry / "cmdline").read_bytes().split(b"\0")
+            argv = (entry / "cmdline").read_bytes().split(b"\0")
             log = os.readlink(entry / "fd" / "2")
         except OSError:
             continue
-        if b"weaklink.harness.drivers.live.node_main" in words and log == str(
-            folder / name / "node.log"
+        if b"weaklink.harness.drivers.live.node_main" in argv and log == str(
+            run_dir / name / "node.log"
         ):
             return int(entry.name)
     raise AssertionError(f"no process of {name}")
 
 
 def test_nodes_take_less_than_60_mb(tmp_path: Path) -> None:
-    figures = tell(LiveDriver(), nothing, folder=tmp_path).ending.figures
-    assert 1 < figures["node_peak_mb"] < 60
+    metrics = tell(LiveDriver(), empty_scenario, directory=tmp_path).driver_result.metrics
+    assert 1 < metrics["node_peak_mb"] < 60
 
 
 def test_node_process_imports_no_heavy_library() -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", IMPORTED], capture_output=True, text=True, check=True, timeout=60
+    process = subprocess.run(
+        [sys.executable, "-c", LIST_IMPORTS_SCRIPT],
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
     )
     heavy = {"numpy", "matplotlib", "networkx", "numba", "paramiko", "jinja2"}
-    assert not heavy & set(done.stdout.split())
+    assert not heavy & set(process.stdout.split())
 
 
-def test_node_that_ends_at_start_is_named_with_the_last_lines_of_its_log(
+def test_startup_crash_is_reported_with_node_log_tail(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "crashing_system.py").write_text(CRASHING)
+    (tmp_path / "crashing_system.py").write_text(CRASHING_SYSTEM_SOURCE)
     monkeypatch.syspath_prepend(str(tmp_path))
     with pytest.raises(InfrastructureError) as error:
-        tell(LiveDriver(), nothing, system="crashing_system:System", folder=tmp_path / "run")
+        tell(
+            LiveDriver(),
+            empty_scenario,
+            system="crashing_system:System",
+            directory=tmp_path / "run",
+        )
     text = str(error.value)
     assert text.startswith("node n2 ended by itself (exit code 1); last lines of ")
     assert str(tmp_path / "run" / "n2" / "node.log") in text
     assert "RuntimeError: no luck today" in text
 
 
-def test_port_in_use_is_named_with_who_asked_for_it(ports: list[int], tmp_path: Path) -> None:
+def test_port_in_use_error_names_the_requester(ports: list[int], tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", ports[0])):
         with pytest.raises(InfrastructureError) as error:
-            tell(LiveDriver(), nothing, folder=tmp_path, options={"base_port": ports[0]})
-    who = "the proxy asked for it for the link clients -> n1"
-    assert str(error.value) == f"port {ports[0]} is in use: {who}"
+            tell(LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": ports[0]})
+    requester = "the proxy asked for it for the link clients -> n1"
+    assert str(error.value) == f"port {ports[0]} is in use: {requester}"
 
 
-def attached(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[int, int]]:
+def record_node_ports(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[int, int]]:
     """Where each node listened last, kept up to date."""
-    found = {}
-    attach = Proxied.attach
+    node_ports = {}
+    attach = ProxyFabric.attach
 
-    async def attach_and_tell(self: Any, node: str, ports: tuple[int, int]) -> None:
-        found[node] = ports
+    async def record_and_attach(self: Any, node: str, ports: tuple[int, int]) -> None:
+        node_ports[node] = ports
         await attach(self, node, ports)
 
-    monkeypatch.setattr(Proxied, "attach", attach_and_tell)
-    return found
+    monkeypatch.setattr(ProxyFabric, "attach", record_and_attach)
+    return node_ports
 
 
-def taken_while_down(places: dict[str, tuple[int, int]]) -> Any:
+def restart_with_ports_taken(node_ports: dict[str, tuple[int, int]]) -> Any:
     """A story: others take the ports of a killed node, which is then started again; yields at last
     what came of that."""
-    yield Act((Kill("n2"),))
-    with ExitStack() as others:
-        for port in places["n2"]:
-            others.enter_context(socket.create_server(("127.0.0.1", port)))
-        (outcome,) = yield Act((Start("n2"),))
+    yield InjectActions((KillNode("n2"),))
+    with ExitStack() as stack:
+        for port in node_ports["n2"]:
+            stack.enter_context(socket.create_server(("127.0.0.1", port)))
+        (outcome,) = yield InjectActions((StartNode("n2"),))
         return outcome
 
 
-def test_node_starts_again_though_others_have_taken_its_ports(
+def test_node_restarts_after_its_ports_are_taken(
     ports: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    places, came = attached(monkeypatch), []
+    node_ports, outcomes = record_node_ports(monkeypatch), []
 
-    def story() -> Any:
-        came.append((yield from taken_while_down(places)))
-        came.append((yield Do("echo", 1, node="n2")))
+    def scenario() -> Any:
+        outcomes.append((yield from restart_with_ports_taken(node_ports)))
+        outcomes.append((yield RunOp("echo", 1, node="n2")))
 
-    told = tell(LiveDriver(), story, folder=tmp_path, options={"base_port": ports[0]})
-    assert came[0].done and came[1].type == "ok"
-    assert not told.ending.node_failures and not told.ending.infrastructure_errors
+    result = tell(LiveDriver(), scenario, directory=tmp_path, options={"base_port": ports[0]})
+    assert outcomes[0].applied and outcomes[1].type == "ok"
+    assert not result.driver_result.node_failures and not result.driver_result.infrastructure_errors
 
 
-def test_node_that_must_have_a_port_that_others_took_is_not_blamed(
+def test_taken_fixed_port_is_an_infrastructure_error(
     ports: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fixed = {"n1": (0, 0), "n2": (ports[0], ports[1]), "n3": (0, 0)}  # as on other machines
-    monkeypatch.setattr(Proxied, "ports", lambda self, node: fixed[node])
-    came = []
+    monkeypatch.setattr(ProxyFabric, "listen_ports", lambda self, node: fixed[node])
+    outcomes = []
 
-    def story() -> Any:
-        came.append((yield from taken_while_down(fixed)))
+    def scenario() -> Any:
+        outcomes.append((yield from restart_with_ports_taken(fixed)))
 
-    told = tell(LiveDriver(), story, folder=tmp_path)
-    assert not came[0].done and not told.ending.node_failures
-    (error,) = told.ending.infrastructure_errors
+    result = tell(LiveDriver(), scenario, directory=tmp_path)
+    assert not outcomes[0].applied and not result.driver_result.node_failures
+    (error,) = result.driver_result.infrastructure_errors
     assert (error.code, error.fields) == (ErrorCode.PORT_IN_USE, {"node": "n2", "port": ports[0]})
 
 
-def test_no_node_is_blamed_for_a_fault_that_we_cannot_carry_out(
+def test_failed_fault_injection_is_an_infrastructure_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fail(self: Cluster, node: str) -> Any:
+    async def fail(self: LiveCluster, node: str) -> Any:
         raise InfrastructureError("no such device", code=ErrorCode.COMMAND_FAILED)
 
-    monkeypatch.setattr(Cluster, "pause", fail)
+    monkeypatch.setattr(LiveCluster, "pause", fail)
 
-    def story() -> Any:
-        yield Act((Pause("n2"),))
+    def scenario() -> Any:
+        yield InjectActions((PauseNode("n2"),))
 
-    ending = tell(LiveDriver(), story, folder=tmp_path).ending
-    assert not ending.node_failures
-    assert [error.code for error in ending.infrastructure_errors] == [ErrorCode.COMMAND_FAILED]
+    run_end = tell(LiveDriver(), scenario, directory=tmp_path).driver_result
+    assert not run_end.node_failures
+    assert [error.code for error in run_end.infrastructure_errors] == [ErrorCode.COMMAND_FAILED]
 
 
-@pytest.mark.parametrize("word", ["7000", 70_000, -1, True, 65_522])
-def test_base_port_that_is_none_is_refused(word: Any, tmp_path: Path) -> None:
+@pytest.mark.parametrize("base_port", ["7000", 70_000, -1, True, 65_522])
+def test_invalid_base_port_is_rejected(base_port: Any, tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"driver_options.base_port: "):
-        tell(LiveDriver(), nothing, folder=tmp_path, options={"base_port": word})
+        tell(LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": base_port})
 
 
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="looks into /proc")
-def test_node_that_ends_by_itself_is_unhealthy_and_the_run_goes_on(tmp_path: Path) -> None:
+def test_node_crash_is_reported_and_run_continues(tmp_path: Path) -> None:
     seen = []
 
-    def story() -> Any:
-        yield Do("put", 7, node="n2")
-        os.kill(node_pid("n2", tmp_path), signal.SIGSEGV)
-        yield from until(lambda seen: "n2" not in seen.up, view)
-        seen.append((yield Look()).up)
-        seen.append((yield Do("echo", 1, node="n1")).type)
-        yield Act((Start("n2"),))
-        seen.append((yield Do("list", node="n2")).value)
+    def scenario() -> Any:
+        yield RunOp("put", 7, node="n2")
+        os.kill(find_node_pid("n2", tmp_path), signal.SIGSEGV)
+        yield from poll_until(lambda seen: "n2" not in seen.up, get_view)
+        seen.append((yield GetView()).up)
+        seen.append((yield RunOp("echo", 1, node="n1")).type)
+        yield InjectActions((StartNode("n2"),))
+        seen.append((yield RunOp("list", node="n2")).value)
 
-    told = tell(LiveDriver(), story, folder=tmp_path)
+    result = tell(LiveDriver(), scenario, directory=tmp_path)
     assert seen == [{"n1", "n3"}, "ok", [7]]
-    (error,) = told.ending.node_failures
+    (error,) = result.driver_result.node_failures
     assert (error.code, error.fields["node"], error.fields["exit_status"]) == (
         ErrorCode.NODE_CRASHED,
         "n2",
@@ -209,42 +218,44 @@ def test_node_that_ends_by_itself_is_unhealthy_and_the_run_goes_on(tmp_path: Pat
     )
 
 
-def test_messages_to_a_paused_node_beyond_what_buffers_hold_are_dropped_and_counted(
+def test_buffer_overflow_to_paused_node_drops_and_counts_messages(
     tmp_path: Path,
 ) -> None:
-    def story() -> Any:
-        yield Act((Pause("n1"),))
+    def scenario() -> Any:
+        yield InjectActions((PauseNode("n1"),))
         for _ in range(10):
-            yield [Do("echo", "x" * 1_000_000, node="n1") for _ in range(4)]
-        yield Act((Resume("n1"),))
-        yield from until(lambda op: op.type == "ok", partial(answered, "n1"))
+            yield [RunOp("echo", "x" * 1_000_000, node="n1") for _ in range(4)]
+        yield InjectActions((ResumeNode("n1"),))
+        yield from poll_until(lambda op: op.type == "ok", partial(send_echo, "n1"))
 
-    told = tell(LiveDriver(), story, folder=tmp_path, system_options={"timeout": "200ms"})
-    assert told.ending.figures["frames_overflowed"] > 0
+    result = tell(LiveDriver(), scenario, directory=tmp_path, system_options={"timeout": "200ms"})
+    assert result.driver_result.metrics["frames_overflowed"] > 0
 
 
-def test_torn_record_is_dropped_and_a_damaged_one_refused_with_its_place(tmp_path: Path) -> None:
+def test_restart_drops_torn_record_and_rejects_corrupt_record(tmp_path: Path) -> None:
     torn, damaged = tmp_path / "n1/wal", tmp_path / "n2/wal"
 
-    def story() -> Any:
+    def scenario() -> Any:
         for value in (1, 2, 3):
-            yield [Do("put", value, "n1"), Do("put", value, "n2")]
-        yield Act((Kill("n1"), Kill("n2")))
+            yield [RunOp("put", value, "n1"), RunOp("put", value, "n2")]
+        yield InjectActions((KillNode("n1"), KillNode("n2")))
         with torn.open("ab") as wal:
             wal.write(b"\x00\x00\x00\x20\x12\x34\x56\x78half a rec")
         data = bytearray(damaged.read_bytes())
         data[9] ^= 1
         damaged.write_bytes(data)
-        one, other = yield Act((Start("n1"), Start("n2")))
-        wanted = f"node n2 cannot start: {damaged}: the record at byte 0 is damaged, and others "
-        assert one.done and not other.done and other.why.startswith(wanted)
-        assert "n2" not in (yield Look()).up
-        yield Do("put", "after", node="n1")
-        wiped, started, *_ = yield Act((Wipe("n2"), Start("n2"), Kill("n1"), Start("n1")))
-        assert wiped.done and wiped.proof == {"records": 0} and started.done
-        assert (yield Do("list", node="n1")).value == [1, 2, 3, "after"]
+        start_n1, start_n2 = yield InjectActions((StartNode("n1"), StartNode("n2")))
+        expected = f"node n2 cannot start: {damaged}: the record at byte 0 is damaged, and others "
+        assert start_n1.applied and not start_n2.applied and start_n2.reason.startswith(expected)
+        assert "n2" not in (yield GetView()).up
+        yield RunOp("put", "after", node="n1")
+        wiped, started, *_ = yield InjectActions(
+            (WipeNode("n2"), StartNode("n2"), KillNode("n1"), StartNode("n1"))
+        )
+        assert wiped.applied and wiped.evidence == {"records": 0} and started.applied
+        assert (yield RunOp("list", node="n1")).value == [1, 2, 3, "after"]
 
-    ending = tell(LiveDriver(), story, folder=tmp_path).ending
-    assert any(error.code == ErrorCode.WAL_DAMAGED for error in ending.node_failures)
+    run_end = tell(LiveDriver(), scenario, directory=tmp_path).driver_result
+    assert any(error.code == ErrorCode.WAL_DAMAGED for error in run_end.node_failures)
     assert "damaged" in (tmp_path / "n2/node.log").read_text()
     assert "dropped a torn record of 18 bytes" in (tmp_path / "n1/node.log").read_text()

@@ -11,175 +11,187 @@ from hypothesis import given, strategies as st
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import Action, Crash, Kill, MendDisk, SlowDisk, Start
-from weaklink.harness.drivers.live.clocks import NodeClock, set_clock
+from weaklink.harness.contracts.nemesis import (
+    Action,
+    HealDisk,
+    KillNode,
+    PowerFailure,
+    SlowDisk,
+    StartNode,
+)
+from weaklink.harness.drivers.live.clocks import SkewedNodeClock, write_clock_fault
 from weaklink.harness.drivers.live.disks.wal import (
-    FILE,
-    NO_ROOM,
-    Damaged,
-    DiskFaults,
-    WriteAheadFile,
-    corrupt,
-    fill,
-    framed,
-    intact,
-    lose_unsynced,
-    slow,
+    DISK_CONTROL_FILE,
+    DISK_FULL_EXIT_CODE,
+    WalCorruptionError,
+    WalFaultInjector,
+    WalFile,
+    corrupt_record,
+    discard_unsynced,
+    frame_record,
+    parse_records,
+    set_disk_full,
+    set_sync_delay,
 )
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.driver_conformance import Telling, act, ask, keep
-from weaklink.harness.testing.scenario import Do, Rest
+from weaklink.harness.testing.driver_conformance import (
+    ScenarioCoroutine,
+    expect_ok,
+    inject,
+    run_conformance_checks,
+)
+from weaklink.harness.testing.scenario import RunOp, WaitFor
 
 
-def opened(wal: Path) -> WriteAheadFile:
-    file = WriteAheadFile(wal, DiskFaults(wal.with_name(FILE)))
+def open_wal(wal: Path) -> WalFile:
+    file = WalFile(wal, WalFaultInjector(wal.with_name(DISK_CONTROL_FILE)))
     file.load()
     return file
 
 
-def write_only(wal: Path, *bodies: bytes) -> None:
+def write_without_sync(wal: Path, *bodies: bytes) -> None:
     """What a node has handed to the machine when it is killed before the sync."""
     with wal.open("ab") as file:
-        file.write(b"".join(map(framed, bodies)))
+        file.write(b"".join(map(frame_record, bodies)))
 
 
 @given(
     st.lists(st.binary(min_size=1)), st.lists(st.binary(min_size=1), min_size=1), st.floats(0, 1)
 )
-def test_what_is_left_is_what_was_synced_or_that_and_a_torn_part(
+def test_crash_keeps_synced_records_and_optional_torn_tail(
     tmp_path_factory: pytest.TempPathFactory,
     synced: list[bytes],
     written: list[bytes],
-    share: float,
+    fraction: float,
 ) -> None:
     for torn in (False, True):
         wal = tmp_path_factory.mktemp("node") / "wal"
-        file = opened(wal)
+        file = open_wal(wal)
         for body in synced:
-            file.append(framed(body))
+            file.append(frame_record(body))
         durable = wal.stat().st_size
-        write_only(wal, *written)
-        told = lose_unsynced(str(wal), torn, min(share, 0.99))
-        left = intact(wal.read_bytes())
-        assert left == [*synced, *written][: len(left)] and len(left) >= len(synced)
-        assert told["lost"] == len(synced) + len(written) - len(left)
+        write_without_sync(wal, *written)
+        evidence = discard_unsynced(str(wal), torn, min(fraction, 0.99))
+        remaining = parse_records(wal.read_bytes())
+        assert remaining == [*synced, *written][: len(remaining)] and len(remaining) >= len(synced)
+        assert evidence["lost"] == len(synced) + len(written) - len(remaining)
         if torn:
-            assert told == {"lost": told["lost"], "torn": 1} and told["lost"] >= 1
-            assert wal.stat().st_size > durable + sum(map(len, map(framed, left[len(synced) :])))
+            assert evidence == {"lost": evidence["lost"], "torn": 1} and evidence["lost"] >= 1
+            assert wal.stat().st_size > durable + sum(
+                map(len, map(frame_record, remaining[len(synced) :]))
+            )
         else:
             assert wal.stat().st_size == durable
-        assert opened(wal).load() == left
+        assert open_wal(wal).load() == remaining
 
 
-def test_snapshot_that_has_taken_the_files_place_is_durable_whole(tmp_path: Path) -> None:
+def test_installed_snapshot_is_fully_durable(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
-    file = opened(wal)
-    file.append(framed(b"old"))
-    file.replace(framed(b"all"))
-    write_only(wal, b"more")
-    assert lose_unsynced(str(wal), False, 0.0) == {"lost": 1}
-    assert intact(wal.read_bytes()) == [b"all"]
+    file = open_wal(wal)
+    file.append(frame_record(b"old"))
+    file.replace(frame_record(b"all"))
+    write_without_sync(wal, b"more")
+    assert discard_unsynced(str(wal), False, 0.0) == {"lost": 1}
+    assert parse_records(wal.read_bytes()) == [b"all"]
 
 
-def test_file_that_was_switched_just_now_is_durable_though_its_node_could_not_say_so(
+def test_renamed_wal_is_durable_before_node_records_the_sync(
     tmp_path: Path,
 ) -> None:
     wal = tmp_path / "wal"
-    opened(wal).append(framed(b"old" * 9))
-    (tmp_path / "wal.new").write_bytes(framed(b"all"))
+    open_wal(wal).append(frame_record(b"old" * 9))
+    (tmp_path / "wal.new").write_bytes(frame_record(b"all"))
     os.replace(tmp_path / "wal.new", wal)
-    assert lose_unsynced(str(wal), False, 0.0) == {"lost": 0}
-    assert intact(wal.read_bytes()) == [b"all"]
+    assert discard_unsynced(str(wal), False, 0.0) == {"lost": 0}
+    assert parse_records(wal.read_bytes()) == [b"all"]
 
 
-def test_what_a_killed_node_had_only_written_is_durable_once_it_has_started(tmp_path: Path) -> None:
+def test_unsynced_records_become_durable_after_restart(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
-    opened(wal).append(framed(b"a"))
-    write_only(wal, b"b")
-    opened(wal)
-    assert lose_unsynced(str(wal), False, 0.0) == {"lost": 0}
-    assert intact(wal.read_bytes()) == [b"a", b"b"]
+    open_wal(wal).append(frame_record(b"a"))
+    write_without_sync(wal, b"b")
+    open_wal(wal)
+    assert discard_unsynced(str(wal), False, 0.0) == {"lost": 0}
+    assert parse_records(wal.read_bytes()) == [b"a", b"b"]
 
 
-@pytest.mark.parametrize("place", [0.0, 0.3, 0.6, 0.99])
-def test_damaged_record_is_never_the_last_unless_it_is_asked_for(
-    place: float, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("position", [0.0, 0.3, 0.6, 0.99])
+def test_corruption_hits_last_record_only_on_request(position: float, tmp_path: Path) -> None:
     wal = tmp_path / "wal"
-    data = b"".join(framed(bytes([65 + i]) * (i + 1)) for i in range(4))
+    data = b"".join(frame_record(bytes([65 + i]) * (i + 1)) for i in range(4))
     wal.write_bytes(data)
-    assert corrupt(str(wal), place, False) == {"damaged": 1}
-    with pytest.raises(Damaged):
-        intact(wal.read_bytes())
+    assert corrupt_record(str(wal), position, False) == {"damaged": 1}
+    with pytest.raises(WalCorruptionError):
+        parse_records(wal.read_bytes())
     wal.write_bytes(data)
-    corrupt(str(wal), place, True)
-    assert intact(wal.read_bytes()) == [b"A", b"BB", b"CCC"]
+    corrupt_record(str(wal), position, True)
+    assert parse_records(wal.read_bytes()) == [b"A", b"BB", b"CCC"]
 
 
-def test_too_few_records_are_not_damaged(tmp_path: Path) -> None:
+def test_corruption_fails_with_too_few_records(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
     with pytest.raises(InfrastructureError, match="too few records"):
-        corrupt(str(wal), 0.0, True)
-    wal.write_bytes(framed(b"one"))
+        corrupt_record(str(wal), 0.0, True)
+    wal.write_bytes(frame_record(b"one"))
     with pytest.raises(InfrastructureError, match="too few records"):
-        corrupt(str(wal), 0.0, False)
+        corrupt_record(str(wal), 0.0, False)
 
 
-def test_full_disk_takes_nothing_and_counts_what_it_refused(tmp_path: Path) -> None:
+def test_full_disk_rejects_and_counts_writes(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
-    file = opened(wal)
-    fill(str(wal), True)
+    file = open_wal(wal)
+    set_disk_full(str(wal), True)
     for _ in range(2):
         with pytest.raises(OSError, match="No space left") as caught:
-            file.append(framed(b"a"))
-        assert caught.value.errno == NO_ROOM
-    assert fill(str(wal), False) == {"refused": 2} and fill(str(wal), False) == {}
-    file.append(framed(b"b"))
-    assert opened(wal).load() == [b"b"]
+            file.append(frame_record(b"a"))
+        assert caught.value.errno == DISK_FULL_EXIT_CODE
+    assert set_disk_full(str(wal), False) == {"refused": 2} and set_disk_full(str(wal), False) == {}
+    file.append(frame_record(b"b"))
+    assert open_wal(wal).load() == [b"b"]
 
 
 def test_slow_disk_counts_its_syncs(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
-    file = opened(wal)
-    slow(str(wal), MS)
-    file.append(framed(b"a"))
-    file.append(framed(b"b"))
-    assert slow(str(wal), 0) == {"slowed": 2}
-    file.append(framed(b"c"))
-    assert slow(str(wal), 0) == {}
+    file = open_wal(wal)
+    set_sync_delay(str(wal), MS)
+    file.append(frame_record(b"a"))
+    file.append(frame_record(b"b"))
+    assert set_sync_delay(str(wal), 0) == {"slowed": 2}
+    file.append(frame_record(b"c"))
+    assert set_sync_delay(str(wal), 0) == {}
 
 
-def test_clock_without_and_with_its_file_shows_the_same_until_that_is_written(
+def test_node_clock_has_no_offset_until_clock_file_is_written(
     tmp_path: Path,
 ) -> None:
-    clock = NodeClock()
+    clock = SkewedNodeClock()
 
-    def off() -> int:
+    def clock_offset() -> int:
         """The least of some: a busy machine may do something else between two readings."""
-        return min((clock.now() - clock.due() for _ in range(9)), key=abs)
+        return min((clock.now() - clock.unskewed_time() for _ in range(9)), key=abs)
 
-    assert abs(off()) < MS
-    clock.obey(tmp_path / "clock")
-    assert abs(off()) < MS
-    set_clock(str(tmp_path / "clock"), -5 * MS * 1000, 0, 0)
-    assert abs(off() + 5 * MS * 1000) < MS
+    assert abs(clock_offset()) < MS
+    clock.attach_control_file(tmp_path / "clock")
+    assert abs(clock_offset()) < MS
+    write_clock_fault(str(tmp_path / "clock"), -5 * MS * 1000, 0, 0)
+    assert abs(clock_offset() + 5 * MS * 1000) < MS
     assert (tmp_path / "clock").stat().st_size == 24
 
 
 @pytest.mark.live
-@pytest.mark.parametrize("strike", [Kill("n1"), Crash("n1")], ids=["kill", "crash"])
-def test_node_that_answers_before_the_disk_has_it_is_seen_by_a_crash_and_not_by_a_kill(
-    strike: Action, tmp_path: Path
+@pytest.mark.parametrize("fault", [KillNode("n1"), PowerFailure("n1")], ids=["kill", "crash"])
+def test_write_acknowledged_before_sync_is_lost_on_crash_but_not_kill(
+    fault: Action, tmp_path: Path
 ) -> None:
-    found: list[Any] = []
+    values: list[Any] = []
 
-    def story() -> Telling:
-        yield from ask("put", 1, node="n1")
-        yield from act(SlowDisk("n1", 5 * SECOND))
-        assert (yield Do("hasty", 2, "n1")).type == "ok"
-        yield Rest(60 * MS)
-        yield from act(strike, MendDisk("n1", "slow"), Start("n1"))
-        found.extend((yield from ask("list", node="n1")))
+    def scenario() -> ScenarioCoroutine:
+        yield from expect_ok("put", 1, node="n1")
+        yield from inject(SlowDisk("n1", 5 * SECOND))
+        assert (yield RunOp("hasty", 2, "n1")).type == "ok"
+        yield WaitFor(60 * MS)
+        yield from inject(fault, HealDisk("n1", "slow"), StartNode("n1"))
+        values.extend((yield from expect_ok("list", node="n1")))
 
-    keep(LiveDriver, tmp_path, story)
-    assert found == ([1, 2] if isinstance(strike, Kill) else [1])
+    run_conformance_checks(LiveDriver, tmp_path, scenario)
+    assert values == ([1, 2] if isinstance(fault, KillNode) else [1])

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.support.live.ssh_servers import Sshds, sshds
+from tests.support.live.ssh_servers import SshTestServers, start_ssh_servers
 from weaklink.harness.cli import main
 
 pytestmark = [
@@ -21,39 +21,43 @@ Output = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(scope="module")
-def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshds]:
-    with sshds(tmp_path_factory.mktemp("sshds")) as made:
-        yield made
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshTestServers]:
+    with start_ssh_servers(tmp_path_factory.mktemp("sshds")) as started:
+        yield started
 
 
 @pytest.fixture
-def login(servers: Sshds) -> list[str]:
+def login_args(servers: SshTestServers) -> list[str]:
     """Words of a command that can log in on them."""
-    home: Path = servers.home / ".ssh"
-    options = (f"identity={home}/id_ed25519", f"known_hosts={home}/known_hosts")
-    return [word for option in options for word in ("--set", f"driver_options.{option}")]
+    ssh_dir: Path = servers.home / ".ssh"
+    options = (f"identity={ssh_dir}/id_ed25519", f"known_hosts={ssh_dir}/known_hosts")
+    return [arg for option in options for arg in ("--set", f"driver_options.{option}")]
 
 
-def test_each_host_says_what_it_can_do(servers: Sshds, login: list[str], capsys: Output) -> None:
-    assert main.main(["doctor", *servers.hosts[:2], *login, "--json"]) == 0
-    said = [msgspec.json.decode(line) for line in capsys.readouterr().out.splitlines()]
-    assert [host["host"] for host in said] == servers.hosts[:2]
-    for host in said:
+def test_doctor_reports_capabilities_of_each_host(
+    servers: SshTestServers, login_args: list[str], capsys: Output
+) -> None:
+    assert main.main(["doctor", *servers.hosts[:2], *login_args, "--json"]) == 0
+    output = [msgspec.json.decode(line) for line in capsys.readouterr().out.splitlines()]
+    assert [host["host"] for host in output] == servers.hosts[:2]
+    for host in output:
         assert host["seen"]["root"] == ["yes", "root"]
         assert "driver: sim" not in [row["what"] for row in host["able"]]
-    assert not servers.left("")
+    assert not servers.wait_for_leftovers("")
 
 
-def test_a_host_that_cannot_be_used_is_named_and_the_others_are_looked_at(
-    servers: Sshds, login: list[str], capsys: Output
+def test_doctor_reports_unreachable_host_and_checks_the_others(
+    servers: SshTestServers, login_args: list[str], capsys: Output
 ) -> None:
-    nobody = servers.hosts[0] + ":9"
-    assert main.main(["doctor", nobody, servers.hosts[1], *login]) == 255
-    said = capsys.readouterr()
-    assert nobody in said.err and servers.hosts[1] in said.out
+    unreachable_host = servers.hosts[0] + ":9"
+    assert main.main(["doctor", unreachable_host, servers.hosts[1], *login_args]) == 255
+    output = capsys.readouterr()
+    assert unreachable_host in output.err and servers.hosts[1] in output.out
 
 
-@pytest.mark.parametrize("word", ["driver_options.password=x", "identity", "driver_options.python"])
-def test_what_is_no_way_to_log_in_is_refused(word: str, capsys: Output) -> None:
-    assert main.main(["doctor", "ssh://h", "--set", word]) == 254
-    assert f"--set {word}" in capsys.readouterr().err
+@pytest.mark.parametrize(
+    "setting", ["driver_options.password=x", "identity", "driver_options.python"]
+)
+def test_invalid_login_setting_is_rejected(setting: str, capsys: Output) -> None:
+    assert main.main(["doctor", "ssh://h", "--set", setting]) == 254
+    assert f"--set {setting}" in capsys.readouterr().err

@@ -7,33 +7,33 @@ from contextlib import suppress
 from typing import Any
 
 from weaklink.harness.contracts.external_system import (
-    Answered,
-    Asked,
-    Begun,
     ClientSettings,
-    Dropped,
+    GatewayCancel,
+    GatewayRequest,
+    GatewayResponse,
+    GatewayStarted,
     NodeAddress,
 )
-from weaklink.harness.drivers.live.client import Gateway
+from weaklink.harness.drivers.live.client_pool import ExternalClientGateway
 from weaklink.harness.history.op import Op, invoke, ok
-from weaklink.systems.external.etcd import Etcd
+from weaklink.systems.external.etcd import EtcdSystem
 
-PLACES = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}
+ADDRESSES = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}
 
 
-class Slow(Etcd):
+class SlowStartDatabase(EtcdSystem):
     """Clients that answer reads with their number, and writes never."""
 
     client_settings = ClientSettings(slow_start=True)
-    opened = 0
+    clients_opened = 0
 
     async def open_client(self, *_: Any, **__: Any) -> Any:
         """The next client."""
-        self.opened += 1
-        return Numbered(self.opened)
+        self.clients_opened += 1
+        return NumberedClient(self.clients_opened)
 
 
-class Numbered:
+class NumberedClient:
     """A client."""
 
     def __init__(self, number: int) -> None:
@@ -49,37 +49,41 @@ class Numbered:
         """Nothing to close."""
 
 
-def opened(database: Etcd) -> tuple[Gateway, asyncio.Queue[tuple[str, Any]]]:
+def make_gateway(
+    database: EtcdSystem,
+) -> tuple[ExternalClientGateway, asyncio.Queue[tuple[str, Any]]]:
     """A gateway, and what it says to whom."""
-    said: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
-    return Gateway(database, "n1", PLACES, lambda *told: said.put_nowait(told)), said
+    outbox: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
+    return ExternalClientGateway(
+        database, "n1", ADDRESSES, lambda *message: outbox.put_nowait(message)
+    ), outbox
 
 
-def test_client_of_one_who_retired_serves_the_next_and_reads_that_name_the_node() -> None:
-    async def use() -> None:
-        gateway, said = opened(Slow())
-        await gateway.begin()
-        gateway.send("c0", Asked(1, invoke("write", 5, key=1), False))
-        assert await said.get() == ("c0", Begun(1))
-        gateway.send("c0", Dropped(1))
-        gateway.forget("c0")
+def test_retired_client_is_reused_for_later_and_pinned_operations() -> None:
+    async def scenario() -> None:
+        gateway, outbox = make_gateway(SlowStartDatabase())
+        await gateway.open_spare_session()
+        gateway.send("c0", GatewayRequest(1, invoke("write", 5, key=1), False))
+        assert await outbox.get() == ("c0", GatewayStarted(1))
+        gateway.send("c0", GatewayCancel(1))
+        gateway.release_client("c0")
         read, other = invoke("read", key=1), invoke("read", key=1, node="n1")
-        gateway.send("c1", Asked(1, read, False))
-        gateway.send("c2", Asked(1, other, True))
-        assert [await said.get() for _ in range(4)] == [
-            ("c1", Begun(1)),
-            ("c1", Answered(1, ok(read, 1))),
-            ("c2", Begun(1)),
-            ("c2", Answered(1, ok(other, 1))),
+        gateway.send("c1", GatewayRequest(1, read, False))
+        gateway.send("c2", GatewayRequest(1, other, True))
+        assert [await outbox.get() for _ in range(4)] == [
+            ("c1", GatewayStarted(1)),
+            ("c1", GatewayResponse(1, ok(read, 1))),
+            ("c2", GatewayStarted(1)),
+            ("c2", GatewayResponse(1, ok(other, 1))),
         ]
         gateway.close()
-        await gateway.closed()
+        await gateway.wait_closed()
 
-    asyncio.run(use())
+    asyncio.run(scenario())
 
 
-def test_what_a_client_raises_is_an_outcome() -> None:
-    class Odd(Etcd):
+def test_client_exception_completes_operation_as_fail_or_info() -> None:
+    class Odd(EtcdSystem):
         async def open_client(self, *_: Any, **__: Any) -> Any:
             return self
 
@@ -88,47 +92,47 @@ def test_what_a_client_raises_is_an_outcome() -> None:
 
         async def close(self) -> None: ...
 
-    async def ask(f: str) -> Op:
-        gateway, said = opened(Odd())
-        gateway.send("c0", Asked(1, invoke(f, 5, key=1), False))
-        _, answer = await said.get()
+    async def execute(f: str) -> Op:
+        gateway, outbox = make_gateway(Odd())
+        gateway.send("c0", GatewayRequest(1, invoke(f, 5, key=1), False))
+        _, response = await outbox.get()
         gateway.close()
-        await gateway.closed()
-        done: Op = answer.op
-        return done
+        await gateway.wait_closed()
+        completion: Op = response.op
+        return completion
 
-    read, write = (asyncio.run(ask(f)) for f in ("read", "write"))
+    read, write = (asyncio.run(execute(f)) for f in ("read", "write"))
     assert (read.type, write.type) == ("fail", "info")
     assert read.error[1].startswith("KeyError: 'value' (")  # and where
 
 
-def test_a_client_whose_library_goes_on_after_it_was_cancelled_is_closed_last() -> None:
+def test_client_that_ignores_cancellation_is_closed_after_it_returns() -> None:
     """Redis's library does that while it connects, and would leave its connection open."""
-    done: list[str] = []
-    asked = asyncio.Event()
+    events: list[str] = []
+    invoked = asyncio.Event()
 
-    class Deaf(Etcd):
+    class Deaf(EtcdSystem):
         async def open_client(self, *_: Any, **__: Any) -> Any:
             return self
 
         async def invoke(self, op: Op) -> Op:
-            asked.set()
+            invoked.set()
             with suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()
             for _ in range(10):
                 await asyncio.sleep(0)
-            done.append("connected")
+            events.append("connected")
             return ok(op, None)
 
         async def close(self) -> None:
-            done.append("closed")
+            events.append("closed")
 
-    async def use() -> None:
-        gateway, _ = opened(Deaf())
-        gateway.send("c0", Asked(1, invoke("read", key=1), False))
-        await asked.wait()
+    async def scenario() -> None:
+        gateway, _ = make_gateway(Deaf())
+        gateway.send("c0", GatewayRequest(1, invoke("read", key=1), False))
+        await invoked.wait()
         gateway.close()
-        await gateway.closed()
+        await gateway.wait_closed()
 
-    asyncio.run(use())
-    assert done == ["connected", "closed"]
+    asyncio.run(scenario())
+    assert events == ["connected", "closed"]

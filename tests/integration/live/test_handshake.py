@@ -12,230 +12,243 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.drivers.live.child_runtime import fresh_loop
+from weaklink.harness.drivers.live.child_runtime import temporary_event_loop
 from weaklink.harness.drivers.live.network import connections
 from weaklink.harness.drivers.live.network.connections import (
     LOOPBACK,
-    MOST_STRANGERS,
-    Codec,
-    Connection,
-    Door,
-    call,
+    MAX_UNAUTHENTICATED,
+    AuthenticatingListener,
+    FrameCodec,
+    FramedConnection,
+    connect_authenticated,
 )
-from weaklink.harness.testing.echo import Echo, Number
+from weaklink.harness.testing.echo_system import EchoNumber, EchoSystem
 
 # A process listens until it ends; here a loop is closed with its ports open.
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 
 
 @pytest.fixture(autouse=True)
-def nothing_left() -> Iterator[None]:
+def collect_garbage() -> Iterator[None]:
     """What is open still is collected here, or else its warning is a later test's."""
     yield
     gc.collect()
 
 
-SECRET, OTHER = b"of this run", b"of another one"
-FRAME = Codec(Echo.message).encode("n1", Number(666))
-HTTP = b"GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: one that is curious\r\n\r\n"
+SECRET, OTHER_SECRET = b"of this run", b"of another one"
+FRAME = FrameCodec(EchoSystem.message).encode("n1", EchoNumber(666))
+HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: one that is curious\r\n\r\n"
 
 
-class Listener:
+class RecordingListener:
     """What a process hears that listens; how many it let in, and how many it refused."""
 
     def __init__(self) -> None:
-        self.heard: list[tuple[str, Any]] = []
-        self.let_in: list[Connection] = []
-        self.refused = 0
-        self.door = Door(SECRET, self._refuse)
+        self.received: list[tuple[str, Any]] = []
+        self.accepted: list[FramedConnection] = []
+        self.rejected = 0
+        self.acceptor = AuthenticatingListener(SECRET, self._count_rejection)
 
     async def open(self) -> int:
-        return await self.door.listen(self._make, (LOOPBACK, 0), "a test asked for it")
+        return await self.acceptor.listen(self._accept, (LOOPBACK, 0), "a test asked for it")
 
-    def _make(self) -> Connection:
-        self.let_in.append(connection(self.heard))
-        return self.let_in[-1]
+    def _accept(self) -> FramedConnection:
+        self.accepted.append(make_connection(self.received))
+        return self.accepted[-1]
 
-    def _refuse(self) -> None:
-        self.refused += 1
-
-
-def connection(heard: list[tuple[str, Any]]) -> Connection:
-    return Connection(Codec(Echo.message), lambda name, message: heard.append((name, message)))
+    def _count_rejection(self) -> None:
+        self.rejected += 1
 
 
-def told(story: Callable[[Listener, int], Awaitable[None]]) -> Listener:
+def make_connection(received: list[tuple[str, Any]]) -> FramedConnection:
+    return FramedConnection(
+        FrameCodec(EchoSystem.message), lambda name, message: received.append((name, message))
+    )
+
+
+def run_with_listener(
+    scenario: Callable[[RecordingListener, int], Awaitable[None]],
+) -> RecordingListener:
     """Plays a story with a listener and its port."""
 
-    async def play() -> Listener:
-        listener = Listener()
+    async def main() -> RecordingListener:
+        listener = RecordingListener()
         async with asyncio.timeout(30):
-            await story(listener, await listener.open())
+            await scenario(listener, await listener.open())
         return listener
 
-    with fresh_loop() as loop:
-        return loop.run_until_complete(play())
+    with temporary_event_loop() as loop:
+        return loop.run_until_complete(main())
 
 
-async def until(is_so: Callable[[], bool]) -> None:
-    while not is_so():  # noqa: ASYNC110 nobody tells
+async def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():  # noqa: ASYNC110 nobody tells
         await asyncio.sleep(0.001)
 
 
-async def closed(port: int, *said: bytes) -> bytes:
+async def send_and_read_to_eof(port: int, *chunks: bytes) -> bytes:
     """What somebody is answered who says this, up to the end of the connection."""
     reader, writer = await asyncio.open_connection(LOOPBACK, port)
-    for part in said:
-        writer.write(part)
-    answer = b""
+    for chunk in chunks:
+        writer.write(chunk)
+    response = b""
     with contextlib.suppress(ConnectionError):
-        while part := await reader.read(1000):
-            answer += part
+        while chunk := await reader.read(1000):
+            response += chunk
     writer.close()
-    return answer
+    return response
 
 
-def test_frames_go_both_ways_once_both_ends_have_shown_the_secret() -> None:
-    answers: list[tuple[str, Any]] = []
+def test_frames_flow_both_ways_after_mutual_authentication() -> None:
+    responses: list[tuple[str, Any]] = []
 
-    async def story(listener: Listener, port: int) -> None:
-        ours = await call(SECRET, lambda: connection(answers), (LOOPBACK, port))
-        ours.send("n1", Number(1))
-        await until(lambda: bool(listener.heard))
-        listener.let_in[0].send("c1", Number(2))
-        await until(lambda: bool(answers))
+    async def scenario(listener: RecordingListener, port: int) -> None:
+        client = await connect_authenticated(
+            SECRET, lambda: make_connection(responses), (LOOPBACK, port)
+        )
+        client.send("n1", EchoNumber(1))
+        await wait_until(lambda: bool(listener.received))
+        listener.accepted[0].send("c1", EchoNumber(2))
+        await wait_until(lambda: bool(responses))
 
-    listener = told(story)
-    assert (listener.heard, answers) == ([("n1", Number(1))], [("c1", Number(2))])
-    assert listener.refused == 0
-
-
-@pytest.mark.parametrize("said", [FRAME * 10, HTTP, b"\xff" * 5000])
-def test_whoever_does_not_show_the_secret_gets_no_frame_through_and_no_answer(said: bytes) -> None:
-    async def story(listener: Listener, port: int) -> None:
-        assert await closed(port, said, FRAME) == b""
-
-    listener = told(story)
-    assert (listener.heard, listener.let_in, listener.refused) == ([], [], 1)
+    listener = run_with_listener(scenario)
+    assert (listener.received, responses) == ([("n1", EchoNumber(1))], [("c1", EchoNumber(2))])
+    assert listener.rejected == 0
 
 
-def test_caller_with_the_secret_of_another_run_is_refused() -> None:
-    async def story(listener: Listener, port: int) -> None:
+@pytest.mark.parametrize("sent", [FRAME * 10, HTTP_REQUEST, b"\xff" * 5000])
+def test_unauthenticated_peer_is_rejected_without_response(sent: bytes) -> None:
+    async def scenario(listener: RecordingListener, port: int) -> None:
+        assert await send_and_read_to_eof(port, sent, FRAME) == b""
+
+    listener = run_with_listener(scenario)
+    assert (listener.received, listener.accepted, listener.rejected) == ([], [], 1)
+
+
+def test_secret_of_another_run_is_rejected() -> None:
+    async def scenario(listener: RecordingListener, port: int) -> None:
         with pytest.raises(ConnectionResetError):
-            await call(OTHER, lambda: connection([]), (LOOPBACK, port))
+            await connect_authenticated(OTHER_SECRET, lambda: make_connection([]), (LOOPBACK, port))
 
-    listener = told(story)
-    assert (listener.let_in, listener.refused) == ([], 1)
+    listener = run_with_listener(scenario)
+    assert (listener.accepted, listener.rejected) == ([], 1)
 
 
-def test_what_was_recorded_of_a_greeting_opens_nothing() -> None:
-    async def story(listener: Listener, port: int) -> None:
-        said: list[bytes] = []
+def test_replayed_handshake_is_rejected() -> None:
+    async def scenario(listener: RecordingListener, port: int) -> None:
+        sent: list[bytes] = []
 
-        async def pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            there, back = await asyncio.open_connection(LOOPBACK, port)
+        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            upstream_reader, upstream_writer = await asyncio.open_connection(LOOPBACK, port)
             for size in (48, 32):  # hello, proof
-                said.append(await reader.readexactly(size))
-                back.write(said[-1])
+                sent.append(await reader.readexactly(size))
+                upstream_writer.write(sent[-1])
                 if size == 48:
-                    writer.write(await there.readexactly(48))
+                    writer.write(await upstream_reader.readexactly(48))
 
-        between = await asyncio.start_server(pass_on, LOOPBACK, 0)
-        place = between.sockets[0].getsockname()
-        await call(SECRET, lambda: connection([]), place)
-        await until(lambda: len(listener.let_in) == 1)
-        assert len(await closed(port, *said, FRAME)) == 48
-        assert SECRET not in b"".join(said)
-        between.close()
+        relay_server = await asyncio.start_server(relay, LOOPBACK, 0)
+        address = relay_server.sockets[0].getsockname()
+        await connect_authenticated(SECRET, lambda: make_connection([]), address)
+        await wait_until(lambda: len(listener.accepted) == 1)
+        assert len(await send_and_read_to_eof(port, *sent, FRAME)) == 48
+        assert SECRET not in b"".join(sent)
+        relay_server.close()
 
-    listener = told(story)
-    assert (len(listener.let_in), listener.heard, listener.refused) == (1, [], 1)
+    listener = run_with_listener(scenario)
+    assert (len(listener.accepted), listener.received, listener.rejected) == (1, [], 1)
 
 
-def test_listener_that_does_not_know_the_secret_is_told_nothing() -> None:
-    async def story(_: Listener, __: int) -> None:
-        heard = []
+def test_client_sends_nothing_to_unauthenticated_listener() -> None:
+    async def scenario(_: RecordingListener, __: int) -> None:
+        received = []
 
-        async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            heard.append(await reader.readexactly(48))
-            writer.write(heard[0])  # all that it knows
-            heard.append(await reader.read())
+        async def echo_hello(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            received.append(await reader.readexactly(48))
+            writer.write(received[0])  # all that it knows
+            received.append(await reader.read())
             writer.close()
 
-        squatter = await asyncio.start_server(answer, LOOPBACK, 0)
+        impostor = await asyncio.start_server(echo_hello, LOOPBACK, 0)
         with pytest.raises(ConnectionResetError):
-            await call(SECRET, lambda: connection([]), squatter.sockets[0].getsockname())
-        await until(lambda: len(heard) == 2)
-        assert heard[1] == b""
-        squatter.close()
+            await connect_authenticated(
+                SECRET, lambda: make_connection([]), impostor.sockets[0].getsockname()
+            )
+        await wait_until(lambda: len(received) == 2)
+        assert received[1] == b""
+        impostor.close()
 
-    told(story)
+    run_with_listener(scenario)
 
 
-def test_many_silent_connections_hold_nobody_up_and_few_of_them_stay_open() -> None:
-    async def story(listener: Listener, port: int) -> None:
-        count = 2 * MOST_STRANGERS
+def test_idle_connections_are_capped_and_do_not_block_clients() -> None:
+    async def scenario(listener: RecordingListener, port: int) -> None:
+        count = 2 * MAX_UNAUTHENTICATED
         silent = [await asyncio.open_connection(LOOPBACK, port) for _ in range(count)]
-        ours = await call(SECRET, lambda: connection([]), (LOOPBACK, port))
-        ours.send("n1", Number(1))
-        await until(lambda: bool(listener.heard))
-        await until(lambda: listener.refused >= count - MOST_STRANGERS)
-        assert len(listener.door.strangers) <= MOST_STRANGERS
+        client = await connect_authenticated(SECRET, lambda: make_connection([]), (LOOPBACK, port))
+        client.send("n1", EchoNumber(1))
+        await wait_until(lambda: bool(listener.received))
+        await wait_until(lambda: listener.rejected >= count - MAX_UNAUTHENTICATED)
+        assert len(listener.acceptor.unauthenticated) <= MAX_UNAUTHENTICATED
         for _, writer in silent:
             writer.close()
-        await until(lambda: listener.refused == count)
+        await wait_until(lambda: listener.rejected == count)
 
-    assert told(story).heard == [("n1", Number(1))]
+    assert run_with_listener(scenario).received == [("n1", EchoNumber(1))]
 
 
-def test_connection_that_says_nothing_is_closed_after_a_while(
+def test_idle_connection_is_closed_after_handshake_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(connections, "GREETING_LIMIT", 0.01)
+    monkeypatch.setattr(connections, "HANDSHAKE_TIMEOUT_S", 0.01)
 
-    async def story(listener: Listener, port: int) -> None:
-        assert await closed(port) == b""
+    async def scenario(listener: RecordingListener, port: int) -> None:
+        assert await send_and_read_to_eof(port) == b""
 
-    assert told(story).refused == 1
+    assert run_with_listener(scenario).rejected == 1
 
 
-def test_port_scan_with_resets_is_counted_and_harms_nobody() -> None:
-    async def story(listener: Listener, port: int) -> None:
+def test_port_scan_with_resets_is_counted_and_harmless() -> None:
+    async def scenario(listener: RecordingListener, port: int) -> None:
         for _ in range(50):
-            with socket.create_connection((LOOPBACK, port)) as one:
-                one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        await until(lambda: listener.refused == 50)
-        await call(SECRET, lambda: connection([]), (LOOPBACK, port))
+            with socket.create_connection((LOOPBACK, port)) as sock:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        await wait_until(lambda: listener.rejected == 50)
+        await connect_authenticated(SECRET, lambda: make_connection([]), (LOOPBACK, port))
 
-    told(story)
+    run_with_listener(scenario)
 
 
-def test_caller_of_this_run_that_is_killed_midway_is_not_counted_as_another() -> None:
-    async def story(listener: Listener, port: int) -> None:
-        caller = connections._Caller(SECRET)
+def test_aborted_valid_handshake_is_not_counted_as_rejected() -> None:
+    async def scenario(listener: RecordingListener, port: int) -> None:
+        caller = connections._ClientHandshake(SECRET)
         transport, _ = await asyncio.get_running_loop().create_connection(
             lambda: caller, LOOPBACK, port
         )
         await caller.proof
         transport.abort()
-        await closed(port, HTTP)  # comes after it
+        await send_and_read_to_eof(port, HTTP_REQUEST)  # comes after it
 
-    assert told(story).refused == 1
+    assert run_with_listener(scenario).rejected == 1
 
 
-@pytest.mark.parametrize("garbage", [b"\0\0\0\0", b"\xff" * 9, b"\0\0\0\3\1\xff\xc1", HTTP])
-def test_garbage_of_one_that_was_let_in_closes_its_connection_only(garbage: bytes) -> None:
-    async def story(listener: Listener, port: int) -> None:
-        broken: list[Any] = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, context: broken.append(context))
-        over = asyncio.Event()
-        ours = [Connection(Codec(Echo.message), print, over.set), connection([])]
-        for one in ours:
-            await call(SECRET, lambda one=one: one, (LOOPBACK, port))
-        ours[0]._transport.write(garbage)
-        await over.wait()
-        ours[1].send("n1", Number(1))
-        await until(lambda: bool(listener.heard))
-        assert not broken
+@pytest.mark.parametrize("garbage", [b"\0\0\0\0", b"\xff" * 9, b"\0\0\0\3\1\xff\xc1", HTTP_REQUEST])
+def test_malformed_frame_closes_only_its_connection(garbage: bytes) -> None:
+    async def scenario(listener: RecordingListener, port: int) -> None:
+        loop_errors: list[Any] = []
+        asyncio.get_running_loop().set_exception_handler(
+            lambda _, context: loop_errors.append(context)
+        )
+        disconnected = asyncio.Event()
+        clients = [
+            FramedConnection(FrameCodec(EchoSystem.message), print, disconnected.set),
+            make_connection([]),
+        ]
+        for client in clients:
+            await connect_authenticated(SECRET, lambda client=client: client, (LOOPBACK, port))
+        clients[0]._transport.write(garbage)
+        await disconnected.wait()
+        clients[1].send("n1", EchoNumber(1))
+        await wait_until(lambda: bool(listener.received))
+        assert not loop_errors
 
-    assert told(story).heard == [("n1", Number(1))]
+    assert run_with_listener(scenario).received == [("n1", EchoNumber(1))]

@@ -8,34 +8,40 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.nemesis import Kill, Start
+from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.network.connections import MAX_FRAME
-from weaklink.harness.testing.scenario import Act, Do, Rest, tell
+from weaklink.harness.drivers.live.network.connections import MAX_FRAME_BYTES
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
 
-SIZE = 900_000
-COUNT = MAX_FRAME // SIZE + 5
+VALUE_SIZE = 900_000
+WRITE_COUNT = MAX_FRAME_BYTES // VALUE_SIZE + 5
 
 
-def story() -> Any:
-    yield Rest(500 * MS)
-    assert (yield Do("create", ["/big", ""])).type == "ok"
-    yield Act((Kill("n3"),))
-    for number in range(COUNT):
-        done = yield Do("setData", ["/big", f"{number:05d}" + "x" * SIZE, -1])
-        assert done.type == "ok", done.error
-    yield Act((Start("n3"),))
+def catch_up_scenario() -> Any:
+    yield WaitFor(500 * MS)
+    assert (yield RunOp("create", ["/big", ""])).type == "ok"
+    yield InjectActions((KillNode("n3"),))
+    for number in range(WRITE_COUNT):
+        write = yield RunOp("setData", ["/big", f"{number:05d}" + "x" * VALUE_SIZE, -1])
+        assert write.type == "ok", write.error
+    yield InjectActions((StartNode("n3"),))
     for _ in range(20):
-        yield Rest(500 * MS)
-        yield Do("sync", None, node="n3")
-        found = yield Do("getData", "/big", node="n3")
-        if found.type == "ok" and found.value[0].startswith(f"{COUNT - 1:05d}"):
+        yield WaitFor(500 * MS)
+        yield RunOp("sync", None, node="n3")
+        read = yield RunOp("getData", "/big", node="n3")
+        if read.type == "ok" and read.value[0].startswith(f"{WRITE_COUNT - 1:05d}"):
             return
     pytest.fail("n3 does not catch up")
 
 
 @pytest.mark.live
 @pytest.mark.real
-def test_server_that_missed_more_than_a_frame_may_hold_catches_up(tmp_path: Path) -> None:
+def test_server_catches_up_on_backlog_larger_than_max_frame(tmp_path: Path) -> None:
     options = {"timeout": "3s"}
-    tell(LiveDriver(), story, system="zookeeper", folder=tmp_path, system_options=options)
+    tell(
+        LiveDriver(),
+        catch_up_scenario,
+        system="zookeeper",
+        directory=tmp_path,
+        system_options=options,
+    )

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import Do, tell
+from weaklink.harness.testing.scenario import RunOp, tell
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("networks of programs and databases")]
 
 # Listens at one address, and answers with what others say whom it asks at 127.0.0.1.
-ASKS = """
+PEER_QUERY_SERVER = """
 import http.server, sys, urllib.request
 
 at, port, others = sys.argv[1:]
@@ -33,28 +33,28 @@ http.server.ThreadingHTTPServer((at, int(port)), Handler).serve_forever()
 """
 
 
-@pytest.mark.parametrize("at", ["127.0.0.1", "0.0.0.0", "{address}"])
-def test_nodes_reach_themselves_and_others_at_localhost_wherever_they_listen(
-    at: str, tmp_path: Path
+@pytest.mark.parametrize("bind_address", ["127.0.0.1", "0.0.0.0", "{address}"])
+def test_nodes_are_reachable_at_localhost_for_any_bind_address(
+    bind_address: str, tmp_path: Path
 ) -> None:
     options = {
-        "files": {"asks.py": ASKS},
-        "command": [sys.executable, "asks.py", at, "{client}", "{peers}"],
+        "files": {"asks.py": PEER_QUERY_SERVER},
+        "command": [sys.executable, "asks.py", bind_address, "{client}", "{peers}"],
         "peer_format": "{client}",
         "client": {"http": {"read": {"get": "/all"}}},
         "timeout": "20s",
     }
 
-    def story() -> Any:
-        done = yield Do("read", None, "n1")
-        assert done.type == "ok" and len(set(done.value.split(","))) == 3
+    def scenario() -> Any:
+        completion = yield RunOp("read", None, "n1")
+        assert completion.type == "ok" and len(set(completion.value.split(","))) == 3
 
-    tell(LiveDriver(), story, system="program", system_options=options, folder=tmp_path)
+    tell(LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path)
 
 
 # Listens at further ports than it is given, as Redis Cluster does, and answers with what others say
 # there, and by UDP at the port that it has; and with the address that it would announce.
-DERIVES = """
+DERIVED_PORTS_SERVER = """
 import http.server, json, socket, sys, threading
 
 own, *others = map(int, sys.argv[1].split(","))
@@ -99,25 +99,28 @@ http.server.ThreadingHTTPServer(("127.0.0.1", own), Handler).serve_forever()
 """
 
 
-def test_nodes_reach_others_at_ports_and_addresses_that_no_plan_names(tmp_path: Path) -> None:
+def test_nodes_reach_peers_at_undeclared_ports_and_addresses(tmp_path: Path) -> None:
     options = {
-        "files": {"derives.py": DERIVES},
+        "files": {"derives.py": DERIVED_PORTS_SERVER},
         "command": [sys.executable, "derives.py", "{client},{peers}"],
         "peer_format": "{client}",
         "client": {"http": {"read": {"get": "/"}}},
         "timeout": "20s",
     }
 
-    def story() -> Any:
-        done = yield Do("read", None, "n1")
-        assert (done.type, done.value) == ("ok", "10.77.0.1 moremore datagram moremore datagram")
+    def scenario() -> Any:
+        completion = yield RunOp("read", None, "n1")
+        assert (completion.type, completion.value) == (
+            "ok",
+            "10.77.0.1 moremore datagram moremore datagram",
+        )
 
-    direct = {"network_backend": "nft"}
+    driver_options = {"network_backend": "nft"}
     tell(
         LiveDriver(),
-        story,
+        scenario,
         system="program",
         system_options=options,
-        options=direct,
-        folder=tmp_path,
+        options=driver_options,
+        directory=tmp_path,
     )

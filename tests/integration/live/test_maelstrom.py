@@ -14,24 +14,24 @@ from typing import Any
 
 import pytest
 
-from tests.support.live.slow_machine import observed
+from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.notes import NoteCode
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import Cut
-from weaklink.harness.drivers.live.stdio_cluster import Parcel, Wires
-from weaklink.harness.plan.schema import Named, Plan, Thresholds
+from weaklink.harness.contracts.nemesis import DropLinks
+from weaklink.harness.drivers.live.stdio_cluster import InFlightMessage, InMemoryFabric
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.store.run_result import RunResult
 
 pytestmark = pytest.mark.live
-PROGRAMS = ROOT / "docs/examples/maelstrom"
-CUT = Named("partition", {"interval": "1s"})
+PROGRAMS_DIR = ROOT / "docs/examples/maelstrom"
+PARTITION = ComponentSpec("partition", {"interval": "1s"})
 
 # What the planted mistake of each breaks.
-SOON = [("lin-kv", "lin_kv.py", "linearizable")]
-LATER = [
+FAST_CASES = [("lin-kv", "lin_kv.py", "linearizable")]
+SLOW_CASES = [
     ("broadcast", "broadcast.py", "broadcast"),
     ("echo", "echo.py", "echo"),
     ("g-counter", "counter.py", "counter"),
@@ -48,106 +48,108 @@ LATER = [
 ]
 
 
-def run(results: Path, program: Path, *, workload: str = "echo", **parts: Any) -> RunResult:
-    system = {"bin": str(program), "args": parts.pop("args", []), "latency": "5ms"}
+def run_program(
+    results: Path, program: Path, *, workload: str = "echo", **plan_fields: Any
+) -> RunResult:
+    system = {"bin": str(program), "args": plan_fields.pop("args", []), "latency": "5ms"}
     defaults = {"time_limit": 3 * SECOND, "rate": 80.0, "recovery_time": 0}
     plan = Plan(
         name="maelstrom",
-        system=Named("maelstrom", system),
-        workload=Named(workload),
+        system=ComponentSpec("maelstrom", system),
+        workload=ComponentSpec(workload),
         driver=DriverMode.LIVE,
         thresholds=Thresholds(1, 0, 0),
-        **{**defaults, **parts},
+        **{**defaults, **plan_fields},
     )
-    return observed(plan, results)
+    return run_until_conclusive(plan, results)
 
 
-def built(source: Path, folder: Path) -> Path:
+def build_program(source: Path, directory: Path) -> Path:
     """What can be started; skips the test where its language is not here."""
-    takes = {".js": "node", ".go": "go"}.get(source.suffix)
-    if takes is not None and shutil.which(takes) is None:
-        pytest.skip(f"takes the program {takes!r}")
-    if takes != "go":
+    toolchain = {".js": "node", ".go": "go"}.get(source.suffix)
+    if toolchain is not None and shutil.which(toolchain) is None:
+        pytest.skip(f"takes the program {toolchain!r}")
+    if toolchain != "go":
         return source
-    program, cache = folder / source.stem, {"GOCACHE": str(folder / "cache")}
+    program, cache = directory / source.stem, {"GOCACHE": str(directory / "cache")}
     subprocess.run(["go", "build", "-o", program, source], env=os.environ | cache, check=True)
     return program
 
 
-def test_a_request_that_comes_with_an_awaited_answer_is_answered() -> None:
-    def line(source: str, **body: Any) -> bytes:
+def test_request_batched_with_awaited_response_is_handled() -> None:
+    def encode_message(source: str, **body: Any) -> bytes:
         return json.dumps({"src": source, "dest": "n0", "body": body}).encode() + b"\n"
 
     pipe = subprocess.PIPE
-    with subprocess.Popen([PROGRAMS / "txn.py"], stdin=pipe, stdout=pipe) as node:
+    with subprocess.Popen([PROGRAMS_DIR / "txn.py"], stdin=pipe, stdout=pipe) as node:
         assert node.stdin is not None and node.stdout is not None
         read = [["r", 1, None]]
-        node.stdin.write(line("c0", type="init", msg_id=1, node_id="n0", node_ids=["n0"]))
-        node.stdin.write(line("c1", type="txn", msg_id=1, txn=read))
+        node.stdin.write(encode_message("c0", type="init", msg_id=1, node_id="n0", node_ids=["n0"]))
+        node.stdin.write(encode_message("c1", type="txn", msg_id=1, txn=read))
         node.stdin.flush()
         assert [json.loads(node.stdout.readline())["dest"] for _ in range(2)] == ["c0", "lin-kv"]
-        answer = line("lin-kv", type="read_ok", in_reply_to=1, value={})
-        node.stdin.write(answer + line("c2", type="txn", msg_id=1, txn=read))
+        response = encode_message("lin-kv", type="read_ok", in_reply_to=1, value={})
+        node.stdin.write(response + encode_message("c2", type="txn", msg_id=1, txn=read))
         node.stdin.flush()
         assert [json.loads(node.stdout.readline())["dest"] for _ in range(2)] == ["c1", "lin-kv"]
         node.stdin.close()
 
 
-def wrong(outcome: RunResult) -> set[str]:
+def failed_checks(outcome: RunResult) -> set[str]:
     """The checks that did not come out valid."""
-    return {name for name, judged in outcome.results.items() if judged.exit}
+    return {name for name, check in outcome.results.items() if check.exit_code}
 
 
 @pytest.mark.parametrize(
     ("workload", "program", "check"),
-    [*SOON, *(pytest.param(*case, marks=pytest.mark.real) for case in LATER)],
+    [*FAST_CASES, *(pytest.param(*case, marks=pytest.mark.real) for case in SLOW_CASES)],
 )
-def test_right_program_is_accepted_and_its_mistake_caught(
+def test_correct_program_passes_and_seeded_bug_is_detected(
     workload: str, program: str, check: str, tmp_path: Path
 ) -> None:
-    path = built(PROGRAMS / program, tmp_path)
-    right = run(tmp_path, path, workload=workload, nodes=5, nemesis=(CUT,))
-    assert not wrong(right)
-    mistaken = run(tmp_path, path, workload=workload, nodes=5, args=["wrong"])
-    assert check in wrong(mistaken)
-    assert mistaken.folder is not None and (mistaken.folder / "messages.svg").exists()
+    path = build_program(PROGRAMS_DIR / program, tmp_path)
+    correct = run_program(tmp_path, path, workload=workload, nodes=5, nemesis=(PARTITION,))
+    assert not failed_checks(correct)
+    buggy = run_program(tmp_path, path, workload=workload, nodes=5, args=["wrong"])
+    assert check in failed_checks(buggy)
+    assert buggy.folder is not None and (buggy.folder / "messages.svg").exists()
 
 
-def test_partition_of_nodes_that_never_talk_is_no_fault_of_theirs_and_said(tmp_path: Path) -> None:
+def test_partition_of_unused_links_passes_with_a_note(tmp_path: Path) -> None:
     for program, workload, is_idle in (("echo", "echo", True), ("broadcast", "broadcast", False)):
-        path = PROGRAMS / f"{program}.py"
-        outcome = run(tmp_path, path, workload=workload, nodes=3, nemesis=(CUT,))
-        assert not wrong(outcome)
+        path = PROGRAMS_DIR / f"{program}.py"
+        outcome = run_program(tmp_path, path, workload=workload, nodes=3, nemesis=(PARTITION,))
+        assert not failed_checks(outcome)
         assert any(note.code == NoteCode.LINKS_UNUSED for note in outcome.notes) is is_idle
-        figures = outcome.results["faults-applied"].data["partition"]
-        assert ("unused" in figures, "dropped" in figures) == (is_idle, not is_idle)
+        metrics = outcome.results["faults-applied"].data["partition"]
+        assert ("unused" in metrics, "dropped" in metrics) == (is_idle, not is_idle)
 
 
-def test_links_that_are_used_must_have_lost_a_message() -> None:
-    async def story() -> None:
-        wires = Wires(Random(1), lambda *what: None)
-        cut = Cut("cut", (("n1", "n2"),))
-        await wires.disturb(cut)
-        assert await wires.mend("cut") == {"unused": 1}
-        assert wires.are_idle
-        wires.carry(("n1", "n2"), 0, Parcel("n1", b"", lambda: True))
-        await wires.disturb(cut)
-        assert await wires.mend("cut") == {}
-        assert not wires.are_idle
+def test_links_are_reported_unused_only_before_any_traffic() -> None:
+    async def scenario() -> None:
+        links = InMemoryFabric(Random(1), lambda *args: None)
+        cut = DropLinks("cut", (("n1", "n2"),))
+        await links.apply_fault(cut)
+        assert await links.heal_fault("cut") == {"unused": 1}
+        assert links.faulted_links_unused
+        links.transmit(("n1", "n2"), 0, InFlightMessage("n1", b"", lambda: True))
+        await links.apply_fault(cut)
+        assert await links.heal_fault("cut") == {}
+        assert not links.faulted_links_unused
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
-def script(folder: Path, text: str) -> Path:
+def write_script(directory: Path, source: str) -> Path:
     """A program in Python."""
-    path = folder / "program"
-    path.write_text(f"#!{sys.executable}\n{text}")
+    path = directory / "program"
+    path.write_text(f"#!{sys.executable}\n{source}")
     path.chmod(0o755)
     return path
 
 
 # Echoes, after it has counted in its own folder how often it was started.
-COUNTING = """
+START_COUNTING_NODE = """
 import json, os, pathlib, sys
 starts = pathlib.Path(os.environ["WEAKLINK_DATA"], "starts")
 before = starts.read_text() if starts.exists() else ""
@@ -161,10 +163,12 @@ for line in sys.stdin:
 """
 
 
-def test_killed_program_finds_its_folder_as_it_was(tmp_path: Path) -> None:
-    kills = Named("kill", {"at": "1s", "duration": "500ms", "targets": ["n1"]})
-    outcome = run(tmp_path, script(tmp_path, COUNTING), nodes=2, nemesis=(kills,))
-    assert not wrong(outcome)
+def test_data_directory_survives_kill(tmp_path: Path) -> None:
+    kills = ComponentSpec("kill", {"at": "1s", "duration": "500ms", "targets": ["n1"]})
+    outcome = run_program(
+        tmp_path, write_script(tmp_path, START_COUNTING_NODE), nodes=2, nemesis=(kills,)
+    )
+    assert not failed_checks(outcome)
     assert outcome.folder is not None
     logs = [(outcome.folder / node / "node.log").read_text() for node in ("n0", "n1")]
     starts = [[line for line in log.splitlines() if "started" in line] for log in logs]
@@ -172,7 +176,7 @@ def test_killed_program_finds_its_folder_as_it_was(tmp_path: Path) -> None:
 
 
 # Passes what clients ask on to n0, which answers them itself.
-PASSING_ON = """
+FORWARDING_NODE = """
 import json, sys
 for line in sys.stdin:
     message = json.loads(line)
@@ -186,14 +190,14 @@ for line in sys.stdin:
 """
 
 
-def test_node_may_answer_a_client_that_asked_another(tmp_path: Path) -> None:
-    outcome = run(tmp_path, script(tmp_path, PASSING_ON), nodes=3)
-    assert not wrong(outcome)
+def test_node_may_respond_to_forwarded_request(tmp_path: Path) -> None:
+    outcome = run_program(tmp_path, write_script(tmp_path, FORWARDING_NODE), nodes=3)
+    assert not failed_checks(outcome)
     assert outcome.results["stats"].data["by_node"].keys() == {"n0", "n1", "n2"}
 
 
 # Answers `init` once a service has kept something for it, as Maelstrom's own datomic demo does.
-ASKING_FIRST = """
+SERVICE_BEFORE_INIT_NODE = """
 import json, sys
 for line in sys.stdin:
     message = json.loads(line)
@@ -208,13 +212,15 @@ for line in sys.stdin:
 """
 
 
-def test_node_may_ask_a_service_before_it_answers_init(tmp_path: Path) -> None:
-    outcome = run(tmp_path, script(tmp_path, ASKING_FIRST), nodes=1, time_limit=SECOND)
-    assert not wrong(outcome)
+def test_node_may_call_service_before_init_response(tmp_path: Path) -> None:
+    outcome = run_program(
+        tmp_path, write_script(tmp_path, SERVICE_BEFORE_INIT_NODE), nodes=1, time_limit=SECOND
+    )
+    assert not failed_checks(outcome)
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("source", "pattern"),
     [
         ("import sys; sys.exit('no database')", r"exit code 1\).*\n.*no database"),
         (
@@ -223,13 +229,13 @@ def test_node_may_ask_a_service_before_it_answers_init(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_program_that_cannot_begin_is_named_with_its_words(
-    text: str, said: str, tmp_path: Path
+def test_startup_failure_is_reported_with_program_output(
+    source: str, pattern: str, tmp_path: Path
 ) -> None:
-    with pytest.raises(InfrastructureError, match=said):
-        run(tmp_path, script(tmp_path, text), nodes=1)
+    with pytest.raises(InfrastructureError, match=pattern):
+        run_program(tmp_path, write_script(tmp_path, source), nodes=1)
 
 
-def test_missing_program_is_named(tmp_path: Path) -> None:
+def test_missing_program_is_reported(tmp_path: Path) -> None:
     with pytest.raises(InfrastructureError, match=r"No such file or directory: .*nowhere"):
-        run(tmp_path, tmp_path / "nowhere", nodes=1)
+        run_program(tmp_path, tmp_path / "nowhere", nodes=1)

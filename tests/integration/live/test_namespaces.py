@@ -14,171 +14,194 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.support.live.leaked_processes import left_after
-from tests.support.live.slow_machine import observed
+from tests.support.live.leaked_processes import wait_for_leaked_processes
+from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.contracts.driver import (
+    DriverConfig,
+    DriverResult,
+    DriverStatus,
+    InterpreterPort,
+)
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Kill, Mend, Pause, Shape, Start
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    DropLinks,
+    HealLinks,
+    KillNode,
+    PauseNode,
+    ShapeLinks,
+    StartNode,
+)
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.hosts import probe
-from weaklink.harness.drivers.live.hosts.probe import which
-from weaklink.harness.plan.schema import Named, Plan
+from weaklink.harness.drivers.live.hosts import capability_probe
+from weaklink.harness.drivers.live.hosts.capability_probe import which
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.testing.driver_conformance import (
-    PAIR,
-    PROMISES,
-    Telling,
-    act,
-    ask,
-    keep,
-    lost,
-    tell_numbers,
+    CONFORMANCE_CHECKS,
+    N1_TO_N2,
+    ScenarioCoroutine,
+    expect_info,
+    expect_ok,
+    inject,
+    run_conformance_checks,
+    send_numbers,
 )
-from weaklink.harness.testing.scenario import Act, Look, Rest, Told, tell
+from weaklink.harness.testing.scenario import GetView, InjectActions, ScenarioResult, WaitFor, tell
 
 pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
     pytest.mark.needs("hosts: namespaces", "partitions by nft"),
 ]
-BOTH = (("n1", "n2"), ("n2", "n1"))
-LIMIT = 5.0  # seconds until all must be gone
-prompt = pytest.mark.skipif(
+BOTH_DIRECTIONS = (("n1", "n2"), ("n2", "n1"))
+CLEANUP_TIMEOUT_S = 5.0  # seconds until all must be gone
+needs_tcp_rto_max = pytest.mark.skipif(
     not Path("/proc/sys/net/ipv4/tcp_rto_max_ms").exists(),
     reason="before Linux 6.15 TCP takes as long again as a link was cut to find it mended",
 )
 
 
-class Apart(LiveDriver):
+class ProxyNamespaceDriver(LiveDriver):
     """The live driver, with nodes in namespaces; links by the proxy."""
 
-    fabric = "proxy"
+    network_backend = "proxy"
 
-    def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
-        options = {"network_backend": self.fabric, **setup.options}
-        setup = replace(setup, hosts="namespaces", options=options)
-        return super().drive(setup, steps, on_status)
+    def drive(
+        self,
+        config: DriverConfig,
+        interpreter: InterpreterPort,
+        on_status: Callable[[DriverStatus], None],
+    ) -> DriverResult:
+        options = {"network_backend": self.network_backend, **config.options}
+        config = replace(config, hosts="namespaces", options=options)
+        return super().drive(config, interpreter, on_status)
 
 
-class Filtered(Apart):
+class NftNamespaceDriver(ProxyNamespaceDriver):
     """Links by the packet filter."""
 
-    fabric = "nft"
+    network_backend = "nft"
 
 
-def told(story: Callable[[], Telling], folder: Path, driver: LiveDriver | None = None) -> Told:
-    return tell(driver or Filtered(), story, folder=folder)
+def run_in_namespaces(
+    scenario: Callable[[], ScenarioCoroutine], directory: Path, driver: LiveDriver | None = None
+) -> ScenarioResult:
+    return tell(driver or NftNamespaceDriver(), scenario, directory=directory)
 
 
-def nothing() -> Any:
-    yield Rest(0)
+def empty_scenario() -> Any:
+    yield WaitFor(0)
 
 
 # --- the driver's promises
 
 
-@pytest.mark.parametrize("group", PROMISES)
-def test_driver_keeps_its_promises_in_namespaces(group: str, tmp_path: Path) -> None:
-    keep(Apart, tmp_path, *PROMISES[group])
+@pytest.mark.parametrize("group", CONFORMANCE_CHECKS)
+def test_driver_conformance_in_namespaces(group: str, tmp_path: Path) -> None:
+    run_conformance_checks(ProxyNamespaceDriver, tmp_path, *CONFORMANCE_CHECKS[group])
 
 
 @pytest.mark.ci
-def test_driver_keeps_its_promises_of_nodes_with_direct_links(tmp_path: Path) -> None:
-    keep(Filtered, tmp_path, *PROMISES["nodes"])
+def test_node_conformance_with_nft_backend(tmp_path: Path) -> None:
+    run_conformance_checks(NftNamespaceDriver, tmp_path, *CONFORMANCE_CHECKS["nodes"])
 
 
 # --- what the packet filter does to links
 
 
-def test_cut_link_passes_nothing_one_way_and_is_proved(tmp_path: Path) -> None:
-    def story() -> Telling:
-        yield from act(Cut("a", PAIR))
-        assert (yield from tell_numbers("n2", "n1", range(3))) == [0, 1, 2]
-        assert (yield from tell_numbers("n1", "n2", range(3))) == []
-        assert (yield from ask("relay", "n3", node="n1")) > 0
-        proof = yield from act(Mend("a"))
-        assert proof["dropped"] > 0, proof
+def test_one_way_partition_drops_packets_and_reports_evidence(tmp_path: Path) -> None:
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(DropLinks("a", N1_TO_N2))
+        assert (yield from send_numbers("n2", "n1", range(3))) == [0, 1, 2]
+        assert (yield from send_numbers("n1", "n2", range(3))) == []
+        assert (yield from expect_ok("relay", "n3", node="n1")) > 0
+        evidence = yield from inject(HealLinks("a"))
+        assert evidence["dropped"] > 0, evidence
 
-    told(story, tmp_path)
-
-
-@prompt
-def test_mended_link_delivers_what_was_sent_meanwhile_within_two_seconds(tmp_path: Path) -> None:
-    def story() -> Telling:
-        yield from act(Cut("a", BOTH))
-        assert (yield from tell_numbers("n1", "n2", range(3))) == []
-        yield Rest(3 * SECOND)
-        yield from act(Mend("a"))
-        yield Rest(2 * SECOND)
-        assert (yield from ask("heard", node="n2")) == [0, 1, 2]
-
-    told(story, tmp_path)
+    run_in_namespaces(scenario, tmp_path)
 
 
-def test_faults_that_overlap_on_a_link_have_each_its_own_proof_and_end(tmp_path: Path) -> None:
-    def story() -> Telling:
-        yield from act(Cut("a", PAIR), Cut("b", BOTH), Shape("c", PAIR, loss=0.999))
-        assert (yield from tell_numbers("n1", "n2", range(2))) == []
-        first = yield from act(Mend("a"))
-        assert (yield from tell_numbers("n1", "n2", range(2, 4))) == []
-        second = yield from act(Mend("b"))
+@needs_tcp_rto_max
+def test_healed_link_delivers_backlog_within_two_seconds(tmp_path: Path) -> None:
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(DropLinks("a", BOTH_DIRECTIONS))
+        assert (yield from send_numbers("n1", "n2", range(3))) == []
+        yield WaitFor(3 * SECOND)
+        yield from inject(HealLinks("a"))
+        yield WaitFor(2 * SECOND)
+        assert (yield from expect_ok("heard", node="n2")) == [0, 1, 2]
+
+    run_in_namespaces(scenario, tmp_path)
+
+
+def test_overlapping_link_faults_are_counted_and_healed_separately(tmp_path: Path) -> None:
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(
+            DropLinks("a", N1_TO_N2),
+            DropLinks("b", BOTH_DIRECTIONS),
+            ShapeLinks("c", N1_TO_N2, loss=0.999),
+        )
+        assert (yield from send_numbers("n1", "n2", range(2))) == []
+        first = yield from inject(HealLinks("a"))
+        assert (yield from send_numbers("n1", "n2", range(2, 4))) == []
+        second = yield from inject(HealLinks("b"))
         assert second["dropped"] > first["dropped"] > 0, (first, second)
-        third = yield from act(Mend("c"))
+        third = yield from inject(HealLinks("c"))
         assert third["lost"] > 0, third
-        assert (yield from ask("relay", "n3", node="n1")) > 0
+        assert (yield from expect_ok("relay", "n3", node="n1")) > 0
 
-    told(story, tmp_path)
-
-
-def test_clients_are_cut_off_in_either_direction(tmp_path: Path) -> None:
-    def story() -> Telling:
-        yield from act(Cut("in", ((CLIENTS, "n1"),)))
-        yield from lost("put", 1, node="n1")
-        yield from ask("echo", node="n2")
-        assert (yield from ask("relay", "n1", node="n2")) > 0
-        proof = yield from act(Mend("in"))
-        assert proof["dropped"] > 0, proof
-        yield Rest(2 * SECOND)
-        yield from act(Cut("out", (("n1", CLIENTS),)))
-        yield from lost("put", 2, node="n1")
-        proof = yield from act(Mend("out"))
-        assert proof["dropped"] > 0, proof
-        yield Rest(2 * SECOND)
-        assert (yield from ask("list", node="n1")) == [1, 2]
-
-    told(story, tmp_path)
+    run_in_namespaces(scenario, tmp_path)
 
 
-@prompt
-def test_loss_is_counted_and_made_good_by_tcp(tmp_path: Path) -> None:
-    def story() -> Telling:
-        yield from act(Shape("a", PAIR, loss=0.5))
-        for number in range(
-            40
-        ):  # a packet each while none was lost: 40 that all pass are one in 2^40
-            yield from ask("tell", ("n2", [number]), node="n1")
-            yield Rest(5 * MS)
-        proof = yield from act(Mend("a"))
-        assert proof["lost"] > 0, proof
-        yield Rest(2 * SECOND)
-        assert (yield from ask("heard", node="n2")) == list(range(40))
+def test_clients_are_partitioned_in_either_direction(tmp_path: Path) -> None:
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(DropLinks("in", ((CLIENTS, "n1"),)))
+        yield from expect_info("put", 1, node="n1")
+        yield from expect_ok("echo", node="n2")
+        assert (yield from expect_ok("relay", "n1", node="n2")) > 0
+        evidence = yield from inject(HealLinks("in"))
+        assert evidence["dropped"] > 0, evidence
+        yield WaitFor(2 * SECOND)
+        yield from inject(DropLinks("out", (("n1", CLIENTS),)))
+        yield from expect_info("put", 2, node="n1")
+        evidence = yield from inject(HealLinks("out"))
+        assert evidence["dropped"] > 0, evidence
+        yield WaitFor(2 * SECOND)
+        assert (yield from expect_ok("list", node="n1")) == [1, 2]
 
-    told(story, tmp_path)
+    run_in_namespaces(scenario, tmp_path)
 
 
-def test_packet_filter_refuses_what_it_cannot_do_without_netem(
+@needs_tcp_rto_max
+def test_packet_loss_is_counted_and_recovered_by_tcp(tmp_path: Path) -> None:
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(ShapeLinks("a", N1_TO_N2, loss=0.5))
+        # a packet each while none was lost: 40 that all pass are one in 2^40
+        for number in range(40):
+            yield from expect_ok("tell", ("n2", [number]), node="n1")
+            yield WaitFor(5 * MS)
+        evidence = yield from inject(HealLinks("a"))
+        assert evidence["lost"] > 0, evidence
+        yield WaitFor(2 * SECOND)
+        assert (yield from expect_ok("heard", node="n2")) == list(range(40))
+
+    run_in_namespaces(scenario, tmp_path)
+
+
+def test_packet_filter_rejects_delay_and_reorder_without_netem(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hide("tc", tmp_path, monkeypatch)
+    hide_program("tc", tmp_path, monkeypatch)
 
-    def story() -> Telling:
-        (outcome,) = yield Act((Shape("a", PAIR, delay=MS, reorder=0.1),))
-        assert not outcome.done
-        first, second = outcome.why.split("; ")
+    def scenario() -> ScenarioCoroutine:
+        (outcome,) = yield InjectActions((ShapeLinks("a", N1_TO_N2, delay=MS, reorder=0.1),))
+        assert not outcome.applied
+        first, second = outcome.reason.split("; ")
         assert first == "the packet filter can cut and lose, but knows no delay, reorder"
         assert second.startswith("namespace n1 has no netem (sh: ")
         assert second.endswith(
@@ -186,86 +209,88 @@ def test_packet_filter_refuses_what_it_cannot_do_without_netem(
             "and iproute2"
         )
 
-    told(story, tmp_path / "run")
+    run_in_namespaces(scenario, tmp_path / "run")
 
 
-def test_node_that_starts_behind_a_cut_is_there_when_it_is_mended(tmp_path: Path) -> None:
-    def story() -> Telling:
-        yield from act(Cut("a", BOTH), Kill("n1"), Start("n1"))
-        yield from lost("relay", "n2", node="n1")
-        yield from act(Mend("a"))
-        yield Rest(2 * SECOND)
-        assert (yield from ask("relay", "n2", node="n1")) > 0
+def test_node_started_during_partition_is_reachable_after_heal(tmp_path: Path) -> None:
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(DropLinks("a", BOTH_DIRECTIONS), KillNode("n1"), StartNode("n1"))
+        yield from expect_info("relay", "n2", node="n1")
+        yield from inject(HealLinks("a"))
+        yield WaitFor(2 * SECOND)
+        assert (yield from expect_ok("relay", "n2", node="n1")) > 0
 
-    told(story, tmp_path)
+    run_in_namespaces(scenario, tmp_path)
 
 
 # --- what is chosen, and what is said where it cannot be had
 
 
-def hide(program: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def hide_program(program: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Leave everything that Weaklink calls where it is looked for, but for this."""
     for name in {"ip", "nft", "sh", "tc", "unshare"} - {program}:
-        (folder / name).symlink_to(str(which(name)))
-    monkeypatch.setenv("PATH", str(folder))
-    monkeypatch.setattr(probe, "BESIDE_PATH", ())
+        (directory / name).symlink_to(str(which(name)))
+    monkeypatch.setenv("PATH", str(directory))
+    monkeypatch.setattr(capability_probe, "SBIN_DIRECTORIES", ())
 
 
-def test_without_nft_links_go_through_the_proxy_unless_the_plan_says_nft(
+def test_missing_nft_falls_back_to_proxy_unless_plan_requires_nft(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hide("nft", tmp_path, monkeypatch)
-    ending = tell(LiveDriver(), nothing, folder=tmp_path / "a", hosts="namespaces").ending
-    assert ending.figures["fabric"] == "proxy"
+    hide_program("nft", tmp_path, monkeypatch)
+    run_end = tell(
+        LiveDriver(), empty_scenario, directory=tmp_path / "a", hosts="namespaces"
+    ).driver_result
+    assert run_end.metrics["fabric"] == "proxy"
     with pytest.raises(InfrastructureError) as error:
-        told(nothing, tmp_path / "b")
+        run_in_namespaces(empty_scenario, tmp_path / "b")
     assert str(error.value) == (
         "hosts: namespaces: links cannot be disturbed here: namespace n1: there is no program "
         "'nft' here: apt-get install nftables"
     )
 
 
-def test_without_netem_delays_go_through_the_proxy_and_those_of_a_database_are_refused(
+def test_missing_netem_falls_back_to_proxy_except_for_databases(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hide("tc", tmp_path, monkeypatch)
-    slow = Named("packet", {"delay": "50ms", "at": "0s", "duration": "100ms"})
+    hide_program("tc", tmp_path, monkeypatch)
+    slow = ComponentSpec("packet", {"delay": "50ms", "at": "0s", "duration": "100ms"})
     plan = Plan(
         name="slow",
-        system=Named("toy"),
-        workload=Named("register"),
+        system=ComponentSpec("toy"),
+        workload=ComponentSpec("register"),
         driver=DriverMode.LIVE,
         hosts="namespaces",
         nemesis=(slow,),
         time_limit=SECOND // 2,
         recovery_time=0,
     )
-    came = observed(plan, tmp_path / "a")
-    assert came.figures["fabric"] == "proxy"
+    result = run_until_conclusive(plan, tmp_path / "a")
+    assert result.figures["fabric"] == "proxy"
     monkeypatch.syspath_prepend(str(ROOT / "docs" / "examples"))
-    foreign = replace(plan, system=Named("tiny:Tiny"))
+    external_plan = replace(plan, system=ComponentSpec("tiny:Tiny"))
     with pytest.raises(
         InfrastructureError, match=r"knows no delay; namespace n1 has no netem \(.*tc: not"
     ):
-        run_plan(foreign, RunOptions(results=tmp_path / "b", retention=Retention.HISTORIES))
+        run_plan(
+            external_plan, RunOptions(results_dir=tmp_path / "b", retention=Retention.HISTORIES)
+        )
 
 
-def test_without_ip_it_is_said_what_brings_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    hide("ip", tmp_path, monkeypatch)
+def test_missing_ip_error_has_install_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hide_program("ip", tmp_path, monkeypatch)
     with pytest.raises(InfrastructureError) as error:
-        told(nothing, tmp_path / "run")
+        run_in_namespaces(empty_scenario, tmp_path / "run")
     assert str(error.value) == (
         "hosts: namespaces: there is no program 'ip': apt-get install iproute2"
     )
 
 
-SCRIPT = """
+UNPRIVILEGED_RUN_SCRIPT = """
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts import probe
-from weaklink.harness.drivers.live.hosts.probe import which
+from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.testing.scenario import Rest, tell
 
 def nothing():
@@ -278,15 +303,16 @@ except InfrastructureError as error:
 """
 
 
-def test_without_rights_it_is_said_who_has_them() -> None:
-    done = subprocess.run(
-        ["unshare", "--user", sys.executable, "-c", SCRIPT],  # in which nobody is root
+def test_unprivileged_user_gets_root_required_error() -> None:
+    process = subprocess.run(
+        # in which nobody is root
+        ["unshare", "--user", sys.executable, "-c", UNPRIVILEGED_RUN_SCRIPT],
         capture_output=True,
         text=True,
         check=True,
         env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
     )
-    assert done.stdout == (
+    assert process.stdout == (
         "hosts: namespaces: the kernel lets only root make networks here (`weaklink doctor` says "
         "more)\n"
     )
@@ -295,36 +321,35 @@ def test_without_rights_it_is_said_who_has_them() -> None:
 # --- what is left
 
 
-def links() -> set[str]:
+def list_network_devices() -> set[str]:
     """This machine's own network: its devices and named namespaces."""
-    shown = subprocess.run(
+    listing = subprocess.run(
         "ip -o link; ip netns", shell=True, capture_output=True, text=True, check=True
     )
     return {
-        line.split(":")[1].strip() if ":" in line else line for line in shown.stdout.splitlines()
+        line.split(":")[1].strip() if ":" in line else line for line in listing.stdout.splitlines()
     }
 
 
-def test_run_leaves_this_machine_s_network_alone_while_it_lasts_and_after(
-    token: str, tmp_path: Path
-) -> None:
-    before = links()
+def test_run_does_not_change_host_network(run_token: str, tmp_path: Path) -> None:
+    before = list_network_devices()
 
-    def story() -> Telling:
-        yield from act(Pause("n2"), Cut("a", PAIR))
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(PauseNode("n2"), DropLinks("a", N1_TO_N2))
         with ThreadPoolExecutor(1) as pool:
-            assert "bridge" in pool.submit(links).result()  # it starts where the run is
+            # it starts where the run is
+            assert "bridge" in pool.submit(list_network_devices).result()
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        told(story, tmp_path)
-    assert links() == before
-    assert left_after(token, 0) in ([], [os.getpid()])
+        run_in_namespaces(scenario, tmp_path)
+    assert list_network_devices() == before
+    assert wait_for_leaked_processes(run_token, 0) in ([], [os.getpid()])
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_signal_to_controller_leaves_nothing(number: int, token: str, tmp_path: Path) -> None:
-    before = links()
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
+def test_signal_to_controller_leaves_nothing(signum: int, run_token: str, tmp_path: Path) -> None:
+    before = list_network_devices()
     script = str(Path(__file__).with_name("controller.py"))
     with subprocess.Popen(
         [sys.executable, script, str(tmp_path), "0", "--hosts", "namespaces"],
@@ -333,19 +358,19 @@ def test_signal_to_controller_leaves_nothing(number: int, token: str, tmp_path: 
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(b"paused")
-        process.send_signal(number)
-        process.wait(LIMIT)
-    assert left_after(token, LIMIT) == []
-    assert links() == before
+        process.send_signal(signum)
+        process.wait(CLEANUP_TIMEOUT_S)
+    assert wait_for_leaked_processes(run_token, CLEANUP_TIMEOUT_S) == []
+    assert list_network_devices() == before
 
 
-def test_two_runs_live_side_by_side(tmp_path: Path) -> None:
-    def story() -> Telling:
-        yield from act(Cut("a", BOTH))
-        yield from lost("relay", "n2", node="n1")
-        yield from act(Mend("a"))
-        assert (yield Look()).up == {"n1", "n2", "n3"}
+def test_two_runs_execute_concurrently(tmp_path: Path) -> None:
+    def scenario() -> ScenarioCoroutine:
+        yield from inject(DropLinks("a", BOTH_DIRECTIONS))
+        yield from expect_info("relay", "n2", node="n1")
+        yield from inject(HealLinks("a"))
+        assert (yield GetView()).up == {"n1", "n2", "n3"}
 
     with ThreadPoolExecutor(2) as pool:
-        runs = [pool.submit(told, story, tmp_path / name) for name in ("a", "b")]
-        assert all(run.result().ending.node_failures == () for run in runs)
+        runs = [pool.submit(run_in_namespaces, scenario, tmp_path / name) for name in ("a", "b")]
+        assert all(run.result().driver_result.node_failures == () for run in runs)

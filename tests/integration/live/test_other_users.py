@@ -12,63 +12,63 @@ from typing import Any
 
 import pytest
 
-from tests.support.live.leaked_processes import processes
-from tests.support.live.slow_machine import observed
+from tests.support.live.leaked_processes import find_processes
+from tests.support.live.retry_inconclusive import run_until_conclusive
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.notes import NoteCode
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.network.connections import Codec
-from weaklink.harness.drivers.live.network.proxy_fabric import Proxied
-from weaklink.harness.plan.schema import Named, Plan
-from weaklink.harness.store.run_directory import RunFolder
-from weaklink.harness.testing.scenario import Do, tell
-from weaklink.systems.toy import Message, Request
+from weaklink.harness.drivers.live.network.connections import FrameCodec
+from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.store.run_directory import RunDirectory
+from weaklink.harness.testing.scenario import RunOp, tell
+from weaklink.systems.toy import ToyMessage, ToyRequest
 
 pytestmark = pytest.mark.live
 
-HTTP = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
+HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
-def forged() -> bytes:
+def forge_write_frames() -> bytes:
     """Writes of a value that no client of the run has written."""
-    encode = Codec(Message).encode
-    writes = [Request("c0", 10**6 + key, "write", key, -1) for key in range(3)]
+    encode = FrameCodec(ToyMessage).encode
+    writes = [ToyRequest("c0", 10**6 + key, "write", key, -1) for key in range(3)]
     return b"".join(encode("c0", write) for write in writes)
 
 
 @contextlib.contextmanager
-def neighbour(ports: list[int], forged: bytes) -> Iterator[None]:
+def run_port_scanner(ports: list[int], forged_payload: bytes) -> Iterator[None]:
     """Somebody who scans these ports, asks for web pages and says what is forged, again and
     again."""
-    over = threading.Event()
-    sayings = (b"", HTTP, forged)
+    stopped = threading.Event()
+    payloads = (b"", HTTP_REQUEST, forged_payload)
 
-    def visit() -> None:
-        while not over.wait(0.01):
+    def scan() -> None:
+        while not stopped.wait(0.01):
             for port in ports:
-                for said in sayings:
+                for payload in payloads:
                     with contextlib.suppress(OSError):
-                        with socket.create_connection(("127.0.0.1", port), 1) as one:
-                            one.sendall(said)
+                        with socket.create_connection(("127.0.0.1", port), 1) as sock:
+                            sock.sendall(payload)
 
-    thread = threading.Thread(target=visit)
+    thread = threading.Thread(target=scan)
     thread.start()
     try:
         yield
     finally:
-        over.set()
+        stopped.set()
         thread.join()
 
 
-def test_port_scan_web_requests_and_forged_frames_change_no_verdict_and_are_counted(
+def test_unauthenticated_traffic_is_counted_and_changes_no_verdict(
     ports: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Proxied, "ports", lambda self, node: (ports[1], ports[2]))
+    monkeypatch.setattr(ProxyFabric, "listen_ports", lambda self, node: (ports[1], ports[2]))
     plan = Plan(
         name="neighbours",
-        system=Named("toy", {}),
-        workload=Named("register", {"keys": 3}),
+        system=ComponentSpec("toy", {}),
+        workload=ComponentSpec("register", {"keys": 3}),
         driver=DriverMode.LIVE,
         nodes=1,
         time_limit=SECOND,
@@ -77,25 +77,27 @@ def test_port_scan_web_requests_and_forged_frames_change_no_verdict_and_are_coun
         recovery_time=SECOND,
         driver_options={"base_port": ports[0]},
     )
-    with neighbour(ports[:3], forged()):  # the proxy's for the clients, and both of the node
-        came = observed(plan, tmp_path)
-    assert {name: one.verdict for name, one in came.results.items()} == dict.fromkeys(
-        came.results, "valid"
+    # the proxy's for the clients, and both of the node
+    with run_port_scanner(ports[:3], forge_write_frames()):
+        result = run_until_conclusive(plan, tmp_path)
+    assert {name: check.verdict for name, check in result.results.items()} == dict.fromkeys(
+        result.results, "valid"
     )
-    refused = came.figures["connections_refused"]
-    assert refused > 9 and any(note.code == NoteCode.CONNECTIONS_REFUSED for note in came.notes)
+    refused = result.figures["connections_refused"]
+    assert refused > 9 and any(note.code == NoteCode.CONNECTIONS_REFUSED for note in result.notes)
 
 
 @pytest.mark.real
 @pytest.mark.needs("system: redis")
-def test_nobody_else_writes_to_redis_or_reads_its_password(
+def test_other_users_cannot_write_to_redis_or_read_its_password(
     ports: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(RunFolder, "drop_data", lambda self: None)  # where Redis writes its own
+    # where Redis writes its own
+    monkeypatch.setattr(RunDirectory, "delete_node_data", lambda self: None)
     plan = Plan(
         name="neighbours",
-        system=Named("redis", {}),
-        workload=Named("cas-register", {"keys": 3}),
+        system=ComponentSpec("redis", {}),
+        workload=ComponentSpec("cas-register", {"keys": 3}),
         driver=DriverMode.LIVE,
         time_limit=2 * SECOND,
         rate=60.0,
@@ -103,9 +105,9 @@ def test_nobody_else_writes_to_redis_or_reads_its_password(
         recovery_time=SECOND,
         driver_options={"base_port": ports[0]},
     )
-    with neighbour(ports[:6], b"SET k0 -1\r\nSET k1 -1\r\nSET k2 -1\r\n"):
-        came = observed(plan, tmp_path)
-    assert came.results["linearizable"].verdict == "valid"
+    with run_port_scanner(ports[:6], b"SET k0 -1\r\nSET k1 -1\r\nSET k2 -1\r\n"):
+        result = run_until_conclusive(plan, tmp_path)
+    assert result.results["linearizable"].verdict == "valid"
     written = [path for path in tmp_path.rglob("*.conf") if "requirepass" in path.read_text()]
     assert len(written) >= 12  # each node's first one, and what became of it
     assert {path.stat().st_mode & 0o777 for path in written} == {0o600}
@@ -113,21 +115,25 @@ def test_nobody_else_writes_to_redis_or_reads_its_password(
 
 @pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc")
 def test_secret_is_in_no_argument_environment_or_file(
-    tmp_path: Path, token: str, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, run_token: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = []
-    draw = secrets.token_bytes
-    monkeypatch.setattr(secrets, "token_bytes", lambda size: made.append(draw(size)) or made[-1])
-    seen = []
+    generated = []
+    token_bytes = secrets.token_bytes
+    monkeypatch.setattr(
+        secrets, "token_bytes", lambda size: generated.append(token_bytes(size)) or generated[-1]
+    )
+    proc_contents = []
 
-    def story() -> Any:
-        yield Do("put", 7, node="n2")
-        for pid in processes(token):
-            seen.extend(Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ"))
+    def scenario() -> Any:
+        yield RunOp("put", 7, node="n2")
+        for pid in find_processes(run_token):
+            proc_contents.extend(
+                Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ")
+            )
 
-    tell(LiveDriver(), story, folder=tmp_path)
-    secret = made[0]  # nonces come later
+    tell(LiveDriver(), scenario, directory=tmp_path)
+    secret = generated[0]  # nonces come later
     files = [path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()]
-    assert len(secret) == 32 and len(seen) >= 8 and files
-    for text in [*seen, *files]:
+    assert len(secret) == 32 and len(proc_contents) >= 8 and files
+    for text in [*proc_contents, *files]:
         assert secret not in text and secret.hex().encode() not in text

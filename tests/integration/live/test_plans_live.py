@@ -7,21 +7,24 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.conftest import able
-from tests.support.live.slow_machine import observed
+from tests.conftest import probe_capabilities
+from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.seeds import Seeds
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run_options import Retention
 from weaklink.harness.store.run_result import RunResult
 
-SOON = ["nemesis=[{fault: partition, targets: [n1], at: 1s, duration: 4s}]", "time_limit=7s"]
+SHORT_RUN_SETTINGS = [
+    "nemesis=[{fault: partition, targets: [n1], at: 1s, duration: 4s}]",
+    "time_limit=7s",
+]
 
 
 @pytest.mark.live
-def test_short_live_run_comes_out_as_its_plan_expects_and_is_drawn(tmp_path: Path) -> None:
-    outcome = live("toy-split-brain", tmp_path, 3, *SOON)
+def test_short_live_run_has_expected_verdict_and_report(tmp_path: Path) -> None:
+    outcome = run_live_plan("toy-split-brain", tmp_path, 3, *SHORT_RUN_SETTINGS)
     assert outcome.folder is not None
     assert (outcome.folder / "report.html").exists()
 
@@ -29,31 +32,41 @@ def test_short_live_run_comes_out_as_its_plan_expects_and_is_drawn(tmp_path: Pat
 @pytest.mark.live
 @pytest.mark.real
 @pytest.mark.parametrize("name", ["zookeeper-stale-reads", "craq-kill-tail", "raft-partition"])
-def test_live_plan_comes_out_as_it_expects(name: str, tmp_path: Path, seeds: Seeds) -> None:
+def test_live_plan_has_expected_verdict(name: str, tmp_path: Path, seeds: Seeds) -> None:
     for seed in seeds([3]):
-        live(name, tmp_path, seed)
+        run_live_plan(name, tmp_path, seed)
 
 
-def live(name: str, results: Path, seed: int, *settings: str) -> RunResult:
+def run_live_plan(name: str, results: Path, seed: int, *settings: str) -> RunResult:
     """A bundled plan on real processes; it has to come out as it expects."""
-    plan = load_plan(bundled_plan(name), ["driver=live", f"seed={seed}", *settings])
-    outcome = observed(plan, results, retention=Retention.ALL)
-    assert not {n: j for n, j in outcome.results.items() if j.exit}
+    plan = load_plan(find_bundled_plan(name), ["driver=live", f"seed={seed}", *settings])
+    outcome = run_until_conclusive(plan, results, retention=Retention.ALL)
+    assert not {
+        check_name: check for check_name, check in outcome.results.items() if check.exit_code
+    }
     return outcome
 
 
-APART = ["zookeeper-stale-reads", "craq-partition", "raft-storm", "chain-partition", "craq-packet"]
+NAMESPACE_PLANS = [
+    "zookeeper-stale-reads",
+    "craq-partition",
+    "raft-storm",
+    "chain-partition",
+    "craq-packet",
+]
 
 
 @pytest.mark.live
 @pytest.mark.real
 @pytest.mark.needs("hosts: namespaces", "partitions by nft")
-@pytest.mark.parametrize("name", [*APART, "toy-split-brain"])
-def test_plan_in_namespaces_comes_out_as_it_expects(name: str, tmp_path: Path) -> None:
-    plan = load_plan(bundled_plan(name))
+@pytest.mark.parametrize("name", [*NAMESPACE_PLANS, "toy-split-brain"])
+def test_plan_in_namespaces_has_expected_verdict(name: str, tmp_path: Path) -> None:
+    plan = load_plan(find_bundled_plan(name))
     plan = replace(plan, driver=DriverMode.LIVE, hosts="namespaces", seed=4)
-    outcome = observed(plan, tmp_path)
-    assert not {n: j for n, j in outcome.results.items() if j.exit}
-    takes_netem = name in ("craq-packet", "raft-storm")  # which delay, double or reorder
-    is_direct = not takes_netem or able()["delays by netem"].able
+    outcome = run_until_conclusive(plan, tmp_path)
+    assert not {
+        check_name: check for check_name, check in outcome.results.items() if check.exit_code
+    }
+    needs_netem = name in ("craq-packet", "raft-storm")  # which delay, double or reorder
+    is_direct = not needs_netem or probe_capabilities()["delays by netem"].available
     assert outcome.figures["fabric"] == ("nft" if is_direct else "proxy")

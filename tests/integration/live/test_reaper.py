@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.live.leaked_processes import left_after
+from tests.support.live.leaked_processes import wait_for_leaked_processes
 from tests.support.paths import ROOT
 
 pytestmark = [
@@ -17,7 +17,7 @@ pytestmark = [
     pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc"),
 ]
 
-KILLED = """
+KILLED_CONTROLLER_SCRIPT = """
 import os, signal, subprocess, sys, time
 from weaklink.harness.drivers.live.hosts.local import Reaper
 reaper = Reaper()
@@ -38,15 +38,17 @@ os.kill(os.getpid(), signal.SIGKILL)
 """
 
 
-@pytest.mark.parametrize("before", ["", "lost"], ids=["first reaper", "another after it is killed"])
-def test_reaper_of_killed_controller_ends_all_and_undoes_the_last_first(
-    before: str, token: str, tmp_path: Path
+@pytest.mark.parametrize("mode", ["", "lost"], ids=["first reaper", "another after it is killed"])
+def test_reaper_kills_processes_and_runs_cleanups_in_reverse_order(
+    mode: str, run_token: str, tmp_path: Path
 ) -> None:
-    out = tmp_path / "undone"
-    command = [sys.executable, "-c", KILLED, str(out), before]
+    undo_log = tmp_path / "undone"
+    command = [sys.executable, "-c", KILLED_CONTROLLER_SCRIPT, str(undo_log), mode]
     subprocess.run(command, cwd=ROOT / "src")
-    end = time.monotonic() + 20
-    while (not out.exists() or out.read_text().count("\n") < 2) and time.monotonic() < end:
+    deadline = time.monotonic() + 20
+    while (
+        not undo_log.exists() or undo_log.read_text().count("\n") < 2
+    ) and time.monotonic() < deadline:
         time.sleep(0.02)
-    assert left_after(token, 5) == []
-    assert out.read_text() == "third\nfirst\n"
+    assert wait_for_leaked_processes(run_token, 5) == []
+    assert undo_log.read_text() == "third\nfirst\n"

@@ -17,16 +17,16 @@ from typing import Any
 import pytest
 import yaml
 
-from weaklink.harness.base.exit_codes import EXIT_BROKEN, EXIT_OK, EXIT_STOPPED, EXIT_USAGE
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_INTERRUPTED, EXIT_OK, EXIT_USAGE
 from weaklink.harness.drivers.live.hosts import shared_memory, unshare
-from weaklink.harness.drivers.live.hosts.scratch import ScratchDirectory
+from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 
 WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
 DRIVERS = ("live", "sim")
 SECRET = "invented-key-4711"
 
 # An HTTP server that first runs the code in its second argument.
-SERVER = """
+SERVER_SOURCE = """
 import os, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
 exec(bytes.fromhex(sys.argv[2]))
@@ -38,8 +38,10 @@ class Handler(BaseHTTPRequestHandler):
 HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
 # Writes its environment to the file in its first argument.
-DUMP = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
-SPAWN = "import subprocess, sys; subprocess.Popen(['sleep', sys.argv[1]], start_new_session=True)"
+DUMP_ENV_SOURCE = "import json, os, sys; json.dump(dict(os.environ), open(sys.argv[1], 'w'))"
+SPAWN_DAEMON_SOURCE = (
+    "import subprocess, sys; subprocess.Popen(['sleep', sys.argv[1]], start_new_session=True)"
+)
 # Runs a command with unshare(2) forbidden, as in a default Docker container.
 WITHOUT_NAMESPACES = """
 import ctypes, os, platform, struct, sys
@@ -51,7 +53,7 @@ assert not libc.prctl(22, 2, struct.pack("HxxxxxxP", len(steps), ctypes.addresso
 os.execv(sys.argv[1], sys.argv[1:])
 """
 CONFINED = (sys.executable, "-c", WITHOUT_NAMESPACES)
-LEAK = """
+LEAK_SHM_SOURCE = """
 import ctypes, mmap
 shared = open("/dev/shm/{name}", "w+b"); shared.truncate(4096)
 mapping = mmap.mmap(shared.fileno(), 0)
@@ -64,8 +66,8 @@ print("leaked", flush=True)
 
 @pytest.fixture(autouse=True)
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "server.py").write_text(SERVER)
-    (tmp_path / "dump.py").write_text(DUMP)
+    (tmp_path / "server.py").write_text(SERVER_SOURCE)
+    (tmp_path / "dump.py").write_text(DUMP_ENV_SOURCE)
     monkeypatch.chdir(tmp_path)
 
 
@@ -88,9 +90,11 @@ def run_plan(
     driver: str, *options: str, prefix: tuple[str, ...] = (), **variables: str
 ) -> subprocess.CompletedProcess[str]:
     command = [*prefix, *WEAKLINK, "run", "plan.yaml", "--driver", driver, *options]
-    done = subprocess.run(command, env={**os.environ, **variables}, capture_output=True, text=True)
-    assert "deprecated" not in done.stderr, done.stderr
-    return done
+    process = subprocess.run(
+        command, env={**os.environ, **variables}, capture_output=True, text=True
+    )
+    assert "deprecated" not in process.stderr, process.stderr
+    return process
 
 
 def wait_until(condition: Callable[[], object]) -> None:
@@ -103,35 +107,35 @@ def wait_until(condition: Callable[[], object]) -> None:
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_children_get_only_named_variables_and_the_log_hides_them(driver: str) -> None:
     # Simulated programs can write only to the run directory, which `current` links to.
-    def dump(name: str) -> list[str]:
-        here = Path.cwd()
-        return [sys.executable, f"{here}/dump.py", f"{here}/results/current/{name}.env"]
+    def dump_command(name: str) -> list[str]:
+        cwd = Path.cwd()
+        return [sys.executable, f"{cwd}/dump.py", f"{cwd}/results/current/{name}.env"]
 
     write_plan(
-        f"import runpy; sys.argv.insert(1, {dump('node')[2]!r}); "
-        f"runpy.run_path({dump('node')[1]!r}); del sys.argv[1]",
+        f"import runpy; sys.argv.insert(1, {dump_command('node')[2]!r}); "
+        f"runpy.run_path({dump_command('node')[1]!r}); del sys.argv[1]",
         {"environment": {"NAMED": "1"}},
-        {"migrate": {"command": [*dump("job"), "${PASSWORD}"], "oneshot": True}},
-        workload={"operations": {"ping": {"get": "/"}, "call": {"run": dump("client")}}},
-        nemesis=[{"fault": "exec", "command": dump("fault"), "at": "100ms"}],
+        {"migrate": {"command": [*dump_command("job"), "${PASSWORD}"], "oneshot": True}},
+        workload={"operations": {"ping": {"get": "/"}, "call": {"run": dump_command("client")}}},
+        nemesis=[{"fault": "exec", "command": dump_command("fault"), "at": "100ms"}],
         concurrency=1,
         rate=20,
     )
 
-    done = run_plan(driver, "-v", DATABASE_URL=SECRET, PASSWORD="invented-password")
+    process = run_plan(driver, "-v", DATABASE_URL=SECRET, PASSWORD="invented-password")
 
-    found = {
+    environments = {
         name: json.loads(Path(f"results/current/{name}.env").read_text())
         for name in ("node", "job", "client", "fault")
     }
-    for name, environment in found.items():
+    for name, environment in environments.items():
         assert not {"DATABASE_URL", "PASSWORD"} & environment.keys(), name
         assert environment["HOME"] == environment["TMPDIR"], name
         assert not Path(environment["HOME"]).exists(), name
-    assert found["node"]["NAMED"] == "1"
+    assert environments["node"]["NAMED"] == "1"
     for logged in ("server.py", "job.env", "client.env", "fault.env", "${PASSWORD}"):
-        assert logged in done.stderr
-    assert "invented-password" not in done.stderr
+        assert logged in process.stderr
+    assert "invented-password" not in process.stderr
 
 
 @pytest.fixture
@@ -156,7 +160,7 @@ def test_a_run_leaves_no_shared_memory_or_temporary_files(
     driver: str, prefix: tuple[str, ...], is_killed: bool, short_tmpdir: Path
 ) -> None:
     name, key = f"weaklink-test-{uuid.uuid4().hex}", uuid.uuid4().int % 2**30 + 1
-    write_plan(LEAK.format(name=name, key=key), time_limit="1h" if is_killed else "1s")
+    write_plan(LEAK_SHM_SOURCE.format(name=name, key=key), time_limit="1h" if is_killed else "1s")
     log = Path("results/current/api1/node.log")
 
     def leftovers() -> list[object]:
@@ -175,18 +179,18 @@ def test_a_run_leaves_no_shared_memory_or_temporary_files(
         finally:
             controller.kill()
             Path("/dev/shm", name).unlink(missing_ok=True)
-            shared_memory.remove_segments([f"sysv:{it}" for it in leftovers()])
+            shared_memory.remove_segments([f"sysv:{segment}" for segment in leftovers()])
 
 
 def test_shared_memory_that_existed_before_the_run_is_kept() -> None:
-    mine = Path("/dev/shm", f"weaklink-test-{uuid.uuid4().hex}")
-    mine.write_bytes(b"mine")
+    user_file = Path("/dev/shm", f"weaklink-test-{uuid.uuid4().hex}")
+    user_file.write_bytes(b"mine")
     try:
-        write_plan(f"import mmap; mapping = mmap.mmap(os.open('{mine}', os.O_RDWR), 0)")
+        write_plan(f"import mmap; mapping = mmap.mmap(os.open('{user_file}', os.O_RDWR), 0)")
         assert run_plan("live", prefix=CONFINED).returncode == EXIT_OK
-        assert mine.read_bytes() == b"mine"
+        assert user_file.read_bytes() == b"mine"
     finally:
-        mine.unlink(missing_ok=True)
+        user_file.unlink(missing_ok=True)
 
 
 def test_plan_files_cannot_replace_a_file_outside_the_node_directory() -> None:
@@ -213,11 +217,11 @@ def test_a_trigger_pattern_that_backtracks_ends_the_run(driver: str) -> None:
         nemesis=[{"fault": "kill", "trigger": {"logs": "^(a|aa)+$"}, "duration": "1s"}],
         time_limit="1h",
     )
-    done = run_plan(driver)
-    assert done.returncode == EXIT_USAGE and "^(a|aa)+$" in done.stderr, done.stdout
+    process = run_plan(driver)
+    assert process.returncode == EXIT_USAGE and "^(a|aa)+$" in process.stderr, process.stdout
 
 
-@pytest.mark.skipif(not unshare.has_rights(), reason="mounting needs root")
+@pytest.mark.skipif(not unshare.has_admin_capability(), reason="mounting needs root")
 def test_simulated_programs_cannot_delete_files_on_other_mounts() -> None:
     victims = ["/srv/with space/file", "/srv/beside/file", "/srv/file"]
     write_plan(
@@ -230,10 +234,10 @@ def test_simulated_programs_cannot_delete_files_on_other_mounts() -> None:
     mount -t tmpfs none "/srv/with space"; touch "/srv/with space/file" /srv/beside/file /srv/file
     "$@" >&2; find /srv -name file
     """
-    done = run_plan("sim", prefix=("unshare", "--mount", "sh", "-ec", script, "sh"))
-    assert sorted(done.stdout.splitlines()) == sorted(victims), done.stderr
-    refused = Path("results/latest/api1/node.log").read_text().splitlines()
-    assert refused == ["/srv/beside/file 30", "/srv/file 30"]  # EROFS; the mount has an overlay
+    process = run_plan("sim", prefix=("unshare", "--mount", "sh", "-ec", script, "sh"))
+    assert sorted(process.stdout.splitlines()) == sorted(victims), process.stderr
+    errors = Path("results/latest/api1/node.log").read_text().splitlines()
+    assert errors == ["/srv/beside/file 30", "/srv/file 30"]  # EROFS; the mount has an overlay
 
 
 def test_a_low_limit_on_open_files_is_raised_or_reported() -> None:
@@ -241,40 +245,40 @@ def test_a_low_limit_on_open_files_is_raised_or_reported() -> None:
     soft = run_plan("sim", prefix=("sh", "-c", 'ulimit -Sn 64; exec "$@"', "sh"))
     assert soft.returncode == EXIT_OK, soft.stdout
     hard = run_plan("sim", prefix=("sh", "-c", 'ulimit -n 64; exec "$@"', "sh"))
-    assert hard.returncode == EXIT_BROKEN and "ulimit -n" in hard.stdout
+    assert hard.returncode == EXIT_ERROR and "ulimit -n" in hard.stdout
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root needs a user namespace")
 @pytest.mark.parametrize("driver", DRIVERS)
-def test_root_without_namespaces_is_told_how_to_start_a_program_that_refuses_root(
+def test_run_as_non_root_without_namespaces_suggests_user_flag(
     driver: str,
 ) -> None:
     write_plan(service={"run_as_non_root": True})
-    done = run_plan(driver, prefix=CONFINED)
-    assert done.returncode == EXIT_BROKEN and "--user" in done.stdout
+    process = run_plan(driver, prefix=CONFINED)
+    assert process.returncode == EXIT_ERROR and "--user" in process.stdout
 
 
 @pytest.mark.needs("system: postgres")
-def test_postgres_ignores_pg_variables_and_is_not_asked_for_tables_it_lacks() -> None:
+def test_postgres_ignores_pg_variables_and_skips_missing_tables() -> None:
     database = {"db": {"postgres": {"setup": "create table t (id int)"}}}
     write_plan(
         system={"services": database},
         workload={"operations": {"add": {"sql": "insert into t values (1)"}}},
         properties=[{"name": "rows", "eventually": {"sql": "select max(id) from t", "expect": 1}}],
     )
-    done = run_plan("live", PGSSLMODE="require", PGTARGETSESSIONATTRS="standby")
-    assert done.returncode == EXIT_OK, done.stdout
+    process = run_plan("live", PGSSLMODE="require", PGTARGETSESSIONATTRS="standby")
+    assert process.returncode == EXIT_OK, process.stdout
     assert '"kv"' not in Path("results/latest/db1/node.log").read_text()
 
 
-def sleepers(duration: str) -> list[int]:
+def find_sleep_pids(duration: str) -> list[int]:
     """Return the pids of the processes `sleep DURATION`."""
-    found = []
+    pids = []
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
             if path.read_bytes() == f"sleep\0{duration}\0".encode():
-                found.append(int(path.parent.name))
-    return found
+                pids.append(int(path.parent.name))
+    return pids
 
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["finished", "killed"])
@@ -289,7 +293,12 @@ def test_background_processes_end_with_the_run(driver: str, is_killed: bool) -> 
     write_plan(
         f"import subprocess; subprocess.Popen(['sleep', '{duration}'], start_new_session=True)",
         {"post_start": daemon("post_start")},
-        {"migrate": {"command": [sys.executable, "-c", SPAWN, duration], "oneshot": True}},
+        {
+            "migrate": {
+                "command": [sys.executable, "-c", SPAWN_DAEMON_SOURCE, duration],
+                "oneshot": True,
+            }
+        },
         workload={"operations": {"ping": {"get": "/"}, "call": {"run": daemon("client")}}},
         nemesis=[{"fault": "exec", "command": daemon("fault"), "at": "100ms"}],
         time_limit="1h" if is_killed else "2s",
@@ -300,20 +309,20 @@ def test_background_processes_end_with_the_run(driver: str, is_killed: bool) -> 
         try:
             wait_until(lambda: len([*Path("results/current").glob("*.started")]) == 3)
             if is_killed:
-                wait_until(lambda: len(sleepers(duration)) >= 4)
+                wait_until(lambda: len(find_sleep_pids(duration)) >= 4)
                 controller.kill()
-                wait_until(lambda: not sleepers(duration))
+                wait_until(lambda: not find_sleep_pids(duration))
             else:
                 controller.wait()
-                assert not sleepers(duration)
+                assert not find_sleep_pids(duration)
         finally:
             controller.kill()
-            for pid in sleepers(duration):
+            for pid in find_sleep_pids(duration):
                 os.kill(pid, signal.SIGKILL)
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
-def test_command_file_has_no_secret_while_the_run_lasts(driver: str) -> None:
+def test_command_file_has_no_secret_during_the_run(driver: str) -> None:
     server = [sys.executable, "server.py", "{client}", "20", "--key=${KEY}"]
     write_plan(service={"command": server}, time_limit="1h")
     recorded = Path("results/current/api1/command")
@@ -329,7 +338,7 @@ def test_command_file_has_no_secret_while_the_run_lasts(driver: str) -> None:
 def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -> None:
     value = "ab{node}{Sekr3t}{{x}}{1..5}{a|b}{order.id}{each_peer}cd"
 
-    def save(name: str) -> list[str]:
+    def save_command(name: str) -> list[str]:
         return ["sh", "-c", f'printf %s "$0" > {Path.cwd()}/{name}.seen', "${TOKEN}"]
 
     write_plan(
@@ -341,12 +350,12 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
         {
             "environment": {"K": "${TOKEN}", "D": "${UNSET:-{node}}/${SET:-{node}}"},
             "files": {"conf": "${TOKEN}"},
-            "post_start": save("post_start"),
+            "post_start": save_command("post_start"),
         },
         workload={
             "operations": {
                 "ping": {"get": "/request", "headers": {"K": "${TOKEN}"}},
-                "call": {"run": save("client")},
+                "call": {"run": save_command("client")},
             }
         },
         properties=[
@@ -355,23 +364,26 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
                 "eventually": {"get": "/query", "headers": {"K": "${TOKEN}"}, "expect": 1},
             }
         ],
-        nemesis=[{"fault": "exec", "command": save("fault"), "at": "100ms"}],
+        nemesis=[{"fault": "exec", "command": save_command("fault"), "at": "100ms"}],
         time_limit="2s",
         concurrency=1,
         rate=20,
     )
 
-    done = run_plan("live", "-v", TOKEN=value, SET="set")
+    process = run_plan("live", "-v", TOKEN=value, SET="set")
 
     seen = {path.stem: path.read_text() for path in Path().glob("*.seen")}
-    places = ("environment", "file", "post_start", "request", "client", "query", "fault")
-    assert seen == {**dict.fromkeys(places, value), "default": "api1/set"}, done.stderr
+    call_sites = ("environment", "file", "post_start", "request", "client", "query", "fault")
+    assert seen == {**dict.fromkeys(call_sites, value), "default": "api1/set"}, process.stderr
     saved = [path.read_bytes() for path in Path("results").rglob("*") if path.is_file()]
-    assert not any(b"Sekr3t" in it for it in (*saved, done.stdout.encode(), done.stderr.encode()))
+    assert not any(
+        b"Sekr3t" in content
+        for content in (*saved, process.stdout.encode(), process.stderr.encode())
+    )
 
 
 @pytest.mark.parametrize(
-    ("place", "number"),
+    ("call_site", "signum"),
     [
         ("fault", signal.SIGINT),
         ("fault", signal.SIGHUP),
@@ -381,7 +393,7 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
         ("property", signal.SIGTERM),
     ],
 )
-def test_a_signal_stops_a_live_run_during_a_long_command(place: str, number: int) -> None:
+def test_a_signal_stops_a_live_run_during_a_long_command(call_site: str, signum: int) -> None:
     duration = f"600.{uuid.uuid4().int % 10**9}"
     # The daemon keeps the command's output open after the command has been killed.
     command = ["sh", "-c", f"setsid sleep {duration} & sleep {duration}"]
@@ -392,19 +404,19 @@ def test_a_signal_stops_a_live_run_during_a_long_command(place: str, number: int
         "client": {"workload": {"operations": {"call": {"run": command}}}},
         "property": {"properties": [{"name": "p", "always": {"run": command}}]},
     }
-    write_plan(time_limit="1h", concurrency=1, **plans[place])
+    write_plan(time_limit="1h", concurrency=1, **plans[call_site])
     with subprocess.Popen(
         [*WEAKLINK, "run", "plan.yaml", "--driver", "live"],
         preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
     ) as controller:
         try:
-            wait_until(lambda: len(sleepers(duration)) >= 2 or controller.poll() is not None)
-            controller.send_signal(number)
-            assert controller.wait(60) == EXIT_STOPPED
-            assert not sleepers(duration)
+            wait_until(lambda: len(find_sleep_pids(duration)) >= 2 or controller.poll() is not None)
+            controller.send_signal(signum)
+            assert controller.wait(60) == EXIT_INTERRUPTED
+            assert not find_sleep_pids(duration)
         finally:
             controller.kill()
-            for pid in sleepers(duration):
+            for pid in find_sleep_pids(duration):
                 os.kill(pid, signal.SIGKILL)
 
 
@@ -425,7 +437,7 @@ def test_parallel_runs_are_saved_and_redacted_before_sighup_ends_the_command() -
         try:
             wait_until(lambda: logs() == [SECRET] * 2)
             os.killpg(controller.pid, signal.SIGHUP)
-            assert controller.wait(60) == EXIT_STOPPED
+            assert controller.wait(60) == EXIT_INTERRUPTED
             assert logs() == ["${KEY}"] * 2
         finally:
             controller.kill()

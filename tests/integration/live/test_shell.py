@@ -15,7 +15,7 @@ from typing import IO
 
 import pytest
 
-from tests.support.live.leaked_processes import left_after, processes
+from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
 from tests.support.paths import ROOT
 
 pytestmark = [
@@ -24,35 +24,37 @@ pytestmark = [
 ]
 SHELL = [sys.executable, "-m", "weaklink.harness.cli.main", "shell"]
 COMMAND = [*SHELL, "zookeeper"]
-KVD = "docs/examples/kvd.yaml"
-LIMIT = 120.0  # seconds
-OTHERS = (signal.SIGINT, signal.SIGKILL)  # which every controller takes: test_reaping.py
+KVD_PLAN = "docs/examples/kvd.yaml"
+TIMEOUT_S = 120.0  # seconds
+OTHER_SIGNALS = (signal.SIGINT, signal.SIGKILL)  # which every controller takes: test_reaping.py
 
 
-def piped(*lines: str, system: str = "zookeeper", more: tuple[str, ...] = ()) -> tuple[int, str]:
+def run_shell(
+    *lines: str, system: str = "zookeeper", extra_args: tuple[str, ...] = ()
+) -> tuple[int, str]:
     """The exit code and output of a session with these commands."""
     text = "".join(f"{line}\n" for line in lines)
-    done = subprocess.run(
-        [*SHELL, system, *more],
+    process = subprocess.run(
+        [*SHELL, system, *extra_args],
         input=text,
         capture_output=True,
         text=True,
-        timeout=LIMIT,
+        timeout=TIMEOUT_S,
         check=False,
     )
-    return done.returncode, done.stdout + done.stderr
+    return process.returncode, process.stdout + process.stderr
 
 
-def answers(output: str) -> list[tuple[str, str]]:
+def parse_transcript(output: str) -> list[tuple[str, str]]:
     """Each command of a session with what came after it, up to the next one, without the lines of
     events (a session that moves), which come when they come."""
     output = re.sub(r"^\* .*\n", "", output, flags=re.MULTILINE)
-    found = re.split(r"^(?:n\d(?: \(session at n\d\))?)> (.*)$", output, flags=re.MULTILINE)
-    return [(found[i], found[i + 1].strip()) for i in range(1, len(found), 2)]
+    parts = re.split(r"^(?:n\d(?: \(session at n\d\))?)> (.*)$", output, flags=re.MULTILINE)
+    return [(parts[i], parts[i + 1].strip()) for i in range(1, len(parts), 2)]
 
 
-def test_stale_read_is_seen_and_named_and_sync_repairs_it(token: str) -> None:
-    code, output = piped(
+def test_stale_read_is_flagged_and_fixed_by_sync(run_token: str) -> None:
+    code, output = run_shell(
         "create /config old",
         "use n3",
         "sync",
@@ -67,38 +69,38 @@ def test_stale_read_is_seen_and_named_and_sync_repairs_it(token: str) -> None:
         "get /config",
         "history",
     )
-    said = answers(output)
+    transcript = parse_transcript(output)
     assert code == 0, output
-    assert len(said) == 13
-    stale, silent, fresh = said[7][1], said[8][1], said[11][1]
+    assert len(transcript) == 13
+    stale, timed_out, fresh = transcript[7][1], transcript[8][1], transcript[11][1]
     assert stale.startswith("old "), output
     assert re.search(r"n3, zxid 1:\d+; STALE: /config was changed at zxid \d+:\d+", stale)
-    assert silent.startswith("no answer in time\n  links are cut, [n3] | [n1 n2]"), output
+    assert timed_out.startswith("no answer in time\n  links are cut, [n3] | [n1 n2]"), output
     assert fresh.startswith("new "), output
     assert "STALE" not in fresh
-    assert re.search(r"n3    get /config +STALE: old", said[12][1])
-    assert left_after(token, 0) == []
+    assert re.search(r"n3    get /config +STALE: old", transcript[12][1])
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
-def test_killed_leader_is_followed_by_another_and_sessions_move_from_it(token: str) -> None:
-    code, output = piped(
+def test_killing_leader_elects_another_and_moves_sessions(run_token: str) -> None:
+    code, output = run_shell(
         "create /x 1", "kill leader", "set /x 2", "use n1", "get /x", "nodes", "start", "nodes"
     )
-    said = answers(output)
+    transcript = parse_transcript(output)
     assert code == 0, output
-    killed = said[1][1].split()[0]
+    killed = transcript[1][1].split()[0]
     assert re.search(r"session 0x\w+ moved to ", output)
-    assert said[2][1].endswith(f"zxid {said[2][1].rpartition('zxid ')[2]}")
-    assert "set: version 1" in said[2][1]
-    assert said[4][1].startswith("2 ")
-    assert re.search(rf"^{killed}    down ", said[5][1], re.MULTILINE)
-    assert re.search(r" up +leader +[2-9]", said[5][1])
-    assert re.search(rf"^{killed}    up ", said[7][1], re.MULTILINE)
-    assert left_after(token, 0) == []
+    assert transcript[2][1].endswith(f"zxid {transcript[2][1].rpartition('zxid ')[2]}")
+    assert "set: version 1" in transcript[2][1]
+    assert transcript[4][1].startswith("2 ")
+    assert re.search(rf"^{killed}    down ", transcript[5][1], re.MULTILINE)
+    assert re.search(r" up +leader +[2-9]", transcript[5][1])
+    assert re.search(rf"^{killed}    up ", transcript[7][1], re.MULTILINE)
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
-def test_watch_of_one_node_hears_of_a_write_through_another_once(token: str) -> None:
-    code, output = piped(
+def test_watch_fires_once_for_write_through_another_node(run_token: str) -> None:
+    code, output = run_shell(
         "use n2",
         "watch /x",
         "use n1",
@@ -110,17 +112,17 @@ def test_watch_of_one_node_hears_of_a_write_through_another_once(token: str) -> 
     assert code == 0, output
     events = re.findall(r"^\* watch: (.*) \(zxid \d+:\d+, told by (n\d)\)$", output, re.MULTILINE)
     assert events == [("/x was created", "n2")], output
-    assert left_after(token, 0) == []
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
-def test_unknown_command_is_named_and_the_exit_code_says_so(token: str) -> None:
-    code, output = piped("gte /", "ls /", more=("--nodes", "1"))
+def test_unknown_command_is_reported_and_sets_exit_code(run_token: str) -> None:
+    code, output = run_shell("gte /", "ls /", extra_args=("--nodes", "1"))
     assert code == 254
-    assert answers(output) == [
+    assert parse_transcript(output) == [
         ("gte /", "unknown command 'gte': did you mean 'get'?"),
         ("ls /", "(no children)\n  n1, zxid 1:2"),
     ]
-    assert left_after(token, 0) == []
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
 @pytest.mark.parametrize(
@@ -132,14 +134,14 @@ def test_unknown_command_is_named_and_the_exit_code_says_so(token: str) -> None:
         pytest.param("etcd", marks=[pytest.mark.real, pytest.mark.needs("system: etcd")]),
     ],
 )
-def test_what_was_written_is_read_at_another_node_when_the_first_is_killed(
-    system: str, token: str
-) -> None:
-    late = ("wait 1", "cas x 4 6")  # craq's head is busy until it hears that the tail has x
-    code, output = piped("write x 5", *late, "kill n1", "wait 4", "read x", system=system)
-    said = answers(output)
+def test_write_is_readable_at_another_node_after_kill(system: str, run_token: str) -> None:
+    delayed_cas = ("wait 1", "cas x 4 6")  # craq's head is busy until it hears that the tail has x
+    code, output = run_shell(
+        "write x 5", *delayed_cas, "kill n1", "wait 4", "read x", system=system
+    )
+    transcript = parse_transcript(output)
     assert code == 0, output
-    assert [answer for _, answer in said] == [
+    assert [response for _, response in transcript] == [
         "done",
         "",
         "not done: x is 5",
@@ -147,108 +149,109 @@ def test_what_was_written_is_read_at_another_node_when_the_first_is_killed(
         "",
         "5",
     ]
-    assert left_after(token, 0) == []
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
 @pytest.mark.real
 @pytest.mark.needs("system: redis", "hosts: namespaces")
-def test_node_of_a_database_is_cut_off_by_hand(token: str) -> None:
-    code, output = piped("use n3", "write x 1", "partition n3", system="redis")
-    refused, parted = (answer for _, answer in answers(output)[1:])
+def test_database_node_can_be_partitioned(run_token: str) -> None:
+    code, output = run_shell("use n3", "write x 1", "partition n3", system="redis")
+    rejected, partitioned = (response for _, response in parse_transcript(output)[1:])
     assert code == 0, output
-    assert refused.startswith("refused: this node does not lead")
-    assert refused.endswith("\n  n1 leads: `use n1`")
-    assert parted == "[n3] | [n1 n2 m1 m2 m3]: clients still reach every node"
-    assert left_after(token, 0) == []
+    assert rejected.startswith("refused: this node does not lead")
+    assert rejected.endswith("\n  n1 leads: `use n1`")
+    assert partitioned == "[n3] | [n1 n2 m1 m2 m3]: clients still reach every node"
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
-def test_program_of_a_plan_is_cut_off_and_answers_with_an_old_value(
-    token: str, monkeypatch: pytest.MonkeyPatch
+def test_partitioned_program_returns_stale_value(
+    run_token: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(ROOT)
     monkeypatch.setenv("BUG", "split")
     lines = ("write x 1", "use n3", "partition n3", "write x 2", "use n1", "read x")
-    code, output = piped(*lines, system=KVD)
+    code, output = run_shell(*lines, system=KVD_PLAN)
     assert code == 0, output
-    assert answers(output)[-1][1] == "1   STALE: x was set to 2, and n1 does not know"
-    assert left_after(token, 0) == []
+    assert parse_transcript(output)[-1][1] == "1   STALE: x was set to 2, and n1 does not know"
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
 @pytest.mark.parametrize(
-    ("system", "more", "code", "error"),
+    ("system", "extra_args", "code", "error"),
     [
         ("crqa", (), 254, "unknown system 'crqa': did you mean 'craq'?"),
         ("maelstrom", (), 254, "which program? weaklink shell maelstrom --set system.bin=./node"),
         ("mine.yaml", (), 254, "mine.yaml: no such file"),
-        (KVD, ("--set", 'system.command=[pyhton3, "{client}"]'), 255, "needs the program pyhton3"),
         (
-            KVD,
+            KVD_PLAN,
+            ("--set", 'system.command=[pyhton3, "{client}"]'),
+            255,
+            "needs the program pyhton3",
+        ),
+        (
+            KVD_PLAN,
             ("--set", 'system.command=[python3, docs/examples/kvd.py, -x, "{client}"]'),
             255,
             "arguments: -x",
         ),
     ],
 )
-def test_shell_that_cannot_begin_says_why(
+def test_startup_failure_is_explained(
     system: str,
-    more: tuple[str, ...],
+    extra_args: tuple[str, ...],
     code: int,
     error: str,
-    token: str,
+    run_token: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.chdir(ROOT)
-    ended, output = piped(system=system, more=more)
-    assert (ended, error in output) == (code, True), output
-    assert left_after(token, 0) == []
+    exit_code, output = run_shell(system=system, extra_args=extra_args)
+    assert (exit_code, error in output) == (code, True), output
+    assert wait_for_leaked_processes(run_token, 0) == []
 
 
-def until(read: IO[bytes], pattern: str) -> str:
+def read_until(stream: IO[bytes], pattern: str) -> str:
     """What comes, until this is in it."""
-    end, seen = time.monotonic() + LIMIT, ""
-    while not re.search(pattern, seen):
-        left = end - time.monotonic()
-        assert left > 0 and select.select([read], [], [], left)[0], seen
-        seen += os.read(read.fileno(), 65_536).decode()
-    return seen
+    deadline, output = time.monotonic() + TIMEOUT_S, ""
+    while not re.search(pattern, output):
+        remaining_s = deadline - time.monotonic()
+        assert remaining_s > 0 and select.select([stream], [], [], remaining_s)[0], output
+        output += os.read(stream.fileno(), 65_536).decode()
+    return output
 
 
 @pytest.mark.parametrize(
-    "number", [signal.SIGTERM, *(pytest.param(n, marks=pytest.mark.real) for n in OTHERS)]
+    "signum", [signal.SIGTERM, *(pytest.param(n, marks=pytest.mark.real) for n in OTHER_SIGNALS)]
 )
-def test_signal_ends_all_while_a_node_is_paused_and_the_prompt_waits(
-    number: int, token: str
-) -> None:
+def test_signal_at_prompt_cleans_up_with_paused_node(signum: int, run_token: str) -> None:
     with subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdin is not None and process.stdout is not None
         process.stdin.write(b"pause n2\n")
         process.stdin.flush()
-        until(process.stdout, "n2 paused")
-        assert len(processes(token)) == 6  # shell, reaper, proxy, three nodes
-        process.send_signal(number)
-        assert process.wait(LIMIT) == (-9 if number == signal.SIGKILL else 130)
-    assert left_after(token, 5.0 if number == signal.SIGKILL else 0) == []
+        read_until(process.stdout, "n2 paused")
+        assert len(find_processes(run_token)) == 6  # shell, reaper, proxy, three nodes
+        process.send_signal(signum)
+        assert process.wait(TIMEOUT_S) == (-9 if signum == signal.SIGKILL else 130)
+    assert wait_for_leaked_processes(run_token, 5.0 if signum == signal.SIGKILL else 0) == []
 
 
 @pytest.mark.parametrize(("key", "code"), [(b"\x04", 0), (b"\x03", 130)])
-def test_in_a_terminal_an_event_comes_above_the_line_that_is_typed(
-    key: bytes, code: int, token: str
-) -> None:
-    ours, theirs = pty.openpty()
+def test_terminal_prints_events_above_input_line(key: bytes, code: int, run_token: str) -> None:
+    master_fd, slave_fd = pty.openpty()
     with (
-        open(ours, "r+b", buffering=0) as screen,
+        open(master_fd, "r+b", buffering=0) as screen,
         subprocess.Popen(
-            COMMAND, stdin=theirs, stdout=theirs, stderr=theirs, start_new_session=True
+            COMMAND, stdin=slave_fd, stdout=slave_fd, stderr=slave_fd, start_new_session=True
         ) as process,
     ):
-        os.close(theirs)
-        until(screen, "n1> ")
+        os.close(slave_fd)
+        read_until(screen, "n1> ")
         screen.write(b"create -e /mine\n")
-        until(screen, "created /mine.*\n.*zxid.*\n.*n1> ")
+        read_until(screen, "created /mine.*\n.*zxid.*\n.*n1> ")
         screen.write(b"kill n1\nget /ha")  # so that its session moves while this is typed
-        until(screen, r"\* session 0x\w+ moved to n\d\r\n.*> get /ha")
+        read_until(screen, r"\* session 0x\w+ moved to n\d\r\n.*> get /ha")
         screen.write(b"\x15" + key if key == b"\x04" else key)
         if key == b"\x03":  # this terminal is not the controlling one of the shell
             process.send_signal(signal.SIGINT)
-        assert process.wait(LIMIT) == code
-    assert left_after(token, 0) == []
+        assert process.wait(TIMEOUT_S) == code
+    assert wait_for_leaked_processes(run_token, 0) == []

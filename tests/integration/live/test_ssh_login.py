@@ -12,13 +12,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.live.ssh_servers import SFTP, Sshds, run, sshds
+from tests.support.live.ssh_servers import (
+    SFTP_CONFIG,
+    SshTestServers,
+    run_checked,
+    start_ssh_servers,
+)
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError, UserError
 from weaklink.harness.cli import main
-from weaklink.harness.drivers.live.hosts import upload
+from weaklink.harness.drivers.live.hosts import ssh_upload
 from weaklink.harness.drivers.live.hosts.ssh import SshHost
-from weaklink.harness.plan.ssh_target import SshOptions, remote
+from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 pytestmark = [
     pytest.mark.live,
@@ -27,7 +32,7 @@ pytestmark = [
     pytest.mark.needs("hosts: [ssh://...]", "being such a host", "hosts: namespaces"),
 ]
 
-FAKE = """\
+FAKE_PYTHON_SCRIPT = """\
 #!/bin/sh
 exec /usr/bin/env python3 -c "
 import sys, sysconfig
@@ -37,185 +42,189 @@ exec(sys.stdin.read())"
 
 
 @pytest.fixture(scope="module")
-def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshds]:
-    with sshds(tmp_path_factory.mktemp("sshds")) as made:
-        yield made
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshTestServers]:
+    with start_ssh_servers(tmp_path_factory.mktemp("sshds")) as started:
+        yield started
 
 
 @pytest.fixture
-def there(servers: Sshds, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Sshds:
+def sshd(
+    servers: SshTestServers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> SshTestServers:
     """The servers, with a home in which they are known and the key is that they take."""
     home = tmp_path / "home"
-    subprocess.run(["cp", "-r", servers.folder / "home", home], check=True)
+    subprocess.run(["cp", "-r", servers.directory / "home", home], check=True)
     servers.home = home
     monkeypatch.setenv("HOME", str(home))
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     return servers
 
 
-def visit(address: str, access: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
+def fetch_host_ip(address: str, options: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
     """Open a host, ask its name, close it."""
 
-    async def go() -> str:
-        host = SshHost(remote(address), access, Path("/nowhere"), "t" * 12, str)
+    async def connect() -> str:
+        host = SshHost(parse_ssh_target(address), options, Path("/nowhere"), "t" * 12, str)
         try:
-            await host.prepare(upload.archives("raft"))
-            return (await host.run(["hostname", "-I"])).out.decode().strip()
+            await host.connect(ssh_upload.build_agent_archives("raft"))
+            return (await host.run(["hostname", "-I"])).stdout.decode().strip()
         finally:
             await host.close()
 
-    return asyncio.run(go())
+    return asyncio.run(connect())
 
 
-def refusal(address: str, access: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
+def login_error(address: str, options: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
     """What is said where a host cannot be opened: one sentence that begins with its name."""
     with pytest.raises(InfrastructureError) as error:
-        visit(address, access)
+        fetch_host_ip(address, options)
     assert str(error.value).startswith(f"{address}: ")
     assert "\n" not in str(error.value)
     return str(error.value)[len(address) + 2 :]
 
 
 @pytest.mark.ci
-def test_known_host_is_opened_with_the_usual_key(there: Sshds) -> None:
-    assert visit(there.hosts[0]) == there.addresses[0]
-    assert there.left("t" * 12) == {}
+def test_login_to_known_host_uses_default_key(sshd: SshTestServers) -> None:
+    assert fetch_host_ip(sshd.hosts[0]) == sshd.addresses[0]
+    assert sshd.wait_for_leftovers("t" * 12) == {}
 
 
-def test_what_was_sent_once_is_not_sent_again(there: Sshds) -> None:
-    visit(there.hosts[1])
-    files = {p: p.stat().st_ino for p in (there.folder / "cache2/weaklink").iterdir()}
-    there.stop(2)
-    there.serve(2, config="")  # without sftp
+def test_cached_archives_are_not_uploaded_again(sshd: SshTestServers) -> None:
+    fetch_host_ip(sshd.hosts[1])
+    files = {p: p.stat().st_ino for p in (sshd.directory / "cache2/weaklink").iterdir()}
+    sshd.stop_host(2)
+    sshd.start_server(2, config="")  # without sftp
     try:
-        assert visit(there.hosts[1]) == there.addresses[1]
+        assert fetch_host_ip(sshd.hosts[1]) == sshd.addresses[1]
     finally:
-        there.stop(2)
-        there.serve(2)
-    assert {p: p.stat().st_ino for p in (there.folder / "cache2/weaklink").iterdir()} == files
+        sshd.stop_host(2)
+        sshd.start_server(2)
+    assert {p: p.stat().st_ino for p in (sshd.directory / "cache2/weaklink").iterdir()} == files
 
 
-def test_server_without_sftp_is_told_how_to_get_it(there: Sshds) -> None:
-    there.stop(3)
-    there.serve(3, config="", cache=f"{there.home}/cache")
+def test_missing_sftp_error_explains_the_fix(sshd: SshTestServers) -> None:
+    sshd.stop_host(3)
+    sshd.start_server(3, config="", cache=f"{sshd.home}/cache")
     try:
-        said = refusal(there.hosts[2])
+        message = login_error(sshd.hosts[2])
     finally:
-        there.stop(3)
-        there.serve(3)
-    assert said == (
+        sshd.stop_host(3)
+        sshd.start_server(3)
+    assert message == (
         "its SSH server has no sftp, which files are sent by: add `Subsystem sftp internal-sftp`"
         " to its sshd_config"
     )
 
 
-def test_greetings_of_a_login_shell_are_no_matter(there: Sshds) -> None:
-    visit(there.hosts[2])
-    there.stop(3)
+def test_login_shell_output_is_ignored(sshd: SshTestServers) -> None:
+    fetch_host_ip(sshd.hosts[2])
+    sshd.stop_host(3)
     greeting = "ForceCommand sh -c 'echo hello; echo there >&2; eval \"$SSH_ORIGINAL_COMMAND\"'\n"
-    there.serve(3, config=SFTP + greeting)
+    sshd.start_server(3, config=SFTP_CONFIG + greeting)
     try:
-        assert visit(there.hosts[2]) == there.addresses[2]
+        assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
     finally:
-        there.stop(3)
-        there.serve(3)
+        sshd.stop_host(3)
+        sshd.start_server(3)
 
 
-def test_wrong_key_is_named(there: Sshds) -> None:
-    wrong = there.home / "wrong"
-    run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(wrong))
-    said = refusal(there.hosts[0], SshOptions(identity=str(wrong)))
-    assert said.startswith(f"root was not let in with {wrong} SHA256:")
-    assert said.endswith("put the public half of one into ~/.ssh/authorized_keys there")
+def test_rejected_key_is_reported(sshd: SshTestServers) -> None:
+    wrong_key = sshd.home / "wrong"
+    run_checked("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(wrong_key))
+    message = login_error(sshd.hosts[0], SshOptions(identity=str(wrong_key)))
+    assert message.startswith(f"root was not let in with {wrong_key} SHA256:")
+    assert message.endswith("put the public half of one into ~/.ssh/authorized_keys there")
 
 
-def test_locked_key_is_for_ssh_agent(there: Sshds, monkeypatch: pytest.MonkeyPatch) -> None:
-    key = there.home / ".ssh/id_ed25519"
-    run("ssh-keygen", "-q", "-p", "-N", "secret words", "-f", str(key))
-    assert "there is no key to log in with (" in (said := refusal(there.hosts[0]))
-    assert f"{key} is locked by a passphrase: ssh-add it first" in said
+def test_passphrase_protected_key_requires_ssh_agent(
+    sshd: SshTestServers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key = sshd.home / ".ssh/id_ed25519"
+    run_checked("ssh-keygen", "-q", "-p", "-N", "secret words", "-f", str(key))
+    assert "there is no key to log in with (" in (message := login_error(sshd.hosts[0]))
+    assert f"{key} is locked by a passphrase: ssh-add it first" in message
     agent = subprocess.Popen(
-        ["ssh-agent", "-D", "-a", str(there.home / "agent")], stdout=subprocess.DEVNULL
+        ["ssh-agent", "-D", "-a", str(sshd.home / "agent")], stdout=subprocess.DEVNULL
     )
     try:
-        while not (there.home / "agent").exists():
+        while not (sshd.home / "agent").exists():
             time.sleep(0.01)
-        run("ssh-keygen", "-q", "-p", "-P", "secret words", "-N", "", "-f", str(key))
-        monkeypatch.setenv("SSH_AUTH_SOCK", str(there.home / "agent"))
-        run("ssh-add", "-q", str(key))
+        run_checked("ssh-keygen", "-q", "-p", "-P", "secret words", "-N", "", "-f", str(key))
+        monkeypatch.setenv("SSH_AUTH_SOCK", str(sshd.home / "agent"))
+        run_checked("ssh-add", "-q", str(key))
         key.unlink()
-        assert visit(there.hosts[0]) == there.addresses[0]
+        assert fetch_host_ip(sshd.hosts[0]) == sshd.addresses[0]
     finally:
         agent.kill()
         agent.wait()
 
 
-def test_unknown_host_is_not_believed_unless_that_is_said(there: Sshds) -> None:
-    known = there.home / ".ssh/known_hosts"
-    known.write_text("")
-    said = refusal(there.hosts[0])
-    assert said.startswith("its host key ssh-ed25519 SHA256:")
+def test_unknown_host_is_rejected_unless_explicitly_accepted(sshd: SshTestServers) -> None:
+    known_hosts = sshd.home / ".ssh/known_hosts"
+    known_hosts.write_text("")
+    message = login_error(sshd.hosts[0])
+    assert message.startswith("its host key ssh-ed25519 SHA256:")
     assert (
-        f"is not known: compare it with the host's own, then ssh-keyscan {there.addresses[0]}"
-        in said
+        f"is not known: compare it with the host's own, then ssh-keyscan {sshd.addresses[0]}"
+        in message
     )
-    assert f">> {known} (or say accept_unknown_hosts: true" in said
-    assert visit(there.hosts[0], SshOptions(accept_unknown_hosts=True)) == there.addresses[0]
-    assert known.read_text() == ""  # believed once is not known
+    assert f">> {known_hosts} (or say accept_unknown_hosts: true" in message
+    assert fetch_host_ip(sshd.hosts[0], SshOptions(accept_unknown_hosts=True)) == sshd.addresses[0]
+    assert known_hosts.read_text() == ""  # believed once is not known
 
 
 @pytest.mark.parametrize("accept", [False, True])
-def test_changed_host_key_is_never_believed(there: Sshds, accept: bool) -> None:
-    known = there.home / ".ssh/known_hosts"
-    known.write_text(f"{there.addresses[0]} {there.public(2)}\n")
-    said = refusal(there.hosts[0], SshOptions(accept_unknown_hosts=accept))
-    assert said.startswith("its host key has changed: it was ssh-ed25519 SHA256:")
-    assert said.endswith(f"ssh-keygen -R '{there.addresses[0]}' -f {known}")
+def test_changed_host_key_is_always_rejected(sshd: SshTestServers, accept: bool) -> None:
+    known_hosts = sshd.home / ".ssh/known_hosts"
+    known_hosts.write_text(f"{sshd.addresses[0]} {sshd.public_host_key(2)}\n")
+    message = login_error(sshd.hosts[0], SshOptions(accept_unknown_hosts=accept))
+    assert message.startswith("its host key has changed: it was ssh-ed25519 SHA256:")
+    assert message.endswith(f"ssh-keygen -R '{sshd.addresses[0]}' -f {known_hosts}")
 
 
-def test_file_of_known_hosts_and_key_may_be_named(there: Sshds) -> None:
-    ssh = there.home / ".ssh"
-    known, key = there.home / "hosts", there.home / "key"
-    (ssh / "known_hosts").rename(known)
+def test_known_hosts_and_identity_files_are_configurable(sshd: SshTestServers) -> None:
+    ssh = sshd.home / ".ssh"
+    known_hosts, key = sshd.home / "hosts", sshd.home / "key"
+    (ssh / "known_hosts").rename(known_hosts)
     (ssh / "id_ed25519").rename(key)
-    access = SshOptions(identity=str(key), known_hosts=str(known))
-    assert visit(there.hosts[0], access) == there.addresses[0]
+    options = SshOptions(identity=str(key), known_hosts=str(known_hosts))
+    assert fetch_host_ip(sshd.hosts[0], options) == sshd.addresses[0]
 
 
-def test_config_of_ssh_is_honoured(there: Sshds) -> None:
-    key = there.home / "key"
-    (there.home / ".ssh/id_ed25519").rename(key)
-    config = there.home / ".ssh/config"
-    lines = ["Host first", f"  HostName {there.addresses[0]}", "  User root", "  Port 22"]
+def test_ssh_config_is_honored(sshd: SshTestServers) -> None:
+    key = sshd.home / "key"
+    (sshd.home / ".ssh/id_ed25519").rename(key)
+    config = sshd.home / ".ssh/config"
+    lines = ["Host first", f"  HostName {sshd.addresses[0]}", "  User root", "  Port 22"]
     config.write_text("\n".join([*lines, f"  IdentityFile {key}", ""]))
-    assert visit("ssh://first") == there.addresses[0]
+    assert fetch_host_ip("ssh://first") == sshd.addresses[0]
     config.write_text("\n".join([*lines, "  ProxyJump elsewhere", ""]))
-    assert "reaches it by proxyjump, which is not supported" in refusal("ssh://first")
+    assert "reaches it by proxyjump, which is not supported" in login_error("ssh://first")
 
 
-def test_host_that_nobody_answers_at_is_told_from_a_port_that_nobody_listens_at(
-    there: Sshds,
+def test_unreachable_host_and_closed_port_give_different_errors(
+    sshd: SshTestServers,
 ) -> None:
-    nobody = there.addresses[0].rpartition(".")[0] + ".77"
-    assert f"{nobody}:22 cannot be reached (" in refusal(f"ssh://root@{nobody}")
-    said = refusal(f"{there.hosts[0]}:23")
+    unused_address = sshd.addresses[0].rpartition(".")[0] + ".77"
+    assert f"{unused_address}:22 cannot be reached (" in login_error(f"ssh://root@{unused_address}")
+    message = login_error(f"{sshd.hosts[0]}:23")
     assert (
-        said
-        == f"nobody listens at {there.addresses[0]}:23: check the port, and that sshd runs there"
+        message
+        == f"nobody listens at {sshd.addresses[0]}:23: check the port, and that sshd runs there"
     )
-    assert "no IPv4 address of 'no-such-host.invalid' is known" in refusal(
+    assert "no IPv4 address of 'no-such-host.invalid' is known" in login_error(
         "ssh://no-such-host.invalid"
     )
 
 
-def test_host_without_python_is_told_what_to_install(there: Sshds) -> None:
-    said = refusal(there.hosts[0], SshOptions(python="/nowhere/python"))
-    assert said.startswith("there is no /nowhere/python: install python3.")
-    assert said.endswith("or name another by `python` in the plan's options")
+def test_missing_python_error_has_install_hint(sshd: SshTestServers) -> None:
+    message = login_error(sshd.hosts[0], SshOptions(python="/nowhere/python"))
+    assert message.startswith("there is no /nowhere/python: install python3.")
+    assert message.endswith("or name another by `python` in the plan's options")
 
 
 @pytest.mark.parametrize(
-    ("how", "seen"),
+    ("patch", "expected"),
     [
         ("sys.version_info = (3, 9, 2, 'final', 0)", "is 3.9.2 ("),
         (
@@ -224,54 +233,54 @@ def test_host_without_python_is_told_what_to_install(there: Sshds) -> None:
         ),
     ],
 )
-def test_python_that_does_not_fit_is_named(there: Sshds, how: str, seen: str) -> None:
-    python = there.home / "python"
-    python.write_text(FAKE.format(how=how))
+def test_incompatible_python_is_reported(sshd: SshTestServers, patch: str, expected: str) -> None:
+    python = sshd.home / "python"
+    python.write_text(FAKE_PYTHON_SCRIPT.format(how=patch))
     python.chmod(0o755)
-    said = refusal(there.hosts[0], SshOptions(python=str(python)))
-    assert said.startswith(f"its Python does not fit: {python} ") and seen in said
+    message = login_error(sshd.hosts[0], SshOptions(python=str(python)))
+    assert message.startswith(f"its Python does not fit: {python} ") and expected in message
 
 
-def test_host_whose_cache_cannot_be_written_keeps_what_is_sent_in_its_tmp(there: Sshds) -> None:
-    (there.home / "file").write_text("")
-    there.stop(3)
-    there.serve(3, cache=f"{there.home}/file TMPDIR={there.home}")
+def test_unwritable_cache_falls_back_to_temp_directory(sshd: SshTestServers) -> None:
+    (sshd.home / "file").write_text("")
+    sshd.stop_host(3)
+    sshd.start_server(3, cache=f"{sshd.home}/file TMPDIR={sshd.home}")
     try:
-        assert visit(there.hosts[2]) == there.addresses[2]
-        assert list((there.home / f"weaklink-{os.geteuid()}").iterdir())
-        (there.home / f"weaklink-{os.geteuid()}").chmod(0o777)
-        said = refusal(there.hosts[2])
+        assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
+        assert list((sshd.home / f"weaklink-{os.geteuid()}").iterdir())
+        (sshd.home / f"weaklink-{os.geteuid()}").chmod(0o777)
+        message = login_error(sshd.hosts[2])
     finally:
-        there.stop(3)
-        there.serve(3)
-    assert f"neither {there.home}/file nor {there.home}/weaklink-" in said
+        sshd.stop_host(3)
+        sshd.start_server(3)
+    assert f"neither {sshd.home}/file nor {sshd.home}/weaklink-" in message
 
 
 @pytest.mark.parametrize("address", ["ssh://root:hunter2@n1", "ssh://root:hunter2@n1:22/x"])
-def test_password_is_refused_and_not_repeated(address: str) -> None:
+def test_password_in_address_is_rejected_and_not_echoed(address: str) -> None:
     with pytest.raises(UserError, match="a password has no place") as error:
-        remote(address)
+        parse_ssh_target(address)
     assert "hunter2" not in str(error.value)
 
 
-def test_agent_whose_controller_is_killed_leaves_nothing(
-    there: Sshds, token: str, tmp_path: Path
+def test_agent_cleans_up_after_controller_is_killed(
+    sshd: SshTestServers, run_token: str, tmp_path: Path
 ) -> None:
     script = Path(__file__).with_name("remote_controller.py")
     with subprocess.Popen(
-        [sys.executable, script, there.hosts[0], token],
+        [sys.executable, script, sshd.hosts[0], run_token],
         stdout=subprocess.PIPE,
         env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == b"started\n"
-        assert len(there.left(token, 0)) == 2  # processes and a folder
+        assert len(sshd.wait_for_leftovers(run_token, 0)) == 2  # processes and a folder
         process.kill()
-    assert there.left(token) == {}
+    assert sshd.wait_for_leftovers(run_token) == {}
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         ["--hosts", "ssh://root:hunter2@n1,ssh://n2"],
         ["--hosts", "ssh://root:hun/ter2@x:hunter2@n1"],
@@ -279,24 +288,24 @@ def test_agent_whose_controller_is_killed_leaves_nothing(
         ["--set", "hosts=root:hunter2@n1"],
     ],
 )
-def test_password_on_the_command_line_is_refused_and_not_repeated(
-    words: list[str], capfd: pytest.CaptureFixture[str]
+def test_password_on_command_line_is_rejected_and_not_echoed(
+    args: list[str], capfd: pytest.CaptureFixture[str]
 ) -> None:
     plan = str(ROOT / "plans/demo/demo-craq.yaml")
-    assert main.main(["run", plan, "--driver", "live", *words]) == 254
-    said = "".join(capfd.readouterr())
-    assert "a password has no place in a plan" in said and "ter2" not in said
+    assert main.main(["run", plan, "--driver", "live", *args]) == 254
+    message = "".join(capfd.readouterr())
+    assert "a password has no place in a plan" in message and "ter2" not in message
 
 
-def test_host_that_is_known_by_an_rsa_key_is_asked_for_it(there: Sshds) -> None:
-    key = there.home / "rsa"
-    run("ssh-keygen", "-q", "-t", "rsa", "-b", "2048", "-N", "", "-f", str(key))
+def test_host_known_by_rsa_key_negotiates_rsa(sshd: SshTestServers) -> None:
+    key = sshd.home / "rsa"
+    run_checked("ssh-keygen", "-q", "-t", "rsa", "-b", "2048", "-N", "", "-f", str(key))
     public = " ".join(Path(f"{key}.pub").read_text().split()[:2])
-    (there.home / ".ssh/known_hosts").write_text(f"{there.addresses[2]} {public}\n")
-    there.stop(3)
-    there.serve(3, config=f"{SFTP}HostKey {key}\n")
+    (sshd.home / ".ssh/known_hosts").write_text(f"{sshd.addresses[2]} {public}\n")
+    sshd.stop_host(3)
+    sshd.start_server(3, config=f"{SFTP_CONFIG}HostKey {key}\n")
     try:
-        assert visit(there.hosts[2]) == there.addresses[2]
+        assert fetch_host_ip(sshd.hosts[2]) == sshd.addresses[2]
     finally:
-        there.stop(3)
-        there.serve(3)
+        sshd.stop_host(3)
+        sshd.start_server(3)

@@ -16,22 +16,25 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.integration.live.test_said import assert_is_broken, talkers
-from tests.support.live.driver_on_hosts import Over
-from tests.support.live.leaked_processes import left_after
-from tests.support.live.slow_machine import observed
-from tests.support.live.ssh_servers import Sshds, run, sshds
+from tests.integration.live.test_log_role_assertion_checks import (
+    assert_restart_violations_reported,
+    fake_node_plan,
+)
+from tests.support.live.driver_on_hosts import LiveDriverOnHosts
+from tests.support.live.leaked_processes import wait_for_leaked_processes
+from tests.support.live.retry_inconclusive import run_until_conclusive
+from tests.support.live.ssh_servers import SshTestServers, run_checked, start_ssh_servers
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.nemesis import Pause
+from weaklink.harness.contracts.nemesis import PauseNode
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.testing.driver_conformance import PROMISES, keep
-from weaklink.harness.testing.scenario import Act, Do, Rest, tell
+from weaklink.harness.testing.driver_conformance import CONFORMANCE_CHECKS, run_conformance_checks
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
 
 pytestmark = [
     pytest.mark.live,
@@ -43,36 +46,42 @@ SECOND = 1_000_000_000
 
 
 @pytest.fixture(scope="module")
-def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshds]:
-    with sshds(tmp_path_factory.mktemp("sshds")) as made:
-        yield made
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshTestServers]:
+    with start_ssh_servers(tmp_path_factory.mktemp("sshds")) as started:
+        yield started
 
 
 @pytest.fixture
-def there(servers: Sshds, token: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Sshds]:
+def sshd(
+    servers: SshTestServers, run_token: str, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[SshTestServers]:
     """The servers; a test may end any of them, and must leave nothing behind on one."""
     monkeypatch.setenv("HOME", str(servers.home))
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     try:
         yield servers
-        assert servers.left(token) == {}
-        assert set(left_after(token, 5)) <= {os.getpid()}
+        assert servers.wait_for_leftovers(run_token) == {}
+        assert set(wait_for_leaked_processes(run_token, 5)) <= {os.getpid()}
     finally:
         for i in range(1, 4):
-            servers.stop(i)
-            servers.serve(i)
+            servers.stop_host(i)
+            servers.start_server(i)
 
 
 @pytest.mark.parametrize(
-    "group", [pytest.param(group, marks=[pytest.mark.ci] * (group == "runs")) for group in PROMISES]
+    "group",
+    [
+        pytest.param(group, marks=[pytest.mark.ci] * (group == "runs"))
+        for group in CONFORMANCE_CHECKS
+    ],
 )
-def test_driver_keeps_its_promises_over_remote_hosts(
-    group: str, there: Sshds, tmp_path: Path
+def test_driver_conformance_on_remote_hosts(
+    group: str, sshd: SshTestServers, tmp_path: Path
 ) -> None:
-    promises = PROMISES[group]
+    scenarios = CONFORMANCE_CHECKS[group]
     if group == "clocks":  # are compared over the network, to half of a round trip
-        promises = (*(partial(clock, apart=SECOND) for clock in promises[:2]), *promises[2:])
-    keep(lambda: Over(tuple(there.hosts)), tmp_path, *promises)
+        scenarios = (*(partial(clock, apart=SECOND) for clock in scenarios[:2]), *scenarios[2:])
+    run_conformance_checks(lambda: LiveDriverOnHosts(tuple(sshd.hosts)), tmp_path, *scenarios)
 
 
 @pytest.mark.parametrize(
@@ -84,15 +93,17 @@ def test_driver_keeps_its_promises_over_remote_hosts(
         pytest.param("databases/etcd-faults", marks=pytest.mark.needs("system: etcd")),
     ],
 )
-def test_plan_comes_out_as_it_expects(name: str, there: Sshds, tmp_path: Path) -> None:
-    outcome = observed(over(name, there), tmp_path)
-    assert not {n: j for n, j in outcome.results.items() if j.exit}
+def test_remote_plan_has_expected_verdict(name: str, sshd: SshTestServers, tmp_path: Path) -> None:
+    outcome = run_until_conclusive(load_remote_plan(name, sshd), tmp_path)
+    assert not {
+        check_name: check for check_name, check in outcome.results.items() if check.exit_code
+    }
     assert outcome.folder is not None
     assert {p.parent.name for p in outcome.folder.rglob("node.log")} >= {"n1", "n2", "n3"}
 
 
 @pytest.mark.parametrize(
-    ("how", "what"),
+    ("victim", "reason"),
     [
         ("host", "the connection ended"),
         ("agent", "the agent there has ended"),
@@ -100,26 +111,28 @@ def test_plan_comes_out_as_it_expects(name: str, there: Sshds, tmp_path: Path) -
     ],
 )
 def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
-    how: str, what: str, there: Sshds, tmp_path: Path
+    victim: str, reason: str, sshd: SshTestServers, tmp_path: Path
 ) -> None:
-    host = there.hosts[1]
-    message, folder = lost(
-        there, tmp_path, lambda: there.die(2, server=how != "agent", agent=how != "server")
+    host = sshd.hosts[1]
+    message, run_dir = run_with_host_failure(
+        sshd,
+        tmp_path,
+        lambda: sshd.kill_processes(2, server=victim != "agent", agent=victim != "server"),
     )
-    assert message.startswith(f"{host} was lost: {what}, at ")
+    assert message.startswith(f"{host} was lost: {reason}, at ")
     assert message.endswith(" s after it was opened; there ran n2, m2, z3") and "\n" not in message
-    assert (folder / "history.jsonl").read_text().count('"type":"ok"') > 20
-    logs = {p.parent.name for p in folder.rglob("node.log")}
+    assert (run_dir / "history.jsonl").read_text().count('"type":"ok"') > 20
+    logs = {p.parent.name for p in run_dir.rglob("node.log")}
     assert logs >= {"n1", "n2", "n3"}  # of n2 what it had written until then
 
 
-def test_what_nodes_log_and_assert_there_is_judged_here(there: Sshds, tmp_path: Path) -> None:
-    plan = load_plan(talkers("broken") | {"driver": "live", "hosts": [*there.hosts]})
-    assert_is_broken(run_plan(plan, RunOptions(results=tmp_path)))
+def test_remote_logs_and_assertions_are_checked(sshd: SshTestServers, tmp_path: Path) -> None:
+    plan = load_plan(fake_node_plan("broken") | {"driver": "live", "hosts": [*sshd.hosts]})
+    assert_restart_violations_reported(run_plan(plan, RunOptions(results_dir=tmp_path)))
 
 
-def test_remote_nodes_do_not_inherit_the_login_environment_and_their_commands_are_logged(
-    there: Sshds, tmp_path: Path, caplog: pytest.LogCaptureFixture
+def test_remote_nodes_get_clean_environment_and_commands_are_logged(
+    sshd: SshTestServers, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     service = {"command": ["sh", "-c", "env; sleep 100"], "environment": {"NAMED": "1"}}
     plan = {
@@ -127,111 +140,128 @@ def test_remote_nodes_do_not_inherit_the_login_environment_and_their_commands_ar
         "workload": {"operations": {"nothing": {"run": ["true"]}}},
         "properties": [{"name": "runs", "always": {"run": ["echo", "1"], "expect": {"equals": 1}}}],
         "driver": "live",
-        "hosts": [*there.hosts][:1],
+        "hosts": [*sshd.hosts][:1],
         "time_limit": "1s",
         "recovery_time": "0s",
     }
     with caplog.at_level(logging.DEBUG, "weaklink"):
-        result = run_plan(load_plan(plan), RunOptions(results=tmp_path))
+        result = run_plan(load_plan(plan), RunOptions(results_dir=tmp_path))
     assert result.folder
     log = (result.folder / "worker1/node.log").read_text()
     assert "NAMED=1" in log and "HOME=/tmp/weaklink-" in log and "SSH_CONNECTION" not in log
     assert any(line.startswith("ssh://") and "sleep 100" in line for line in caplog.messages)
 
 
-def test_host_that_falls_silent_is_lost_after_a_while(there: Sshds, tmp_path: Path) -> None:
-    space = there.spaces[1]
+def test_unresponsive_host_is_declared_lost_after_timeout(
+    sshd: SshTestServers, tmp_path: Path
+) -> None:
+    namespace = sshd.namespaces[1]
 
-    def cut() -> None:
-        run("ip", "-n", space, "link", "set", "eth0", "down")
+    def disconnect() -> None:
+        run_checked("ip", "-n", namespace, "link", "set", "eth0", "down")
 
     try:
-        message, _ = lost(there, tmp_path, cut)
-        assert message.startswith(f"{there.hosts[1]} has said nothing for 15 s, at ")
-        assert there.left(os.environ["WEAKLINK_RUN"], 20) == {}
+        message, _ = run_with_host_failure(sshd, tmp_path, disconnect)
+        assert message.startswith(f"{sshd.hosts[1]} has said nothing for 15 s, at ")
+        assert sshd.wait_for_leftovers(os.environ["WEAKLINK_RUN"], 20) == {}
     finally:
-        run("ip", "-n", space, "link", "set", "eth0", "up")
+        run_checked("ip", "-n", namespace, "link", "set", "eth0", "up")
 
 
-def test_port_that_is_taken_on_a_host_is_named(
-    there: Sshds, tmp_path: Path, ports: list[int]
+def test_port_in_use_on_remote_host_is_reported(
+    sshd: SshTestServers, tmp_path: Path, ports: list[int]
 ) -> None:
-    taken, address = ports[10], there.addresses[0]  # n1's first, after nine links
+    taken, address = ports[10], sshd.addresses[0]  # n1's first, after nine links
     bind = f"import socket; s = socket.create_server(('{address}', {taken})); input()"
-    command = ["ip", "netns", "exec", there.spaces[0], sys.executable, "-c", bind]
-    with subprocess.Popen(command, stdin=subprocess.PIPE) as other:
+    command = ["ip", "netns", "exec", sshd.namespaces[0], sys.executable, "-c", bind]
+    with subprocess.Popen(command, stdin=subprocess.PIPE) as squatter:
         time.sleep(0.3)
         try:
             with pytest.raises(InfrastructureError) as error:
-                tell(Over(tuple(there.hosts), {"base_port": ports[0]}), nothing, folder=tmp_path)
+                tell(
+                    LiveDriverOnHosts(tuple(sshd.hosts), {"base_port": ports[0]}),
+                    idle_scenario,
+                    directory=tmp_path,
+                )
         finally:
-            other.kill()
+            squatter.kill()
     assert str(error.value) == f"port {taken} of {address} is in use: node n1 asked for it"
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGINT])
-def test_signal_to_controller_leaves_nothing_though_a_node_is_stopped(
-    number: int, there: Sshds, token: str, tmp_path: Path
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGINT])
+def test_signal_to_controller_cleans_up_with_paused_node(
+    signum: int, sshd: SshTestServers, run_token: str, tmp_path: Path
 ) -> None:
     script = str(Path(__file__).with_name("controller.py"))
-    words = [sys.executable, script, str(tmp_path), "0", "--hosts", ",".join(there.hosts)]
+    argv = [sys.executable, script, str(tmp_path), "0", "--hosts", ",".join(sshd.hosts)]
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "src")}
-    with subprocess.Popen(words, stdout=subprocess.PIPE, env=environment) as process:
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, env=environment) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(b"paused")
-        assert there.left(token, 0)
-        process.send_signal(number)
-        assert process.wait(10) == (-9 if number == signal.SIGKILL else 130)
+        assert sshd.wait_for_leftovers(run_token, 0)
+        process.send_signal(signum)
+        assert process.wait(10) == (-9 if signum == signal.SIGKILL else 130)
 
 
-def test_nodes_go_round_where_hosts_are_fewer(there: Sshds, tmp_path: Path) -> None:
-    def story() -> Any:
-        done = yield [Do("put", 1, node="n1"), Do("put", 2, node="n2"), Do("put", 3, node="n3")]
-        assert [op.type for op in done] == ["ok"] * 3
-        yield Act((Pause("n3"),))
+def test_nodes_are_assigned_round_robin_to_fewer_hosts(
+    sshd: SshTestServers, tmp_path: Path
+) -> None:
+    def scenario() -> Any:
+        completions = yield [
+            RunOp("put", 1, node="n1"),
+            RunOp("put", 2, node="n2"),
+            RunOp("put", 3, node="n3"),
+        ]
+        assert [op.type for op in completions] == ["ok"] * 3
+        yield InjectActions((PauseNode("n3"),))
 
-    told = tell(Over((there.hosts[0], there.hosts[2])), story, folder=tmp_path)
-    assert set(told.ending.dumps) == {"n1", "n2", "n3"}
+    result = tell(LiveDriverOnHosts((sshd.hosts[0], sshd.hosts[2])), scenario, directory=tmp_path)
+    assert set(result.driver_result.node_states) == {"n1", "n2", "n3"}
 
 
-def test_system_of_ones_own_runs_there(
-    there: Sshds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_custom_system_runs_on_remote_hosts(
+    sshd: SshTestServers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "own_system.py").write_text(
         "from weaklink.harness.contracts.system import for_plans\n"
-        "from weaklink.harness.testing.echo import system\n\n\n"
+        "from weaklink.harness.testing.echo_system import system\n\n\n"
         "@for_plans\ndef mine(nodes, **options):\n    return system(nodes=nodes, **options)\n"
     )
     monkeypatch.syspath_prepend(str(tmp_path))
 
-    def story() -> Any:
-        done = yield Do("echo", 7, node="n1")
-        assert (done.type, done.value) == ("ok", 7)
+    def scenario() -> Any:
+        completion = yield RunOp("echo", 7, node="n1")
+        assert (completion.type, completion.value) == ("ok", 7)
 
-    hosts = tuple(there.hosts)
-    tell(Over(hosts), story, system="own_system:mine", folder=tmp_path / "run")
+    hosts = tuple(sshd.hosts)
+    tell(LiveDriverOnHosts(hosts), scenario, system="own_system:mine", directory=tmp_path / "run")
 
 
-def over(name: str, there: Sshds) -> Plan:
+def load_remote_plan(name: str, sshd: SshTestServers) -> Plan:
     """A bundled plan over these hosts."""
-    plan = load_plan(bundled_plan(name))
-    return replace(plan, driver=DriverMode.LIVE, hosts=tuple(there.hosts), seed=3)
+    plan = load_plan(find_bundled_plan(name))
+    return replace(plan, driver=DriverMode.LIVE, hosts=tuple(sshd.hosts), seed=3)
 
 
-def lost(there: Sshds, results: Path, strike: Callable[[], None]) -> tuple[str, Path]:
+def run_with_host_failure(
+    sshd: SshTestServers, results: Path, fail_host: Callable[[], None]
+) -> tuple[str, Path]:
     """What a run says whose host is struck after 50 operations, and where its history is."""
-    struck = []
+    failure_times = []
 
-    def look(_: Any, ops: Any) -> None:
-        if len(ops) > 50 and not struck:
-            struck.append(time.monotonic())
-            strike()
+    def on_status(_: Any, ops: Any) -> None:
+        if len(ops) > 50 and not failure_times:
+            failure_times.append(time.monotonic())
+            fail_host()
 
     with pytest.raises(InfrastructureError) as error:
-        run_plan(over("demo-craq", there), RunOptions(results=results, on_status=look))
-    assert struck
+        run_plan(
+            load_remote_plan("demo-craq", sshd),
+            RunOptions(results_dir=results, on_status=on_status),
+        )
+    assert failure_times
     return str(error.value), (results / "current").resolve()
 
 
-def nothing() -> Any:
-    yield Rest(SECOND)
+def idle_scenario() -> Any:
+    yield WaitFor(SECOND)

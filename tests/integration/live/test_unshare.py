@@ -11,7 +11,7 @@ import pytest
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has such rights")
 
-TAKE = """
+ACQUIRE_CAPABILITIES_SCRIPT = """
 import ctypes, os, sys
 from weaklink.harness.drivers.live.hosts import bootstrap
 from weaklink.harness.drivers.live.hosts import unshare
@@ -28,12 +28,16 @@ assert sys.argv[1] == "given" or not unshare.has_rights()
 """
 
 
-@pytest.mark.parametrize("they_are", ["given", "refused"])
-def test_process_that_asks_for_rights_keeps_its_user_and_finds_what_it_has_compiled(
-    they_are: str,
+@pytest.mark.parametrize("outcome", ["given", "refused"])
+def test_acquiring_capabilities_preserves_user_and_cache_directory(
+    outcome: str,
 ) -> None:
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         if os.geteuid() == 0:
-            os.chown(folder, 12345, 12345)
-        environment = {**os.environ, "XDG_CACHE_HOME": folder, "TMPDIR": folder}
-        subprocess.run([sys.executable, "-c", TAKE, they_are], env=environment, check=True)
+            os.chown(directory, 12345, 12345)
+        environment = {**os.environ, "XDG_CACHE_HOME": directory, "TMPDIR": directory}
+        subprocess.run(
+            [sys.executable, "-c", ACQUIRE_CAPABILITIES_SCRIPT, outcome],
+            env=environment,
+            check=True,
+        )

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.drivers.live.hosts import upload
+from weaklink.harness.drivers.live.hosts import ssh_upload
 from weaklink.systems import REGISTRY
 
-NODE = """
+BUILD_SYSTEMS_SCRIPT = """
 import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
-import weaklink.harness.drivers.live.hosts.agent
+import weaklink.harness.drivers.live.hosts.remote_agent
 from weaklink.harness.runner import build
 from weaklink.harness.runner import components
 from weaklink.harness.contracts.driver import SystemSpec
@@ -28,50 +28,54 @@ assert not any("site-packages" in place for place in places), places
 """
 
 
-def unpacked(archives: tuple[upload.Archive, ...], folder: Path) -> list[str]:
+def unpack_archives(archives: tuple[ssh_upload.CodeArchive, ...], directory: Path) -> list[str]:
     """The folders that the archives are unpacked in."""
-    for one in archives:
-        with zipfile.ZipFile(io.BytesIO(one.data())) as file:
-            file.extractall(folder / one.name)
-    return [str(folder / one.name) for one in archives]
+    for archive in archives:
+        with zipfile.ZipFile(io.BytesIO(archive.to_zip_bytes())) as file:
+            file.extractall(directory / archive.name)
+    return [str(directory / archive.name) for archive in archives]
 
 
 def test_bare_python_runs_nodes_from_the_archives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Those of a system of one's own hold the bundled ones, too."""
-    mine = tmp_path / "mine"
-    (mine / "sent_system").mkdir(parents=True)
-    (mine / "sent_system/__init__.py").write_text("")
-    (mine / "sent_system/main.py").write_text(
+    source_dir = tmp_path / "mine"
+    (source_dir / "sent_system").mkdir(parents=True)
+    (source_dir / "sent_system/__init__.py").write_text("")
+    (source_dir / "sent_system/main.py").write_text(
         "import sent_words\nfrom weaklink.harness.contracts.system import for_plans\n\n"
         "@for_plans\ndef Own(nodes):\n    return sent_words.Toy(nodes)\n"
     )
-    (mine / "sent_words.py").write_text("from weaklink.systems.toy import Toy as Toy\n")
-    monkeypatch.syspath_prepend(str(mine))
-    paths = unpacked(upload.archives("sent_system.main:Own"), tmp_path / "there")
+    (source_dir / "sent_words.py").write_text("from weaklink.systems.toy import Toy as Toy\n")
+    monkeypatch.syspath_prepend(str(source_dir))
+    paths = unpack_archives(
+        ssh_upload.build_agent_archives("sent_system.main:Own"), tmp_path / "there"
+    )
     systems = sorted({*REGISTRY} - {"maelstrom"})  # which is a program of the user's
-    done = subprocess.run(
-        [sys.executable, "-S", "-P", "-c", NODE, *systems, "sent_system.main:Own"],
+    process = subprocess.run(
+        [sys.executable, "-S", "-P", "-c", BUILD_SYSTEMS_SCRIPT, *systems, "sent_system.main:Own"],
         env={"PYTHONPATH": ":".join(paths)},
         capture_output=True,
         text=True,
     )
-    assert done.returncode == 0, done.stderr
+    assert process.returncode == 0, process.stderr
 
 
-def test_archive_is_named_by_what_is_in_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_archive_name_is_derived_from_content(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     file = tmp_path / "own_module.py"
     monkeypatch.syspath_prepend(str(tmp_path))
     file.write_text("A = 1\n")
-    packages, first = upload.archives("own_module:A")
-    assert upload.archives("own_module:A") == (packages, first)
-    assert first.data() == upload.archives("own_module:A")[1].data()
+    packages, first = ssh_upload.build_agent_archives("own_module:A")
+    assert ssh_upload.build_agent_archives("own_module:A") == (packages, first)
+    assert first.to_zip_bytes() == ssh_upload.build_agent_archives("own_module:A")[1].to_zip_bytes()
     file.write_text("A = 2\n")
-    again, second = upload.archives("own_module:A")
-    assert again == packages and second.name != first.name
+    packages_again, second = ssh_upload.build_agent_archives("own_module:A")
+    assert packages_again == packages and second.name != first.name
 
 
-def test_system_of_ones_own_that_is_nowhere_is_the_users_mistake() -> None:
+def test_missing_custom_system_module_is_a_user_error() -> None:
     with pytest.raises(UserError, match="no module named 'no_such_module'; PYTHONPATH says"):
-        upload.archives("no_such_module:Factory")
+        ssh_upload.build_agent_archives("no_such_module:Factory")

@@ -9,9 +9,9 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.base.notes import NoteCode
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -20,13 +20,14 @@ from weaklink.harness.store.run_directory import load_run
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def stopped(tmp_path: Path, driver: str = "sim") -> Path:
+def run_until_violation(tmp_path: Path, driver: str = "sim") -> Path:
     """The folder of a run of a split brain that is stopped at its first stale read."""
     plan = load_plan(
-        bundled_plan("toy-split-brain"), [f"driver={driver}", "stop_on=invalid", "nemesis.0.at=1s"]
+        find_bundled_plan("toy-split-brain"),
+        [f"driver={driver}", "stop_on=invalid", "nemesis.0.at=1s"],
     )
     outcome = run_plan(
-        plan, RunOptions(results=tmp_path, started=STARTED, retention=Retention.HISTORIES)
+        plan, RunOptions(results_dir=tmp_path, started=STARTED, retention=Retention.HISTORIES)
     )
     assert outcome.exit == 0 and outcome.folder is not None
     assert outcome.results["linearizable"].verdict == "invalid"
@@ -36,30 +37,32 @@ def stopped(tmp_path: Path, driver: str = "sim") -> Path:
     return outcome.folder
 
 
-def test_a_run_ends_at_its_first_violation_healed_and_the_same_each_time(tmp_path: Path) -> None:
-    folder = stopped(tmp_path / "a")
-    history = load_run(folder).history
-    assert history.end < 5 * SECOND  # of 20 s and a recovery
+def test_run_stops_deterministically_at_first_violation_and_heals(tmp_path: Path) -> None:
+    run_dir = run_until_violation(tmp_path / "a")
+    history = load_run(run_dir).history
+    assert history.end_time < 5 * SECOND  # of 20 s and a recovery
     assert history.faults[-1].f == "stop-partition"
-    assert not any(history.partner[i] < 0 for i in history.invoked)
-    again = stopped(tmp_path / "b")
-    assert (again / "history.jsonl").read_bytes() == (folder / "history.jsonl").read_bytes()
-    assert recheck_run(folder).judged.keys() == load_run(folder).results["results"].keys()
+    assert not any(history.partner[i] < 0 for i in history.invocation_indices)
+    second_run_dir = run_until_violation(tmp_path / "b")
+    assert (second_run_dir / "history.jsonl").read_bytes() == (
+        run_dir / "history.jsonl"
+    ).read_bytes()
+    assert recheck_run(run_dir).outcomes.keys() == load_run(run_dir).results["results"].keys()
 
 
 @pytest.mark.live
 def test_a_live_run_ends_at_its_first_violation(tmp_path: Path) -> None:
-    history = load_run(stopped(tmp_path, "live")).history
-    assert history.end < 9 * SECOND
+    history = load_run(run_until_violation(tmp_path, "live")).history
+    assert history.end_time < 9 * SECOND
     assert history.faults[-1].f == "stop-partition"
 
 
-def test_a_run_without_a_violation_goes_on_to_its_end(tmp_path: Path) -> None:
-    plan = load_plan(bundled_plan("raft-kv"), ["stop_on=invalid", "time_limit=8s"])
+def test_run_without_violation_continues_to_its_time_limit(tmp_path: Path) -> None:
+    plan = load_plan(find_bundled_plan("raft-kv"), ["stop_on=invalid", "time_limit=8s"])
     outcome = run_plan(plan, RunOptions(started=STARTED))
     assert outcome.stopped is None and "convergence" in outcome.results
 
 
-def test_what_cannot_be_judged_while_it_runs_is_a_mistake_of_the_plan() -> None:
+def test_stop_on_without_an_online_checker_is_a_plan_error() -> None:
     with pytest.raises(PlanError, match="stop_on: no check of the workload 'tree' can be made"):
-        load_plan(bundled_plan("zookeeper-guarantee"), ["stop_on=invalid"])
+        load_plan(find_bundled_plan("zookeeper-guarantee"), ["stop_on=invalid"])

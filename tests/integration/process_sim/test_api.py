@@ -16,7 +16,7 @@ import pytest
 import weaklink
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.drivers.process_sim.api import Scene
+from weaklink.harness.drivers.process_sim.api import Simulation
 
 
 def serve(port: int) -> None:
@@ -28,7 +28,7 @@ def serve(port: int) -> None:
                 client.sendall(b"%d" % count)
 
 
-def ask(host: str, port: int, times: int) -> None:
+def poll_server(host: str, port: int, times: int) -> None:
     """Ask so often, once a second, and print each answer, or what was wrong."""
     for _ in range(times):
         try:
@@ -39,50 +39,50 @@ def ask(host: str, port: int, times: int) -> None:
         time.sleep(1)
 
 
-def cut_and_healed(seed: int) -> tuple[str, float]:
-    with weaklink.world(seed) as world:
+def run_partition_scenario(seed: int) -> tuple[str, float]:
+    with weaklink.simulation(seed) as world:
         world.start(serve, 8000, host="a")
-        client = world.start(ask, "a", 8000, 6, host="b")
+        client = world.start(poll_server, "a", 8000, 6, host="b")
         world.run("1500ms")
-        world.cut("a", "b")
+        world.partition("a", "b")
         world.run("2s")
         world.heal()
         world.run(until=client)
-        assert client.code == 0
+        assert client.exit_code == 0
         return client.output, world.now
 
 
-def test_cut_link_is_noticed_and_the_same_seed_gives_the_same_run() -> None:
-    came = cut_and_healed(1)
-    assert came[0].split() == ["1", "2", "TimeoutError", "3", "4", "5"]
-    assert came == cut_and_healed(1) != cut_and_healed(2)
+def test_partition_causes_timeout_and_same_seed_gives_same_run() -> None:
+    result = run_partition_scenario(1)
+    assert result[0].split() == ["1", "2", "TimeoutError", "3", "4", "5"]
+    assert result == run_partition_scenario(1) != run_partition_scenario(2)
 
 
-def test_killed_program_is_gone_and_a_paused_host_answers_late() -> None:
-    with weaklink.world() as world:
+def test_paused_host_times_out_and_killed_server_refuses_connections() -> None:
+    with weaklink.simulation() as world:
         server = world.start(serve, 8000, host="a")
-        client = world.start(ask, "a", 8000, 3, host="b")
+        client = world.start(poll_server, "a", 8000, 3, host="b")
         world.run(until=lambda: "1" in client.output)
         world.pause("a")
         world.run(until=lambda: "TimeoutError" in client.output)
         world.heal()
         server.kill()
         world.run(until=client)
-        assert server.code == -9
+        assert server.exit_code == -9
         assert client.output.split() == ["1", "TimeoutError", "ConnectionRefusedError"]
 
 
-def test_host_that_comes_later_is_known_to_all() -> None:
-    with weaklink.world() as world:
-        client = world.start(ask, "late", 8000, 3, host="b")
+def test_host_added_later_becomes_resolvable() -> None:
+    with weaklink.simulation() as world:
+        client = world.start(poll_server, "late", 8000, 3, host="b")
         world.run("1500ms")
         world.start(serve, 8000, host="late")
         world.run(until=client)
         assert client.output.split() == ["gaierror", "gaierror", "1"]
 
 
-def test_who_waits_in_vain_is_told() -> None:
-    with weaklink.world() as world:
+def test_run_raises_when_stop_condition_is_missing_or_never_met() -> None:
+    with weaklink.simulation() as world:
         server = world.start(serve, 8000, host="a")
         with pytest.raises(InfrastructureError, match="serve has not ended within 600 s"):
             world.run(until=server)
@@ -92,19 +92,19 @@ def test_who_waits_in_vain_is_told() -> None:
             world.run()
 
 
-def test_function_that_others_cannot_import_is_refused() -> None:
-    with weaklink.world() as world, pytest.raises(UserError, match="at the top of its file"):
+def test_non_importable_function_is_rejected() -> None:
+    with weaklink.simulation() as world, pytest.raises(UserError, match="at the top of its file"):
         world.start(lambda: None, host="a")
 
 
-def test_debugger_without_a_terminal_is_a_sentence() -> None:
-    with weaklink.world() as world:
+def test_breakpoint_without_terminal_prints_notice_and_continues() -> None:
+    with weaklink.simulation() as world:
         program = world.start([sys.executable, "-c", "breakpoint(); print('on')"], host="a")
         world.run(until=program)
         assert re.fullmatch(r"breakpoint\(\): .* no terminal .*\non\n", program.output)
 
 
-TEST = """
+FAILING_TEST_SOURCE = """
 import sys
 
 def test_store(weaklink):
@@ -115,60 +115,62 @@ def test_store(weaklink):
 """
 
 
-def test_failure_says_the_seed_and_how_to_run_it_again(tmp_path: Path) -> None:
-    (tmp_path / "test_store.py").write_text(TEST)
+def test_failure_reports_seed_and_reproduce_command(tmp_path: Path) -> None:
+    (tmp_path / "test_store.py").write_text(FAILING_TEST_SOURCE)
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "test_store.py"]
-    said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
-    assert "a simulated world with seed 7; again: pytest test_store.py::test_store" in said
-    assert " on a ended with code 1:" in said and "half" in said and "EOFError" in said
+    output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
+    assert "a simulated world with seed 7; again: pytest test_store.py::test_store" in output
+    assert " on a ended with code 1:" in output and "half" in output and "EOFError" in output
 
 
-def test_every_program_is_ended_where_a_test_fails() -> None:
-    scene: list[Scene] = []
-    with pytest.raises(ZeroDivisionError) as failed, weaklink.world() as world:
-        scene.append(world)
+def test_all_programs_are_killed_when_a_test_fails() -> None:
+    simulations: list[Simulation] = []
+    with pytest.raises(ZeroDivisionError) as raised, weaklink.simulation() as world:
+        simulations.append(world)
         program = world.start(serve, 8000, host="a")
         world.run("1s")
-        assert program.code is None
+        assert program.exit_code is None
         raise ZeroDivisionError
-    assert program.code == -9 and program.output == ""
-    assert "serve on a runs:" in failed.value.__notes__[0]
+    assert program.exit_code == -9 and program.output == ""
+    assert "serve on a runs:" in raised.value.__notes__[0]
 
 
-def test_test_of_the_docs_fails_until_the_service_is_mended(tmp_path: Path) -> None:
+def test_documented_test_fails_until_the_service_is_fixed(tmp_path: Path) -> None:
     page = (ROOT / "docs/how-to/world.md").read_text()
     for name in ("notes.py", "test_notes.py"):
-        found = re.search(rf"<!-- example: {name} -->\n```python\n(.*?)^```$", page, re.M | re.S)
-        assert found
-        (tmp_path / name).write_text(found[1])
+        match = re.search(rf"<!-- example: {name} -->\n```python\n(.*?)^```$", page, re.M | re.S)
+        assert match
+        (tmp_path / name).write_text(match[1])
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "test_notes.py"]
-    said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
-    assert "404" in said and "1 failed" in said
+    output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
+    assert "404" in output and "1 failed" in output
     notes = (tmp_path / "notes.py").read_text()
-    answer = '        self.answer(200, "saved")\n'
-    saved = notes.replace(answer, f"        file.write_text(json.dumps(notes))\n{answer}")
-    (tmp_path / "notes.py").write_text(saved)
+    response_line = '        self.answer(200, "saved")\n'
+    fixed = notes.replace(
+        response_line, f"        file.write_text(json.dumps(notes))\n{response_line}"
+    )
+    (tmp_path / "notes.py").write_text(fixed)
     subprocess.run(command, cwd=tmp_path, capture_output=True, check=True)
 
 
 def test_the_date_can_be_set() -> None:
-    with weaklink.world(date="2031-12-31 23:59:59") as world:
-        tells = "import datetime, time; time.sleep(2); print(datetime.datetime.now())"
-        program = world.start([sys.executable, "-c", tells], host="a")
+    with weaklink.simulation(start_time="2031-12-31 23:59:59") as world:
+        source = "import datetime, time; time.sleep(2); print(datetime.datetime.now())"
+        program = world.start([sys.executable, "-c", source], host="a")
         world.run(until=program)
     assert program.output.startswith("2032-01-01 00:00:01")
 
 
-def test_the_folder_of_a_world_that_was_killed_goes_when_the_next_one_begins(
+def test_directory_of_killed_simulation_is_removed_by_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    with tempfile.TemporaryDirectory() as folder:  # short enough for a socket
-        monkeypatch.setenv("TMPDIR", folder)
-        monkeypatch.setattr(tempfile, "tempdir", folder)
-        with weaklink.world():
-            living = os.listdir(folder)
-            killed = "import os, weaklink; world = weaklink.world(); os._exit(0)"
-            subprocess.run([sys.executable, "-c", killed], check=True)
-            assert len(os.listdir(folder)) == 2
-            weaklink.world().close()
-            assert os.listdir(folder) == living
+    with tempfile.TemporaryDirectory() as temp_dir:  # short enough for a socket
+        monkeypatch.setenv("TMPDIR", temp_dir)
+        monkeypatch.setattr(tempfile, "tempdir", temp_dir)
+        with weaklink.simulation():
+            live_entries = os.listdir(temp_dir)
+            source = "import os, weaklink; world = weaklink.simulation(); os._exit(0)"
+            subprocess.run([sys.executable, "-c", source], check=True)
+            assert len(os.listdir(temp_dir)) == 2
+            weaklink.simulation().close()
+            assert os.listdir(temp_dir) == live_entries

@@ -15,9 +15,9 @@ import weaklink
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from weaklink.harness.base.exit_codes import EXIT_OK, EXIT_UNKNOWN
-from weaklink.harness.drivers.process_sim.disk import Disk
-from weaklink.harness.drivers.process_sim.simulator import World
-from weaklink.harness.fuzz import drawn
+from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
@@ -29,66 +29,71 @@ KVD = ROOT / "docs" / "examples" / "kvd.yaml"
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
+def data_dir(tmp_path: Path) -> Path:
     (tmp_path / "data").mkdir()
     return tmp_path / "data"
 
 
-def there(folder: Path) -> dict[str, str]:
-    files = (path for path in folder.rglob("*") if path.is_file())
-    return {str(path.relative_to(folder)): path.read_text() for path in files}
+def read_files(directory: Path) -> dict[str, str]:
+    files = (path for path in directory.rglob("*") if path.is_file())
+    return {str(path.relative_to(directory)): path.read_text() for path in files}
 
 
-def test_power_cut_leaves_what_was_synced_and_names_as_they_were_then(folder: Path) -> None:
-    disk = Disk(folder)
-    (folder / "old").write_text("old")
-    (folder / "log").write_text("one ")
-    disk.sync(str(folder / "log"))  # and the name of the other, but not what is in it
-    (folder / "log").write_text("one two ")
-    (folder / "new").write_text("new")
-    (folder / "old").rename(folder / "moved")
-    lost = disk.lose(torn=False, share=0)
-    assert there(folder) == {"old": "", "log": "one "}
+def test_power_failure_keeps_synced_data_and_directory_entries(data_dir: Path) -> None:
+    disk = DurabilityTracker(data_dir)
+    (data_dir / "old").write_text("old")
+    (data_dir / "log").write_text("one ")
+    disk.sync(str(data_dir / "log"))  # and the name of the other, but not what is in it
+    (data_dir / "log").write_text("one two ")
+    (data_dir / "new").write_text("new")
+    (data_dir / "old").rename(data_dir / "moved")
+    lost = disk.apply_power_loss(torn=False, tear_fraction=0)
+    assert read_files(data_dir) == {"old": "", "log": "one "}
     assert lost == {"files": 3, "bytes": 10}  # log, new and moved
 
-    (folder / "log").unlink()
-    assert disk.lose(torn=False, share=0) == {"files": 1, "bytes": 0}  # its removal was lost
-    assert there(folder) == {"old": "", "log": "one "}
+    (data_dir / "log").unlink()
+    # its removal was lost
+    assert disk.apply_power_loss(torn=False, tear_fraction=0) == {"files": 1, "bytes": 0}
+    assert read_files(data_dir) == {"old": "", "log": "one "}
     disk.close()
 
 
-def test_replaced_file_is_the_old_one_or_the_new_one(folder: Path) -> None:
-    disk = Disk(folder)
+def test_replaced_file_is_the_old_one_or_the_new_one(data_dir: Path) -> None:
+    disk = DurabilityTracker(data_dir)
 
-    def replace(text: str) -> None:
-        (folder / "half").write_text(text)
-        disk.sync(str(folder / "half"))
-        (folder / "half").rename(folder / "whole")
+    def replace_atomically(text: str) -> None:
+        (data_dir / "half").write_text(text)
+        disk.sync(str(data_dir / "half"))
+        (data_dir / "half").rename(data_dir / "whole")
 
-    (folder / "inner").mkdir()
-    (folder / "inner" / "link").symlink_to("../whole")
-    (folder / "there").symlink_to("inner")
-    replace("first")
-    disk.sync(str(folder))
-    replace("second")
-    (folder / "other").write_text("")  # its inode must not be that of the first
-    disk.lose(torn=False, share=0)
-    assert (folder / "there").readlink() == Path("inner")
-    assert there(folder) == {"whole": "first", "half": "second", "inner/link": "first"}
+    (data_dir / "inner").mkdir()
+    (data_dir / "inner" / "link").symlink_to("../whole")
+    (data_dir / "there").symlink_to("inner")
+    replace_atomically("first")
+    disk.sync(str(data_dir))
+    replace_atomically("second")
+    (data_dir / "other").write_text("")  # its inode must not be that of the first
+    disk.apply_power_loss(torn=False, tear_fraction=0)
+    assert (data_dir / "there").readlink() == Path("inner")
+    assert read_files(data_dir) == {"whole": "first", "half": "second", "inner/link": "first"}
     disk.close()
 
 
-def test_torn_file_ends_with_a_sector(folder: Path) -> None:
-    disk = Disk(folder)
-    (folder / "log").write_text("a" * 100)
+def test_torn_file_ends_at_a_sector_boundary(data_dir: Path) -> None:
+    disk = DurabilityTracker(data_dir)
+    (data_dir / "log").write_text("a" * 100)
     disk.sync()
-    (folder / "log").write_text("a" * 100 + "b" * 2000)
-    assert disk.lose(torn=True, share=0.5) == {"files": 1, "bytes": 564, "torn": 1}
-    assert there(folder) == {"log": "a" * 100 + "b" * 1436}
+    (data_dir / "log").write_text("a" * 100 + "b" * 2000)
+    assert disk.apply_power_loss(torn=True, tear_fraction=0.5) == {
+        "files": 1,
+        "bytes": 564,
+        "torn": 1,
+    }
+    assert read_files(data_dir) == {"log": "a" * 100 + "b" * 1436}
     disk.close()
 
 
-COMMITS = """
+SQLITE_COMMIT_LOOP = """
 import sqlite3, sys, time
 store = sqlite3.connect(sys.argv[1], isolation_level=None)
 store.execute(f"pragma journal_mode={sys.argv[2]}")
@@ -101,56 +106,62 @@ while True:
 """
 
 
-def lost(folder: Path, mode: str, synchronous: str, changes: int) -> int:
+def count_lost_commits(directory: Path, mode: str, synchronous: str, changes: int) -> int:
     """How many commits sqlite3 loses in a power cut before so many more changes of its files."""
-    (folder / "data").mkdir(parents=True)
-    store, log = folder / "data" / "store", folder / "log"
-    world = World(1, ["n1"])
+    (directory / "data").mkdir(parents=True)
+    store, log = directory / "data" / "store", directory / "log"
+    world = ProcessSimulator(1, ["n1"])
     host = world.hosts["n1"]
-    host.folder, host.disk = str(folder), Disk(folder / "data")
+    host.node_dir, host.disk = str(directory), DurabilityTracker(directory / "data")
     try:
-        command = [sys.executable, "-c", COMMITS, str(store), mode, synchronous]
-        process = world.start("n1", command, {}, log=str(log))
-        world.at(10**9 // 2, world.give, process, [("doom", changes)])
-        world.ended = lambda ended: setattr(world, "is_over", True)
+        command = [sys.executable, "-c", SQLITE_COMMIT_LOOP, str(store), mode, synchronous]
+        process = world.start("n1", command, {}, log_path=str(log))
+        world.call_at(10**9 // 2, world.deliver, process, [("doom", changes)])
+        world.on_process_exit = lambda ended: setattr(world, "should_stop", True)
         world.run()
-        host.disk.lose(torn=False, share=0)
+        host.disk.apply_power_loss(torn=False, tear_fraction=0)
     finally:
         world.close()
-    with closing(sqlite3.connect(store)) as left:
-        (count,) = left.execute("select count(*) from t").fetchone()
+    with closing(sqlite3.connect(store)) as connection:
+        (count,) = connection.execute("select count(*) from t").fetchone()
     return len(log.read_text().split()) - int(count)
 
 
 @needs_cc
-def test_sqlite_keeps_in_a_power_cut_what_its_modes_promise(tmp_path: Path) -> None:
-    def of(mode: str, synchronous: str) -> set[int]:
-        cuts = range(1, 10, 2)
-        return {lost(tmp_path / f"{mode}{synchronous}{n}", mode, synchronous, n) for n in cuts}
+def test_sqlite_durability_under_power_failure_matches_its_mode(tmp_path: Path) -> None:
+    def loss_counts(mode: str, synchronous: str) -> set[int]:
+        crash_points = range(1, 10, 2)
+        return {
+            count_lost_commits(tmp_path / f"{mode}{synchronous}{n}", mode, synchronous, n)
+            for n in crash_points
+        }
 
-    assert of("wal", "full") == of("delete", "extra") == {0}
-    assert of("delete", "full") == {0, 1}  # the last commit is the removal of the journal
+    assert loss_counts("wal", "full") == loss_counts("delete", "extra") == {0}
+    assert loss_counts("delete", "full") == {0, 1}  # the last commit is the removal of the journal
 
 
-def ran(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, *faults: str) -> Any:
+def run_kvd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, *faults: str) -> Any:
     monkeypatch.setenv("BUG", bug)
     settings = (f"nemesis=[{', '.join(faults)}]", "time_limit=2s", "rate=100", "seed=1")
     plan = load_plan(KVD, ["driver=sim", *settings])
-    return run_plan(plan, RunOptions(results=tmp_path)).results
+    return run_plan(plan, RunOptions(results_dir=tmp_path)).results
 
 
 @needs_cc
 def test_store_loses_acknowledged_writes_only_if_it_does_not_sync_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cut = "{fault: lose-unsynced, targets: [leader], at: 1s, duration: 200ms, every: 9s}"
-    assert ran(tmp_path, monkeypatch, "unsynced", cut)["linearizable"].verdict == "invalid"
-    results = ran(tmp_path, monkeypatch, "", cut)
+    power_failure = "{fault: lose-unsynced, targets: [leader], at: 1s, duration: 200ms, every: 9s}"
+    assert (
+        run_kvd(tmp_path, monkeypatch, "unsynced", power_failure)["linearizable"].verdict
+        == "invalid"
+    )
+    results = run_kvd(tmp_path, monkeypatch, "", power_failure)
     assert results["linearizable"].verdict == results["faults-applied"].verdict == "valid"
 
 
 @needs_cc
-def test_faults_of_simulated_programs_are_proved(
+def test_faults_on_simulated_programs_record_evidence(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     faults = (
@@ -161,30 +172,39 @@ def test_faults_of_simulated_programs_are_proved(
         "{fault: upgrade, targets: n3, to: {environment: {A: b}}, "
         "at: 1s, duration: 500ms, every: 9s}",
     )
-    results = ran(tmp_path, monkeypatch, "", *faults)
-    told = results["faults-applied"].data
+    results = run_kvd(tmp_path, monkeypatch, "", *faults)
+    fault_counts = results["faults-applied"].data
     assert results["faults-applied"].verdict == "valid", results["faults-applied"]
-    assert told["clock bump-clock"]["moved_ms"] == told["clock bump-clock"]["off_ms"] == 30_000
-    assert told["restart"]["terminated"] > 0 and told["upgrade"]["terminated"] > 0
-    assert told["disk slow-disk"]["slowed"] > 0 and told["disk fill-disk"]["refused"] > 0
+    assert (
+        fault_counts["clock bump-clock"]["moved_ms"]
+        == fault_counts["clock bump-clock"]["off_ms"]
+        == 30_000
+    )
+    assert fault_counts["restart"]["terminated"] > 0 and fault_counts["upgrade"]["terminated"] > 0
+    assert (
+        fault_counts["disk slow-disk"]["slowed"] > 0
+        and fault_counts["disk fill-disk"]["refused"] > 0
+    )
 
 
-CUTS = "[{fault: lose-unsynced, targets: [leader, all]}, {fault: torn-write, targets: [leader]}]"
+POWER_FAILURES = (
+    "[{fault: lose-unsynced, targets: [leader, all]}, {fault: torn-write, targets: [leader]}]"
+)
 
 
 @needs_cc
-def test_store_passes_drawn_runs_with_power_cuts(seeds: Seeds) -> None:
-    plan = load_plan(KVD, ["driver=sim", f"nemesis={CUTS}", "nemesis_interval=1s"])
+def test_store_passes_generated_plans_with_power_failures(seeds: Seeds) -> None:
+    plan = load_plan(KVD, ["driver=sim", f"nemesis={POWER_FAILURES}", "nemesis_interval=1s"])
     for seed in seeds(1):
-        came = run_plan(drawn([plan], seed))
-        assert came.exit in (EXIT_OK, EXIT_UNKNOWN), came.failure
+        result = run_plan(generate_plan([plan], seed))
+        assert result.exit in (EXIT_OK, EXIT_UNKNOWN), result.failure
 
 
-def test_a_disk_with_thousands_of_files_does_not_hinder_the_world(tmp_path: Path) -> None:
+def test_simulation_runs_with_a_disk_of_over_a_thousand_files(tmp_path: Path) -> None:
     for number in range(1100):
         (tmp_path / str(number)).touch()
-    with closing(Disk(tmp_path)) as disk, weaklink.world() as world:
+    with closing(DurabilityTracker(tmp_path)) as disk, weaklink.simulation() as world:
         disk.sync()
         program = world.start([sys.executable, "-c", ""], host="a")
         world.run(until=program)
-    assert program.code == 0
+    assert program.exit_code == 0

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.drivers.process_sim import fork_server
-from weaklink.harness.drivers.process_sim.simulator import World
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
 pytestmark = pytest.mark.needs("clocks of databases")  # a compiler
 
-PARTICULAR = {  # modules, and what each notes when it is imported
+PROCESS_DEPENDENT_MODULES = {  # modules, and what each notes when it is imported
     "by_chance": "import random; it = random.random()",
     "by_uuid": "import uuid; it = uuid.uuid4()",
     "by_device": "with open('/dev/urandom', 'rb') as file: it = file.read(8)",
@@ -34,69 +34,73 @@ PARTICULAR = {  # modules, and what each notes when it is imported
     "it = f(b'NAME')",
     "by_another": "import by_host; it = by_host.it",
 }
-COUNTS = "open({!r}, 'a').write('x')"
+IMPORT_COUNTER_TEMPLATE = "open({!r}, 'a').write('x')"
 
 
-def said(folder: Path, *words: str, hosts: str = "a", **variables: str) -> list[str]:
+def run_python(directory: Path, *args: str, hosts: str = "a", **variables: str) -> list[str]:
     """What Python prints with these arguments on each host, whose name is its last one."""
-    world = World(1, hosts)
-    world.ended = lambda _: setattr(world, "is_over", not world.processes)
+    world = ProcessSimulator(1, hosts)
+    world.on_process_exit = lambda _: setattr(world, "should_stop", not world.processes)
     try:
         for host in hosts:
-            (folder / host).mkdir(exist_ok=True)
-            (folder / host / "name").write_text(host)
-            (log := folder / f"{host}.log").write_text("")
-            given = {"PATH": os.environ["PATH"], "NAME": host, **variables}
-            command = [sys.executable, *words, host]
-            world.start(host, command, given, folder=str(folder / host), log=str(log))
+            (directory / host).mkdir(exist_ok=True)
+            (directory / host / "name").write_text(host)
+            (log := directory / f"{host}.log").write_text("")
+            environment = {"PATH": os.environ["PATH"], "NAME": host, **variables}
+            command = [sys.executable, *args, host]
+            world.start(host, command, environment, cwd=str(directory / host), log_path=str(log))
         world.run()
     finally:
         world.close()
-    return [(folder / f"{host}.log").read_text() for host in hosts]
+    return [(directory / f"{host}.log").read_text() for host in hosts]
 
 
-def installed(folder: Path, **modules: str) -> str:
-    (site := folder / "site-packages").mkdir()
+def install_modules(directory: Path, **modules: str) -> str:
+    (site := directory / "site-packages").mkdir()
     for name, text in modules.items():
         (site / f"{name}.py").write_text(text)
     return str(site)
 
 
 def test_a_library_is_imported_once_for_all_nodes_and_runs(tmp_path: Path) -> None:
-    site = installed(tmp_path, library=COUNTS.format(str(tmp_path / "count")))
+    site = install_modules(
+        tmp_path, library=IMPORT_COUNTER_TEMPLATE.format(str(tmp_path / "count"))
+    )
     compileall.compile_dir(site, quiet=1)
     (tmp_path / "own.py").write_text("import library\nprint('own')")
     (tmp_path / "main.py").write_text("import own\nprint('main')")
     for _ in range(2):
-        assert said(tmp_path, "../main.py", hosts="ab", PYTHONPATH=site) == ["own\nmain\n"] * 2
+        assert (
+            run_python(tmp_path, "../main.py", hosts="ab", PYTHONPATH=site) == ["own\nmain\n"] * 2
+        )
     assert (tmp_path / "count").read_text() == "x"
 
 
-def test_a_library_that_looks_at_its_process_is_imported_by_each(tmp_path: Path) -> None:
-    site = installed(tmp_path, **PARTICULAR, loud="print('imported')")
-    program = [*(f"import {it}" for it in ("loud", *PARTICULAR))]
-    program += [f"print({it!r}, {it}.it)" for it in PARTICULAR]
-    one, other = said(tmp_path, "-c", "\n".join(program), hosts="ab", PYTHONPATH=site)
-    assert len(one.splitlines()) == len(PARTICULAR) + 1, one
-    assert set(one.splitlines()) & set(other.splitlines()) == {"imported"}
+def test_process_dependent_library_is_imported_by_each_process(tmp_path: Path) -> None:
+    site = install_modules(tmp_path, **PROCESS_DEPENDENT_MODULES, loud="print('imported')")
+    program = [*(f"import {module}" for module in ("loud", *PROCESS_DEPENDENT_MODULES))]
+    program += [f"print({module!r}, {module}.it)" for module in PROCESS_DEPENDENT_MODULES]
+    output_a, output_b = run_python(tmp_path, "-c", "\n".join(program), hosts="ab", PYTHONPATH=site)
+    assert len(output_a.splitlines()) == len(PROCESS_DEPENDENT_MODULES) + 1, output_a
+    assert set(output_a.splitlines()) & set(output_b.splitlines()) == {"imported"}
 
 
-def test_what_a_program_does_before_an_import_comes_before_it(tmp_path: Path) -> None:
-    site = installed(tmp_path, library="import string; print(string.digits)", hidden="")
+def test_code_before_an_import_runs_before_it(tmp_path: Path) -> None:
+    site = install_modules(tmp_path, library="import string; print(string.digits)", hidden="")
     program = "import string; string.digits = 'changed'; import library"
-    assert said(tmp_path, "-c", program, PYTHONPATH=site) == ["changed\n"]
+    assert run_python(tmp_path, "-c", program, PYTHONPATH=site) == ["changed\n"]
 
 
-def test_a_module_of_the_program_hides_one_that_a_library_imports(tmp_path: Path) -> None:
-    site = installed(tmp_path, library="import settings", settings="")
+def test_program_module_shadows_one_that_a_library_imports(tmp_path: Path) -> None:
+    site = install_modules(tmp_path, library="import settings", settings="")
     (tmp_path / "settings.py").write_text("print('own')")
     (tmp_path / "main.py").write_text("import library")
-    assert said(tmp_path, "../main.py", PYTHONPATH=site) == ["own\n"]
+    assert run_python(tmp_path, "../main.py", PYTHONPATH=site) == ["own\n"]
 
 
-@pytest.mark.parametrize("words", [["../main.py"], ["-u", "-m", "main"], ["-c", "import main"]])
-def test_a_fork_begins_and_fails_as_a_new_process_does(
-    words: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("args", [["../main.py"], ["-u", "-m", "main"], ["-c", "import main"]])
+def test_forked_process_starts_and_fails_like_a_new_process(
+    args: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "main.py").write_text(
         "import json, os, sys, __main__\n"
@@ -104,26 +108,28 @@ def test_a_fork_begins_and_fails_as_a_new_process_does(
         "print(sorted(os.listdir('/proc/self/fd')), sys.stdin.read(), flush=True)\n"
         "json.loads('')"
     )
-    forked = said(tmp_path, *words, PYTHONPATH="..")
-    monkeypatch.setattr(fork_server, "fork", lambda *_: None)
+    forked = run_python(tmp_path, *args, PYTHONPATH="..")
+    monkeypatch.setattr(fork_server, "fork_program", lambda *_: None)
     quoted = "    import main\n"  # since 3.13, in the traceback of a new process only
-    assert forked == [it.replace(quoted, "") for it in said(tmp_path, *words, PYTHONPATH="..")]
+    assert forked == [
+        output.replace(quoted, "") for output in run_python(tmp_path, *args, PYTHONPATH="..")
+    ]
     assert "JSONDecodeError" in forked[0]
 
 
-def test_a_template_that_was_killed_is_made_anew(tmp_path: Path) -> None:
+def test_killed_fork_server_is_restarted(tmp_path: Path) -> None:
     program = "print(open('/proc/self/stat').read().split()[3])"  # its real parent
-    [before] = said(tmp_path, "-c", program)
+    [before] = run_python(tmp_path, "-c", program)
     assert int(before) != os.getpid()
     os.kill(int(before), signal.SIGKILL)
-    assert said(tmp_path, "-c", program) != [before]
+    assert run_python(tmp_path, "-c", program) != [before]
 
 
-def test_all_forks_have_the_same_memory(tmp_path: Path) -> None:
-    site = installed(tmp_path, library="class Some: pass\n" * 100)  # and not compiled yet
+def test_all_forks_have_the_same_memory_layout(tmp_path: Path) -> None:
+    site = install_modules(tmp_path, library="class Some: pass\n" * 100)  # and not compiled yet
     program = "import library; print(id([]), id(object()), id('x' * 1000))"
     seen = set()
     for _ in range(2):
-        fork_server.close()
-        seen |= {said(tmp_path, "-c", program, PYTHONPATH=site)[0] for _ in range(3)}
+        fork_server.close_all()
+        seen |= {run_python(tmp_path, "-c", program, PYTHONPATH=site)[0] for _ in range(3)}
     assert len(seen) == 1

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.simulated_program import alone
+from tests.support.simulated_program import run_on_simulated_host
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
-from weaklink.harness.drivers.process_sim.simulator import World
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
 needs_cc = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
 )
-BEGAN = DEFAULT_START_TIME // 10**9
+START_TIME_S = DEFAULT_START_TIME // 10**9
 
-CLOCKS = """
+CLOCK_READER = """
 import datetime, sqlite3, sys, time
 shown = sqlite3.connect(":memory:").execute
 def look():
@@ -32,7 +32,7 @@ while time.monotonic() < until:
 print("it did not spin for ever", readings > 9000)
 """
 
-HOLDS = """
+SQLITE_LOCK_HOLDER = """
 import sqlite3, sys, time
 store = sqlite3.connect(sys.argv[1], isolation_level=None)
 store.execute("begin exclusive")
@@ -40,7 +40,7 @@ time.sleep(2)
 store.execute("commit")
 time.sleep(10)
 """
-WANTS = """
+SQLITE_LOCK_WAITER = """
 import sqlite3, sys, time
 time.sleep(1)
 sqlite3.connect(sys.argv[1], timeout=5).execute("create table mine (x)")
@@ -53,48 +53,50 @@ exec(open(__path__[0] + "/__init__.py").read())
 """
 
 
-def said(tmp_path: Path, *programs: tuple[str, ...]) -> str:
+def run_programs(tmp_path: Path, *programs: tuple[str, ...]) -> str:
     """What the last of these programs prints, which begin at the same time on one host."""
     log = tmp_path / "log"
-    alone(log, *([sys.executable, "-c", *words] for words in programs), environment={})
+    run_on_simulated_host(
+        log, *([sys.executable, "-c", *args] for args in programs), environment={}
+    )
     return log.read_text()
 
 
 def test_threads_are_simulated_though_ctypes_imports_threading(tmp_path: Path) -> None:
     (tmp_path / "ctypes.py").write_text(NEWER_CTYPES)
-    waits = "import threading, time; threading.Timer(5, lambda: print(time.monotonic())).start()"
-    log, first = tmp_path / "log", {"PYTHONPATH": str(tmp_path)}
-    alone(log, [sys.executable, "-c", waits], environment=first)
+    source = "import threading, time; threading.Timer(5, lambda: print(time.monotonic())).start()"
+    log, environment = tmp_path / "log", {"PYTHONPATH": str(tmp_path)}
+    run_on_simulated_host(log, [sys.executable, "-c", source], environment=environment)
     assert log.read_text() == "100005.0\n"
 
 
 @needs_cc
 def test_clocks_of_c_code_show_simulated_time(tmp_path: Path) -> None:
-    lines = said(tmp_path, (CLOCKS, "in C, too")).splitlines()
-    assert lines[:2] == [" ".join([str(BEGAN + later)] * 3) for later in (0, 3600)]
+    lines = run_programs(tmp_path, (CLOCK_READER, "in C, too")).splitlines()
+    assert lines[:2] == [" ".join([str(START_TIME_S + elapsed_s)] * 3) for elapsed_s in (0, 3600)]
     assert lines[2] == "it did not spin for ever True"
 
 
-def test_without_a_compiler_clocks_of_python_are_simulated_and_the_rest_is_named(
+def test_without_compiler_python_clocks_are_simulated_and_gap_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr("weaklink.harness.drivers.live.native_build.which", lambda name: None)
-    world = World(1, [])
+    world = ProcessSimulator(1, [])
     world.close()
-    assert world.lacks == "libc_shim.c needs a C compiler: apt-get install gcc libc6-dev"
-    lines = said(tmp_path, (CLOCKS,)).splitlines()
-    assert lines[:2] == [" ".join([str(BEGAN + later)] * 3) for later in (0, 3600)]
+    assert world.shim_error == "libc_shim.c needs a C compiler: apt-get install gcc libc6-dev"
+    lines = run_programs(tmp_path, (CLOCK_READER,)).splitlines()
+    assert lines[:2] == [" ".join([str(START_TIME_S + elapsed_s)] * 3) for elapsed_s in (0, 3600)]
 
 
 @needs_cc
-def test_others_go_on_while_c_code_sleeps(tmp_path: Path) -> None:
+def test_other_processes_run_while_c_code_sleeps(tmp_path: Path) -> None:
     store = str(tmp_path / "store")
-    out = said(tmp_path, (HOLDS, store), (WANTS, store))
+    out = run_programs(tmp_path, (SQLITE_LOCK_HOLDER, store), (SQLITE_LOCK_WAITER, store))
     assert out.startswith("waited for 2."), out
 
 
-IN_C = """
+C_SOCKET_CLIENT = """
 import ctypes, errno, os, socket, struct, sys, threading, time
 c = ctypes.CDLL(None, use_errno=True)
 name = lambda port: struct.pack("=H", 2) + struct.pack("!H4s8x", port, bytes([127, 0, 0, 1]))
@@ -128,7 +130,7 @@ print("is refused", c.connect(fd, name(9), 16), errno.errorcode[ctypes.get_errno
 
 @needs_cc
 def test_sockets_of_c_code_are_simulated_too(tmp_path: Path) -> None:
-    assert said(tmp_path, (IN_C,)).splitlines() == [
+    assert run_programs(tmp_path, (C_SOCKET_CLIENT,)).splitlines() == [
         "connects 0",
         "sends 5",
         "polls in vain 0 0.5",
@@ -141,7 +143,7 @@ def test_sockets_of_c_code_are_simulated_too(tmp_path: Path) -> None:
     ]
 
 
-LOCKS = """
+C_MUTEX_CONTENTION = """
 import ctypes, socket, threading, time
 c, lock = ctypes.CDLL(None), ctypes.create_string_buffer(40)
 listener = socket.create_server(("127.0.0.1", 0))
@@ -172,11 +174,14 @@ for thread in threads:
 
 
 @needs_cc
-def test_thread_gives_way_that_wants_a_lock_of_c_code(tmp_path: Path) -> None:
-    assert said(tmp_path, (LOCKS,)).splitlines() == ["has heard 3", "has the lock 3"]
+def test_thread_blocked_on_c_mutex_yields(tmp_path: Path) -> None:
+    assert run_programs(tmp_path, (C_MUTEX_CONTENTION,)).splitlines() == [
+        "has heard 3",
+        "has the lock 3",
+    ]
 
 
-CHANGES = """
+FILE_WRITER = """
 import sys, time
 for turn in range(3):
     time.sleep(1)
@@ -188,42 +193,43 @@ for turn in range(3):
 
 
 @needs_cc
-def test_doomed_process_is_killed_between_two_changes_of_its_files(tmp_path: Path) -> None:
+def test_crash_point_kills_process_between_two_file_writes(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
-    world = World(1, ["n1"])
-    world.hosts["n1"].folder = str(tmp_path)
+    world = ProcessSimulator(1, ["n1"])
+    world.hosts["n1"].node_dir = str(tmp_path)
     try:
-        command = [sys.executable, "-c", CHANGES, str(tmp_path)]
-        process = world.start("n1", command, {}, log=str(tmp_path / "log"))
-        world.at(int(1.5e9), world.give, process, [("doom", 2)])  # the second change from then on
-        world.ended = lambda ended: setattr(world, "is_over", True)
+        command = [sys.executable, "-c", FILE_WRITER, str(tmp_path)]
+        process = world.start("n1", command, {}, log_path=str(tmp_path / "log"))
+        # the second change from then on
+        world.call_at(int(1.5e9), world.deliver, process, [("doom", 2)])
+        world.on_process_exit = lambda ended: setattr(world, "should_stop", True)
         world.run()
     finally:
         world.close()
-    assert process.code == -9
+    assert process.exit_code == -9
     assert (tmp_path / "log").read_text().split() == ["begins", "0", "begins", "1"]
     assert [(tmp_path / "data" / name).read_text() for name in "ab"] == ["01", "0"]
 
 
-def test_a_clock_that_drifts_takes_its_timers_along(tmp_path: Path) -> None:
-    world = World(1, ["n1"])
-    world.hosts["n1"].speed = 1_250_000_000
-    tells = "import time; began = time.time(); time.sleep(10); print(round(time.time() - began))"
+def test_clock_drift_also_affects_timers(tmp_path: Path) -> None:
+    world = ProcessSimulator(1, ["n1"])
+    world.hosts["n1"].clock_rate = 1_250_000_000
+    source = "import time; began = time.time(); time.sleep(10); print(round(time.time() - began))"
     try:
-        world.start("n1", [sys.executable, "-c", tells], {}, log=str(tmp_path / "log"))
-        world.ended = lambda _: setattr(world, "is_over", True)
+        world.start("n1", [sys.executable, "-c", source], {}, log_path=str(tmp_path / "log"))
+        world.on_process_exit = lambda _: setattr(world, "should_stop", True)
         world.run()
     finally:
         world.close()
     assert ((tmp_path / "log").read_text(), round(world.now / 1e9)) == ("10\n", 8)
 
 
-HEARS = """
+RECEIVER = """
 import socket
 line, _ = socket.create_server(("", 7000)).accept()
 print(line.makefile().read())
 """
-SENDS = """
+SENDER = """
 import ctypes, socket, struct, sys, time
 time.sleep(1)
 if sys.argv[1] == "C":
@@ -240,16 +246,18 @@ for request in b"a", b"b", b"c":
 
 
 @pytest.mark.parametrize("language", ["Python", pytest.param("C", marks=needs_cc)])
-def test_doomed_process_is_killed_between_two_requests(language: str, tmp_path: Path) -> None:
-    world = World(1, ["db", "n1"])
+def test_crash_point_kills_process_between_two_sends(language: str, tmp_path: Path) -> None:
+    world = ProcessSimulator(1, ["db", "n1"])
     try:
-        server = world.start("db", [sys.executable, "-c", HEARS], {}, log=str(tmp_path / "db"))
-        command = [sys.executable, "-c", SENDS, language]
-        client = world.start("n1", command, {}, log=str(tmp_path / "n1"))
-        world.at(10**9 // 2, world.give, client, [("doom sends", 2)])
-        world.ended = lambda ended: setattr(world, "is_over", ended is server)
+        server = world.start(
+            "db", [sys.executable, "-c", RECEIVER], {}, log_path=str(tmp_path / "db")
+        )
+        command = [sys.executable, "-c", SENDER, language]
+        client = world.start("n1", command, {}, log_path=str(tmp_path / "n1"))
+        world.call_at(10**9 // 2, world.deliver, client, [("doom sends", 2)])
+        world.on_process_exit = lambda ended: setattr(world, "should_stop", ended is server)
         world.run()
     finally:
         world.close()
-    assert (client.code, client.doomed) == (-9, "after sending")
+    assert (client.exit_code, client.kill_point) == (-9, "after sending")
     assert [(tmp_path / name).read_text() for name in ("db", "n1")] == ["ab\n", "goes on\n"]

@@ -18,19 +18,19 @@ from tests.support.options import plan_errors
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.drivers.live.hosts.probe import path
-from weaklink.harness.drivers.process_sim.host import Process
-from weaklink.harness.drivers.process_sim.native_server import Beside
-from weaklink.harness.drivers.process_sim.simulator import World
-from weaklink.harness.plan.schema import Named, Plan
+from weaklink.harness.drivers.live.hosts.capability_probe import search_path
+from weaklink.harness.drivers.process_sim.host import GuestProcess
+from weaklink.harness.drivers.process_sim.native_server import NativeServer
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
-ENVIRONMENT = {"PATH": path(), "HOME": "/"}
+ENVIRONMENT = {"PATH": search_path(), "HOME": "/"}
 VALKEY = "valkey-server --port 7000 --bind 0.0.0.0 --protected-mode no --appendonly yes".split()
-ASKS = """
+CLIENT_SOURCE = """
 import socket, sys, time
 line = socket.create_connection(("db", 7000))
 for words in sys.argv[1:]:
@@ -42,80 +42,87 @@ for words in sys.argv[1:]:
 """
 
 
-def asked(folder: Path, *questions: Sequence[str], doom: int = 0) -> tuple[str, str]:
+def query_valkey(
+    directory: Path, *command_batches: Sequence[str], kill_at_send: int = 0
+) -> tuple[str, str]:
     """What a Valkey answers to one client after another, which it is killed after, or before the
     answer of this number; and the fingerprint of all that happened."""
-    folder.mkdir()
-    log = folder / "client.log"
-    world = World(1, ["db", "client"])
-    left = list(questions)
+    directory.mkdir()
+    log = directory / "client.log"
+    world = ProcessSimulator(1, ["db", "client"])
+    remaining = list(command_batches)
 
-    def serve() -> None:
+    def start_server() -> None:
         server = world.start(
-            "db", VALKEY, ENVIRONMENT, folder=str(folder), log=str(folder / "log"), kind=Beside
+            "db",
+            VALKEY,
+            ENVIRONMENT,
+            cwd=str(directory),
+            log_path=str(directory / "log"),
+            process_class=NativeServer,
         )
-        if doom:
-            world.at(world.now + SECOND, world.give, server, [("doom sends", doom)])
-        world.at(world.now + SECOND, ask)
+        if kill_at_send:
+            world.call_at(world.now + SECOND, world.deliver, server, [("doom sends", kill_at_send)])
+        world.call_at(world.now + SECOND, start_client)
 
-    def ask() -> None:
-        command = [sys.executable, "-c", ASKS, *left.pop(0)]
-        world.start("client", command, ENVIRONMENT, log=str(log))
+    def start_client() -> None:
+        command = [sys.executable, "-c", CLIENT_SOURCE, *remaining.pop(0)]
+        world.start("client", command, ENVIRONMENT, log_path=str(log))
 
-    def ended(process: Process) -> None:
+    def on_exit(process: GuestProcess) -> None:
         if process.host.name == "client":
-            for server in list(world.of(world.hosts["db"])):
+            for server in list(world.processes_on(world.hosts["db"])):
                 world.kill(server)
-            world.is_over = not left
-            if left:
-                world.at(world.now + 100 * MS, serve)
+            world.should_stop = not remaining
+            if remaining:
+                world.call_at(world.now + 100 * MS, start_server)
 
-    world.ended = ended
-    serve()
+    world.on_process_exit = on_exit
+    start_server()
     try:
         world.run()
     finally:
         world.close()
-    return log.read_text(), world.fingerprint()
+    return log.read_text(), world.trace_hash()
 
 
 @pytest.mark.needs("system: valkey")
-def test_its_time_is_simulated_and_what_it_wrote_outlives_a_kill(tmp_path: Path) -> None:
+def test_valkey_uses_simulated_time_and_its_data_survives_a_kill(tmp_path: Path) -> None:
     first = ["TIME", "SET a 1 PX 3000", "SET b 2", "GET a", "sleep 4", "GET a", "TIME"]
-    then = ["GET b", "BLPOP jobs 3", "SRANDMEMBER none", "ACL GENPASS"]
-    said, fingerprint = asked(tmp_path / "one", first, then)
-    assert "TIME -> ['*2', '$10', '1800000001'" in said
-    assert "'1800000005'" in said
-    assert said.count("GET a -> ['$1', '1'") == 1 == said.count("GET a -> ['$-1'")
-    assert "GET b -> ['$1', '2'" in said
-    assert "BLPOP jobs 3 -> ['*-1'" in said
-    assert asked(tmp_path / "other", first, then) == (said, fingerprint)
+    second = ["GET b", "BLPOP jobs 3", "SRANDMEMBER none", "ACL GENPASS"]
+    output, fingerprint = query_valkey(tmp_path / "one", first, second)
+    assert "TIME -> ['*2', '$10', '1800000001'" in output
+    assert "'1800000005'" in output
+    assert output.count("GET a -> ['$1', '1'") == 1 == output.count("GET a -> ['$-1'")
+    assert "GET b -> ['$1', '2'" in output
+    assert "BLPOP jobs 3 -> ['*-1'" in output
+    assert query_valkey(tmp_path / "other", first, second) == (output, fingerprint)
 
 
 @pytest.mark.needs("system: valkey")
-def test_it_can_be_killed_when_it_has_done_its_work_and_has_not_answered(tmp_path: Path) -> None:
-    said, _ = asked(tmp_path / "one", ["INCR a", "INCR a"], ["GET a"], doom=2)
-    assert "INCR a -> [':1'" in said and "':2'" not in said
-    assert "GET a -> ['$1', '2'" in said
+def test_valkey_can_be_killed_between_executing_and_replying(tmp_path: Path) -> None:
+    output, _ = query_valkey(tmp_path / "one", ["INCR a", "INCR a"], ["GET a"], kill_at_send=2)
+    assert "INCR a -> [':1'" in output and "':2'" not in output
+    assert "GET a -> ['$1', '2'" in output
 
 
-def plan(**fields: object) -> Plan:
-    return Plan(name="x", driver=DriverMode.SIM, workload=Named("register"), **fields)  # type: ignore[arg-type]
+def make_plan(**fields: object) -> Plan:
+    return Plan(name="x", driver=DriverMode.SIM, workload=ComponentSpec("register"), **fields)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("name", ["etcd", "postgres", "redis", "galera"])
-def test_databases_that_connect_to_others_are_refused(name: str) -> None:
-    assert ("driver", "unsupported") in plan_errors(plan(system=Named(name), nodes=2))
+def test_multi_node_databases_cannot_be_simulated(name: str) -> None:
+    assert ("driver", "unsupported") in plan_errors(make_plan(system=ComponentSpec(name), nodes=2))
 
 
 @pytest.mark.parametrize("name", ["postgres", "redis", "valkey"])
-def test_a_single_one_may_stand_beside(name: str) -> None:
-    assert "driver" not in dict(plan_errors(plan(system=Named(name), nodes=1)))
+def test_single_node_database_can_be_simulated(name: str) -> None:
+    assert "driver" not in dict(plan_errors(make_plan(system=ComponentSpec(name), nodes=1)))
 
 
 @pytest.mark.real
 @pytest.mark.needs("system: postgres")
-def test_postgresql_that_is_asked_to_end_comes_back(tmp_path: Path) -> None:
+def test_postgresql_recovers_from_graceful_restart(tmp_path: Path) -> None:
     restart = {
         "fault": "restart",
         "targets": "all",
@@ -124,22 +131,22 @@ def test_postgresql_that_is_asked_to_end_comes_back(tmp_path: Path) -> None:
         "every": "1s",
         "node_interval": "10ms",
     }
-    given = {"system": "postgres", "nodes": 1, "workload": "register", "nemesis": restart}
+    settings = {"system": "postgres", "nodes": 1, "workload": "register", "nemesis": restart}
     file = tmp_path / "plan.yaml"
-    given |= {
+    settings |= {
         "driver": "sim",
         "time_limit": "5s",
         "rate": 5,
         "thresholds": {"min_ok_ops_during_faults": 0},
     }
-    file.write_text(yaml.safe_dump(given))
-    came = run_plan(
-        build.load_plan(file), RunOptions(results=tmp_path, retention=Retention.FAILURES)
+    file.write_text(yaml.safe_dump(settings))
+    result = run_plan(
+        build.load_plan(file), RunOptions(results_dir=tmp_path, retention=Retention.FAILURES)
     )
-    assert came.exit == 0, came.notes
+    assert result.exit == 0, result.notes
 
 
-HURT = [
+SHOP_FAULTS = [
     {"fault": "kill", "targets": "db.one", "interval": "3s"},
     {"fault": "pause", "targets": "queue.one", "interval": "4s"},
 ]
@@ -148,33 +155,35 @@ HURT = [
 @pytest.mark.real
 @pytest.mark.needs("system: postgres", "system: valkey")
 @pytest.mark.parametrize(
-    ("bug", "broken"),
+    ("bug", "violated"),
     [("none", []), ("lost,twice", ["no order is charged twice", "nobody is told"])],
 )
-def test_shop_on_postgresql_and_valkey(bug: str, broken: list[str], tmp_path: Path) -> None:
+def test_shop_on_postgresql_and_valkey_gives_expected_verdicts(
+    bug: str, violated: list[str], tmp_path: Path
+) -> None:
     shutil.copytree(ROOT / "docs/examples", tmp_path / "docs/examples")
     shop = yaml.safe_load((ROOT / "docs/examples/shop.yaml").read_text())
-    (tmp_path / "shop.yaml").write_text(yaml.safe_dump({**shop, "nemesis": HURT}))
-    bin = Path(sys.executable).parent
+    (tmp_path / "shop.yaml").write_text(yaml.safe_dump({**shop, "nemesis": SHOP_FAULTS}))
+    bin_dir = Path(sys.executable).parent
     environment = {
         **{"HOME": os.environ.get("HOME", "/"), "PYTHONPATH": str(ROOT / "src"), "BUG": bug},
-        "PATH": f"{bin}:{os.environ['PATH']}",
+        "PATH": f"{bin_dir}:{os.environ['PATH']}",
     }
 
-    def weaklink(*words: str) -> str:
-        command = [sys.executable, "-m", "weaklink.harness.cli.main", *words]
-        done = subprocess.run(
+    def weaklink(*args: str) -> str:
+        command = [sys.executable, "-m", "weaklink.harness.cli.main", *args]
+        process = subprocess.run(
             command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
         )
-        return done.stdout + done.stderr
+        return process.stdout + process.stderr
 
-    said = weaklink("run", "shop.yaml", "--driver", "sim")
-    assert ("every check valid" in said) == (not broken), said
-    assert [promise for promise in broken if promise not in said] == []
+    output = weaklink("run", "shop.yaml", "--driver", "sim")
+    assert ("every check valid" in output) == (not violated), output
+    assert [name for name in violated if name not in output] == []
     assert "the same history, byte for byte" in weaklink("replay", "results/shop/latest")
 
 
-RACES = """
+RACE_PLAN = """
 system:
   services:
     db:
@@ -201,19 +210,21 @@ time_limit: 2s
 
 @pytest.mark.real
 @pytest.mark.needs("system: postgres")
-def test_statements_of_postgresql_overlap_and_do_so_again(tmp_path: Path) -> None:
-    (tmp_path / "races.yaml").write_text(RACES)
+def test_postgresql_statements_interleave_reproducibly(tmp_path: Path) -> None:
+    (tmp_path / "races.yaml").write_text(RACE_PLAN)
     races = build.load_built_plan(tmp_path / "races.yaml").plan
 
     def run(seed: int, results: str) -> RunResult:
         now = datetime.now(UTC)
         return run_plan(
-            replace(races, seed=seed), RunOptions(results=tmp_path / results, started=now)
+            replace(races, seed=seed), RunOptions(results_dir=tmp_path / results, started=now)
         )
 
-    first = next(came for seed in range(8) if (came := run(seed, "one")).failure)
-    wrong = [name for name, judged in first.results.items() if judged.verdict != "valid"]
-    assert wrong == ["nobody draws a number while another statement does"]
+    first = next(result for seed in range(8) if (result := run(seed, "one")).failure)
+    violated = [name for name, result in first.results.items() if result.verdict != "valid"]
+    assert violated == ["nobody draws a number while another statement does"]
     run(first.seed, "another")
-    one, other = (tmp_path / name / "races/latest/history.jsonl" for name in ("one", "another"))
-    assert one.read_bytes() == other.read_bytes()
+    first_history, second_history = (
+        tmp_path / name / "races/latest/history.jsonl" for name in ("one", "another")
+    )
+    assert first_history.read_bytes() == second_history.read_bytes()

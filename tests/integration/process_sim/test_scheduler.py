@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT
 from weaklink.harness.base.durations import US
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.drivers.process_sim.scheduler import ROUND, Schedule
-from weaklink.harness.drivers.process_sim.simulator import World
-from weaklink.harness.fuzz.shrinker import CHOICES, with_fewer_choices
+from weaklink.harness.drivers.process_sim.scheduler import ROUND_DURATION, SeededScheduler
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+from weaklink.harness.fuzz.shrinker import MAX_SCHEDULE_CHOICES, shrink_schedule_choices
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
@@ -34,39 +34,47 @@ RACES = {
 }
 
 
-def orders(seed: int, depth: int, rounds: int) -> tuple[list[list[tuple[int, int]]], list[str]]:
+def sample_interleavings(
+    seed: int, depth: int, rounds: int
+) -> tuple[list[list[tuple[int, int]]], list[str]]:
     """In which order some actors took their steps in each round, and the schedule's notes."""
     now = 0
-    schedule = Schedule(seed, lambda: now, depth)
-    schedule.begin(0)
-    found = []
+    schedule = SeededScheduler(seed, lambda: now, depth)
+    schedule.start_rounds(0)
+    interleavings = []
     for number in range(rounds):
-        now, order = number * ROUND, []
+        now, order = number * ROUND_DURATION, []
         # A step is counted in the round in which the actors began, however long they are held.
-        due = [(schedule.step(it, str) + it * US, it, 0) for it in range(ACTORS)]
-        heapq.heapify(due)
-        while due:
-            at, actor, step = heapq.heappop(due)
+        pending = [
+            (schedule.step_delay(actor, str) + actor * US, actor, 0) for actor in range(ACTORS)
+        ]
+        heapq.heapify(pending)
+        while pending:
+            due_time, actor, step = heapq.heappop(pending)
             order.append((actor, step))
             if step + 1 < STEPS:
-                heapq.heappush(due, (at + 10 * US + schedule.step(actor, str), actor, step + 1))
-        found.append(order)
-    return found, list(map(str, schedule.notes()))
+                heapq.heappush(
+                    pending, (due_time + 10 * US + schedule.step_delay(actor, str), actor, step + 1)
+                )
+        interleavings.append(order)
+    return interleavings, list(map(str, schedule.notes()))
 
 
 @pytest.mark.parametrize("depth", RACES)
-def test_a_race_is_met_as_often_as_is_stated(depth: int) -> None:
-    def met(found: list[list[tuple[int, int]]]) -> int:
-        return sum(all(it.index(a) < it.index(b) for a, b in RACES[depth]) for it in found)
+def test_race_is_hit_with_the_stated_probability(depth: int) -> None:
+    def count_hits(interleavings: list[list[tuple[int, int]]]) -> int:
+        return sum(
+            all(order.index(a) < order.index(b) for a, b in RACES[depth]) for order in interleavings
+        )
 
     odds = ACTORS * (ACTORS * STEPS) ** (depth - 1)
-    found, [note] = orders(1, depth, 30 * odds)
+    interleavings, [note] = sample_interleavings(1, depth, 30 * odds)
     assert f"1 in {odds} " in note
-    assert met(found) >= 20  # of 30 that the chance promises on average
-    assert met(orders(1, 0, 100)[0]) == 0
+    assert count_hits(interleavings) >= 20  # of 30 that the chance promises on average
+    assert count_hits(sample_interleavings(1, 0, 100)[0]) == 0
 
 
-LOSES_ONE = """
+LOST_UPDATE_PROGRAM = """
 import threading, time
 lock, count = threading.Lock(), 0
 
@@ -87,7 +95,7 @@ print(count)
 
 
 # Libraries take locks around a fork, as logging does, and start their threads anew in the child.
-FORKS = """
+FORKING_PROGRAM = """
 import os, threading, time
 lock, count, done = threading.Lock(), 0, 0
 
@@ -115,75 +123,81 @@ print(done)
 """
 
 
-def counted(
-    folder: Path, seed: int, program: str = LOSES_ONE, **schedule: Any
-) -> tuple[int, World]:
-    (log := folder / "log").write_text("")
-    with closing(World(seed, ["n1"], **schedule)) as world:
-        world.schedule.begin(0)
-        world.ended = lambda process: setattr(world, "is_over", not process.parent)
+def run_counter_program(
+    directory: Path, seed: int, program: str = LOST_UPDATE_PROGRAM, **schedule: Any
+) -> tuple[int, ProcessSimulator]:
+    (log := directory / "log").write_text("")
+    with closing(ProcessSimulator(seed, ["n1"], **schedule)) as world:
+        world.scheduler.start_rounds(0)
+        world.on_process_exit = lambda process: setattr(
+            world, "should_stop", not process.parent_pid
+        )
         command = [sys.executable, "-c", program]
-        world.start("n1", command, {"PATH": os.environ["PATH"]}, log=str(log))
+        world.start("n1", command, {"PATH": os.environ["PATH"]}, log_path=str(log))
         world.run()
     return int(log.read_text()), world
 
 
-def test_a_search_finds_a_race_of_threads_and_its_choices_bring_it_back(tmp_path: Path) -> None:
-    assert {counted(tmp_path, seed)[0] for seed in range(5)} == {20}
-    runs = (counted(tmp_path, seed, depth=2) for seed in range(20))
+def test_search_finds_thread_race_and_its_choices_reproduce_it(tmp_path: Path) -> None:
+    assert {run_counter_program(tmp_path, seed)[0] for seed in range(5)} == {20}
+    runs = (run_counter_program(tmp_path, seed, depth=2) for seed in range(20))
     count, world = next(run for run in runs if run[0] < 20)
-    again, same = counted(tmp_path, 99, choices=world.schedule.made)
-    assert (again, same.fingerprint()) == (count, world.fingerprint())
-    assert any("a thread of n1 was held" in note.message for note in same.schedule.notes())
-    assert counted(tmp_path, 99, choices={})[0] == 20
+    replayed_count, replayed = run_counter_program(tmp_path, 99, choices=world.scheduler.choices)
+    assert (replayed_count, replayed.trace_hash()) == (count, world.trace_hash())
+    assert any("a thread of n1 was held" in note.message for note in replayed.scheduler.notes())
+    assert run_counter_program(tmp_path, 99, choices={})[0] == 20
 
 
 @pytest.mark.parametrize("depth", [0, 2])
-def test_what_runs_around_a_fork_may_wait_and_take_locks(tmp_path: Path, depth: int) -> None:
-    assert [counted(tmp_path, seed, FORKS, depth=depth)[0] for seed in range(4)] == [5] * 4
+def test_fork_handlers_may_block_and_take_locks(tmp_path: Path, depth: int) -> None:
+    assert [
+        run_counter_program(tmp_path, seed, FORKING_PROGRAM, depth=depth)[0] for seed in range(4)
+    ] == [5] * 4
 
 
-def test_the_choices_that_a_run_keeps_give_its_history(
+def test_saved_choices_reproduce_the_history(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(ROOT)
     plan = load_plan(ROOT / "docs/examples/kvd.yaml", ["driver=sim", "time_limit=3s", "rate=10"])
 
-    def ran(**options: Any) -> tuple[bytes, dict[str, int]]:
-        it = replace(plan, driver_options=options, recovery_time=0)
-        came = run_plan(it, RunOptions(results=tmp_path, retention=Retention.HISTORIES))
-        assert came.folder
-        choices = json.loads((came.folder / "choices.json").read_text())
-        return (came.folder / "history.jsonl").read_bytes(), choices
+    def run_with_options(**options: Any) -> tuple[bytes, dict[str, int]]:
+        variant = replace(plan, driver_options=options, recovery_time=0)
+        result = run_plan(variant, RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES))
+        assert result.folder
+        choices = json.loads((result.folder / "choices.json").read_text())
+        return (result.folder / "history.jsonl").read_bytes(), choices
 
-    history, choices = ran()
+    history, choices = run_with_options()
     assert {"delay", "sync"} <= {name.split()[1] for name in choices}
-    assert ran(schedule_choices=choices) == (history, choices)
-    ordinary, none = ran(schedule_choices={})
-    assert ordinary != history and not none
+    assert run_with_options(schedule_choices=choices) == (history, choices)
+    default_history, no_choices = run_with_options(schedule_choices={})
+    assert default_history != history and not no_choices
 
 
-def smallest(made: Mapping[str, int], needed: set[str]) -> Plan:
+def shrink_schedule(choices: Mapping[str, int], needed: set[str]) -> Plan:
     plan = replace(
         load_plan(ROOT / "plans/demo/demo-craq.yaml"), driver_options={"schedule_depth": 2}
     )
 
-    def shows(plan: Plan) -> Plan | None:
+    def reproduce(plan: Plan) -> Plan | None:
         return plan if needed <= plan.driver_options["schedule_choices"].keys() else None
 
-    return with_fewer_choices(plan, made, shows, lambda: True)
+    return shrink_schedule_choices(plan, choices, reproduce, lambda: True)
 
 
-def test_a_schedule_shrinks_to_the_choices_that_it_takes() -> None:
-    made = {f"{n} {kind} n1 1": n for n in range(1, 200) for kind in ("delay", "hold", "sync")}
+def test_schedule_shrinks_to_the_necessary_choices() -> None:
+    choices = {f"{n} {kind} n1 1": n for n in range(1, 200) for kind in ("delay", "hold", "sync")}
     needed = {"7 hold n1 1": 7, "90 delay n1 1": 90, "91 delay n1 1": 91}
-    assert smallest(made, set(needed)).driver_options == {"schedule_choices": needed}
-    assert smallest(made, set()).driver_options == {"schedule_choices": {}}
-    assert smallest(made, set(list(made)[: CHOICES + 1])).driver_options == {"schedule_depth": 2}
+    assert shrink_schedule(choices, set(needed)).driver_options == {"schedule_choices": needed}
+    assert shrink_schedule(choices, set()).driver_options == {"schedule_choices": {}}
+    assert shrink_schedule(
+        choices, set(list(choices)[: MAX_SCHEDULE_CHOICES + 1])
+    ).driver_options == {"schedule_depth": 2}
 
 
 @pytest.mark.parametrize(
-    ("plan", "option", "said"),
+    ("plan", "option", "message"),
     [
         (
             "docs/examples/kvd.yaml",
@@ -198,6 +212,6 @@ def test_a_schedule_shrinks_to_the_choices_that_it_takes() -> None:
         ("plans/demo/demo-craq.yaml", "driver_options.schedule_depth=2", "only simulated programs"),
     ],
 )
-def test_a_wrong_schedule_is_refused(plan: str, option: str, said: str) -> None:
-    with pytest.raises(PlanError, match=said):
+def test_invalid_schedule_options_are_rejected(plan: str, option: str, message: str) -> None:
+    with pytest.raises(PlanError, match=message):
         load_plan(ROOT / plan, ["driver=sim", option])

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.analysis.fault_intervals import events
-from weaklink.harness.fuzz.shrinker import explicit
+from weaklink.harness.analysis.fault_intervals import nemesis_events
+from weaklink.harness.fuzz.shrinker import extract_applied_faults
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
@@ -21,7 +21,7 @@ from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 # A store of one value. The broken one empties its file before it writes the new value.
-STORE = """
+STORE_SOURCE = """
 import os, socket, sys, threading, time
 port, file, is_mended, takes = int(sys.argv[1]), sys.argv[2] + "/value", *map(float, sys.argv[3:])
 server, lock = socket.create_server(("", port)), threading.Lock()
@@ -47,26 +47,32 @@ def serve(line):
 while True:
     threading.Thread(target=serve, args=[server.accept()[0].makefile("rw")]).start()
 """
-LATER = [pytest.mark.real, pytest.mark.ci]
+SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]
 
 
 @pytest.fixture(autouse=True)
-def there(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "store.py").write_text(STORE)
+def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "store.py").write_text(STORE_SOURCE)
     monkeypatch.chdir(tmp_path)
 
 
-def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
+def make_store_plan(trigger: Any, *, is_fixed: bool = False, driver: str = "sim") -> Plan:
     """Simulated, no time passes while it saves. Live that takes a while, as it would with much."""
     read = {"send": "get\n", "response": "is {value}\n", "not_found_on": "none"}
-    how = str(int(is_mended)), "0.2" if driver == "live" else "0"
+    store_args = str(int(is_fixed)), "0.2" if driver == "live" else "0"
     plan = {
         "system": {
-            "command": [sys.executable, str(Path.cwd() / "store.py"), "{client}", "{data}", *how],
+            "command": [
+                sys.executable,
+                str(Path.cwd() / "store.py"),
+                "{client}",
+                "{data}",
+                *store_args,
+            ],
             "client": {"text": {"read": read, "write": {**read, "send": "set {value}\n"}}},
         },
         "workload": {"name": "register", "keys": 1, "read_ratio": 0.8},
-        "nemesis": [{"fault": "kill", "trigger": when, "duration": "50ms", "interval": "500ms"}],
+        "nemesis": [{"fault": "kill", "trigger": trigger, "duration": "50ms", "interval": "500ms"}],
         "driver": driver,
         "nodes": 1,
         "concurrency": 1,
@@ -78,51 +84,55 @@ def store(when: Any, *, is_mended: bool = False, driver: str = "sim") -> Plan:
     return build.load_built_plan(plan).plan
 
 
-def run(plan: Plan) -> tuple[RunResult, History]:
-    seen: list[Any] = []
+def run_with_history(plan: Plan) -> tuple[RunResult, History]:
+    snapshots: list[Any] = []
     now = datetime.now(UTC)
-    came = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: seen.append(ops)))
-    return came, History(seen[-1])
+    result = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: snapshots.append(ops)))
+    return result, History(snapshots[-1])
 
 
 @pytest.mark.parametrize(
-    ("driver", "when", "words"),
+    ("driver", "trigger", "description"),
     [
         ("sim", {"writes": "value"}, "n1 writes value"),
-        pytest.param("sim", {"logs": "^sav"}, "n1 logs 'sav'", marks=LATER),
-        pytest.param("live", {"writes": "value"}, "n1 writes value", marks=LATER),
-        pytest.param("live", {"logs": "^sav"}, "n1 logs 'sav'", marks=LATER),
+        pytest.param("sim", {"logs": "^sav"}, "n1 logs 'sav'", marks=SLOW_MARKS),
+        pytest.param("live", {"writes": "value"}, "n1 writes value", marks=SLOW_MARKS),
+        pytest.param("live", {"logs": "^sav"}, "n1 logs 'sav'", marks=SLOW_MARKS),
     ],
 )
-def test_a_kill_at_the_moment_finds_the_file_empty(driver, when, words):
-    came, history = run(store(when, driver=driver))
-    assert came.results["linearizable"].verdict == "invalid"
-    assert {event.moment for event in events(history) if event.f == "kill"} == {words}
+def test_triggered_kill_exposes_non_atomic_file_write(driver, trigger, description):
+    result, history = run_with_history(make_store_plan(trigger, driver=driver))
+    assert result.results["linearizable"].verdict == "invalid"
+    assert {event.trigger for event in nemesis_events(history) if event.f == "kill"} == {
+        description
+    }
 
 
 @pytest.mark.parametrize(
-    ("driver", "when"),
+    ("driver", "trigger"),
     [
         ("sim", {"writes": "*"}),
-        pytest.param("sim", {"creates": "value"}, marks=LATER),
-        pytest.param("live", {"creates": "value"}, marks=LATER),
+        pytest.param("sim", {"creates": "value"}, marks=SLOW_MARKS),
+        pytest.param("live", {"creates": "value"}, marks=SLOW_MARKS),
     ],
 )
-def test_a_program_that_renames_its_file_into_place_passes(driver, when):
-    came, history = run(store(when, is_mended=True, driver=driver))
-    assert came.exit == 0, came.headline
-    assert [event for event in events(history) if event.moment]
+def test_a_program_that_renames_its_file_into_place_passes(driver, trigger):
+    result, history = run_with_history(make_store_plan(trigger, is_fixed=True, driver=driver))
+    assert result.exit == 0, result.headline
+    assert [event for event in nemesis_events(history) if event.trigger]
 
 
 @pytest.mark.real
 @pytest.mark.ci
-def test_a_seed_gives_the_same_moments_and_so_do_the_faults_of_a_smaller_plan():
-    plan = store({"writes": "value"})
-    (_, first), (_, second) = run(plan), run(plan)
+def test_same_seed_and_explicit_faults_reproduce_trigger_times():
+    plan = make_store_plan({"writes": "value"})
+    (_, first), (_, second) = run_with_history(plan), run_with_history(plan)
     assert first.ops == second.ops
-    _, fixed = run(replace(plan, nemesis=explicit(plan, first)))
+    _, fixed = run_with_history(replace(plan, nemesis=extract_applied_faults(plan, first)))
     # The controller wakes up at other times, and so rounds some of them to another nanosecond.
-    before = ([op for op in it.ops if op.time < plan.time_limit] for it in (first, fixed))
-    for one, other in zip(*before, strict=True):
-        assert abs(one.time - other.time) < 10
-        assert replace(one, time=0) == replace(other, time=0) or not one.is_client
+    op_lists = (
+        [op for op in history.ops if op.time < plan.time_limit] for history in (first, fixed)
+    )
+    for original, replayed in zip(*op_lists, strict=True):
+        assert abs(original.time - replayed.time) < 10
+        assert replace(original, time=0) == replace(replayed, time=0) or not original.is_client

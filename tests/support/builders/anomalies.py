@@ -8,51 +8,51 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import MS, SECOND, US
-from weaklink.harness.contracts.checker import Anomaly, Edge
+from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
 
 
-class Builder:
+class AnomalyBuilder:
     """Collects operations with their times in any order; `history()` sorts and numbers them."""
 
     def __init__(self) -> None:
-        self.lines: list[tuple[int, int, Op]] = []
+        self.events: list[tuple[int, int, Op]] = []
         self.count = 0
 
-    def _line(self, time: int, op: Op) -> None:
-        self.lines.append((time, len(self.lines), op))
+    def _add_event(self, time: int, op: Op) -> None:
+        self.events.append((time, len(self.events), op))
 
-    def op(
+    def add_op(
         self,
         process: int,
         f: str,
         value: Any,
-        call: int,
+        start: int,
         end: int | None,
         type_: str = OK,
         result: Any = ...,
         **fields: Any,
     ) -> int:
-        """One operation from `call` to `end` ns; returns its number, for `index`."""
+        """One operation from `start` to `end` ns; returns its number, for `index`."""
         key = {"key": fields.pop("key")} if "key" in fields else {}
         node = {"node": fields["node"]} if "node" in fields else {}
-        self._line(call, Op(-1, call, process, INVOKE, f, value, **key, **node))
-        mine = len(self.lines) - 1
+        self._add_event(start, Op(-1, start, process, INVOKE, f, value, **key, **node))
+        op_id = len(self.events) - 1
         if end is not None:
-            done = value if result is ... else result
-            self._line(end, Op(-1, end, process, type_, f, done, **key, **fields))
-        return mine
+            completion_value = value if result is ... else result
+            self._add_event(end, Op(-1, end, process, type_, f, completion_value, **key, **fields))
+        return op_id
 
-    def fault(self, f: str, time: int, value: Any = None, *, took: int = MS) -> None:
+    def add_fault(self, f: str, time: int, value: Any = None, *, duration: int = MS) -> None:
         """A nemesis op: its invocation, and its completion with a report."""
-        self._line(time, Op(-1, time, NEMESIS, INFO, f, None))
-        self._line(time + took, Op(-1, time + took, NEMESIS, INFO, f, value))
+        self._add_event(time, Op(-1, time, NEMESIS, INFO, f, None))
+        self._add_event(time + duration, Op(-1, time + duration, NEMESIS, INFO, f, value))
 
-    def history(self) -> History:
+    def build_history(self) -> History:
         """The history; afterwards `index(n)` knows the place of each operation."""
-        ordered = sorted(self.lines, key=lambda line: (line[0], line[1]))
-        self.place = {number: i for i, (_, number, _) in enumerate(ordered)}
+        ordered = sorted(self.events, key=lambda event: (event[0], event[1]))
+        self.index_by_id = {op_id: i for i, (_, op_id, _) in enumerate(ordered)}
         ops = [
             Op(
                 i, o.time, o.process, o.type, o.f, o.value, o.error, o.key, o.node, o.session,
@@ -62,38 +62,41 @@ class Builder:
         ]  # fmt: skip
         return History(ops)
 
-    def index(self, number: int) -> int:
+    def history_index(self, op_id: int) -> int:
         """The index in the history of an operation that `op` returned."""
-        return self.place[number]
+        return self.index_by_id[op_id]
 
-    def anomaly(
+    def build_anomaly(
         self,
         history: History,
-        core: Sequence[int],
-        at: int,
+        counterexample: Sequence[int],
+        violating_op: int,
         edges: Sequence[tuple[int, int, str, str]],
-        sentence: str,
+        message: str,
         key: Any = None,
     ) -> Anomaly:
         """An anomaly over all client operations, by the numbers that `op` returned."""
-        indices = tuple(self.index(c) for c in core)
+        indices = tuple(self.history_index(c) for c in counterexample)
         times = [history.ops[i].time for i in indices]
         return Anomaly(
-            sentence=sentence,
-            at=self.index(at),
-            core=indices,
-            ops=tuple(call.invoke.index for call in history.calls),
-            window=(min(times) - 20 * MS, history.end),
-            edges=tuple(Edge(self.index(s), self.index(t), k, w) for s, t, k, w in edges),
+            description=message,
+            violating_op=self.history_index(violating_op),
+            counterexample=indices,
+            window_ops=tuple(call.invoke.index for call in history.calls),
+            window=(min(times) - 20 * MS, history.end_time),
+            edges=tuple(
+                DependencyEdge(self.history_index(s), self.history_index(t), k, w)
+                for s, t, k, w in edges
+            ),
             key=key,
         )
 
 
-def stale_read(*, key: Any = 5, crowd: int = 8) -> tuple[History, Anomaly]:
+def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, Anomaly]:
     """A follower cut off by a partition answers a read with a value replaced 312 ms before."""
-    b = Builder()
+    builder = AnomalyBuilder()
     ms = MS
-    b.fault(
+    builder.add_fault(
         "start-partition",
         12_000 * ms,
         {
@@ -103,22 +106,28 @@ def stale_read(*, key: Any = 5, crowd: int = 8) -> tuple[History, Anomaly]:
             "shape": "[n1] | [n2 n3]",
         },
     )
-    old = b.op(1, "write", 4, 11_900 * ms, 11_912 * ms, key=key, node="n2")
-    new = b.op(2, "write", 7, 12_010 * ms, 12_040 * ms, key=key, node="n3")
-    read = b.op(3, "read", None, 12_352 * ms, 12_353 * ms, result=4, key=key, node="n1")
-    for i in range(crowd):
-        at = (12_060 + 30 * i) * ms
-        b.op(10 + i % 3, "read", None, at, at + 9 * ms, result=7, key=key, node="n2")
-    b.op(4, "write", 9, 12_100 * ms, 12_400 * ms, INFO, error="timeout", key=key, node="n1")
-    b.op(5, "cas", [7, 8], 12_120 * ms, 12_180 * ms, FAIL, error="busy", key=key, node="n3")
-    b.fault(
+    old = builder.add_op(1, "write", 4, 11_900 * ms, 11_912 * ms, key=key, node="n2")
+    new = builder.add_op(2, "write", 7, 12_010 * ms, 12_040 * ms, key=key, node="n3")
+    read = builder.add_op(3, "read", None, 12_352 * ms, 12_353 * ms, result=4, key=key, node="n1")
+    for i in range(extra_reads):
+        start = (12_060 + 30 * i) * ms
+        builder.add_op(
+            10 + i % 3, "read", None, start, start + 9 * ms, result=7, key=key, node="n2"
+        )
+    builder.add_op(
+        4, "write", 9, 12_100 * ms, 12_400 * ms, INFO, error="timeout", key=key, node="n1"
+    )
+    builder.add_op(
+        5, "cas", [7, 8], 12_120 * ms, 12_180 * ms, FAIL, error="busy", key=key, node="n3"
+    )
+    builder.add_fault(
         "stop-partition",
         12_900 * ms,
         {"fault": "partition", "state": "healed", "proof": {"dropped": 214}},
     )
-    h = b.history()
-    anomaly = b.anomaly(
-        h,
+    history = builder.build_history()
+    anomaly = builder.build_anomaly(
+        history,
         [old, new, read],
         read,
         [
@@ -131,22 +140,22 @@ def stale_read(*, key: Any = 5, crowd: int = 8) -> tuple[History, Anomaly]:
         "acknowledged; 352 ms after partition [n1] | [n2 n3]",
         key,
     )
-    return h, anomaly
+    return history, anomaly
 
 
-def six_cycle() -> tuple[History, Anomaly]:
+def six_op_cycle_example() -> tuple[History, Anomaly]:
     """Two writers, each of whose values is read before and after the other's."""
-    b = Builder()
+    builder = AnomalyBuilder()
     ms = MS
-    w1 = b.op(0, "write", 101, 500 * ms, 640 * ms, node="n1")
-    w2 = b.op(1, "write", 102, 510 * ms, 660 * ms, node="n2")
-    r1 = b.op(2, "read", None, 520 * ms, 540 * ms, result=101, node="n3")
-    r2 = b.op(2, "read", None, 545 * ms, 560 * ms, result=102, node="n3")
-    r3 = b.op(3, "read", None, 570 * ms, 580 * ms, result=101, node="n1")
-    r4 = b.op(4, "read", None, 600 * ms, 612 * ms, result=102, node="n2")
-    b.fault("kill", 400 * ms, {"fault": "kill", "state": "installed", "targets": ["n2"]})
-    b.fault("start", 590 * ms, {"fault": "kill", "state": "healed", "targets": ["n2"]})
-    h = b.history()
+    w1 = builder.add_op(0, "write", 101, 500 * ms, 640 * ms, node="n1")
+    w2 = builder.add_op(1, "write", 102, 510 * ms, 660 * ms, node="n2")
+    r1 = builder.add_op(2, "read", None, 520 * ms, 540 * ms, result=101, node="n3")
+    r2 = builder.add_op(2, "read", None, 545 * ms, 560 * ms, result=102, node="n3")
+    r3 = builder.add_op(3, "read", None, 570 * ms, 580 * ms, result=101, node="n1")
+    r4 = builder.add_op(4, "read", None, 600 * ms, 612 * ms, result=102, node="n2")
+    builder.add_fault("kill", 400 * ms, {"fault": "kill", "state": "installed", "targets": ["n2"]})
+    builder.add_fault("start", 590 * ms, {"fault": "kill", "state": "healed", "targets": ["n2"]})
+    history = builder.build_history()
     edges = [
         (w1, r1, "wr", ""),
         (r1, r2, "rt", "returned 5 ms before the call"),
@@ -160,20 +169,26 @@ def six_cycle() -> tuple[History, Anomaly]:
         (r3, w2, "rw", ""),
     ]
     core = [w1, w2, r1, r2, r3, r4]
-    said = "reads return 101, 102, 101, 102 one after the other, but each was written only once"
-    return h, b.anomaly(h, core, r3, edges, said)
+    message = "reads return 101, 102, 101, 102 one after the other, but each was written only once"
+    return history, builder.build_anomaly(history, core, r3, edges, message)
 
 
-def micro() -> tuple[History, Anomaly]:
+def microsecond_ops_example() -> tuple[History, Anomaly]:
     """Operations of microseconds, seconds apart, under four overlapping faults."""
-    b = Builder()
+    builder = AnomalyBuilder()
     s = 1000 * MS
-    old = b.op(0, "write", "a$b$c", 1 * s, 1 * s + 40 * US, node="n1", key="k/…ü 1")
-    new = b.op(1, "write", "new-value-with-a-long-name-0123456789", 4 * s, 4 * s + 55 * US)
-    read = b.op(2, "read", None, 9 * s, 9 * s + 3 * US, result="a$b$c", node="n3")
+    old = builder.add_op(0, "write", "a$b$c", 1 * s, 1 * s + 40 * US, node="n1", key="k/…ü 1")
+    new = builder.add_op(
+        1, "write", "new-value-with-a-long-name-0123456789", 4 * s, 4 * s + 55 * US
+    )
+    read = builder.add_op(2, "read", None, 9 * s, 9 * s + 3 * US, result="a$b$c", node="n3")
     for i in range(30):
-        b.op(2, "read", None, 5 * s + i * 7 * US, 5 * s + i * 7 * US + 5 * US, result=None)
-    b.op(7, "cas", ["a", "b"], 3 * s, 3 * s + 8 * US, FAIL, error="precondition-failed", observed=1)
+        builder.add_op(
+            2, "read", None, 5 * s + i * 7 * US, 5 * s + i * 7 * US + 5 * US, result=None
+        )
+    builder.add_op(
+        7, "cas", ["a", "b"], 3 * s, 3 * s + 8 * US, FAIL, error="precondition-failed", observed=1
+    )
     shapes = {
         "partition": ("start-partition", 2, 8, "[n1] | [n2 n3]"),
         "pause": ("pause", 3, 6, "n2"),
@@ -182,25 +197,27 @@ def micro() -> tuple[History, Anomaly]:
     }
     ends = {"partition": "stop-partition", "pause": "resume", "packet": "stop-packet"}
     for name, (f, start, end, shape) in shapes.items():
-        b.fault(f, start * s, {"fault": name, "state": "installed", "shape": shape})
+        builder.add_fault(f, start * s, {"fault": name, "state": "installed", "shape": shape})
         if name in ends:
-            b.fault(ends[name], end * s, {"fault": name, "state": "healed"})
-    h = b.history()
+            builder.add_fault(ends[name], end * s, {"fault": name, "state": "healed"})
+    history = builder.build_history()
     edges = [(old, read, "wr", ""), (new, read, "rt", ""), (read, new, "rw", ""),
              (old, new, "ww", "")]  # fmt: skip
-    said = "read by process 2 returned a$b$c 5 s after it was replaced; " * 4
-    return h, b.anomaly(h, [old, new, read], read, edges, said, key="k/…ü 1")
+    message = "read by process 2 returned a$b$c 5 s after it was replaced; " * 4
+    return history, builder.build_anomaly(
+        history, [old, new, read], read, edges, message, key="k/…ü 1"
+    )
 
 
-def cas_chain() -> tuple[History, Anomaly]:
+def conflicting_cas_example() -> tuple[History, Anomaly]:
     """Two compare-and-sets took the same old value."""
-    b = Builder()
-    w = b.op(0, "write", 1, 10 * MS, 14 * MS, node="n1")
-    c1 = b.op(1, "cas", (1, 2), 16 * MS, 22 * MS, node="n1")
-    c2 = b.op(2, "cas", (1, 3), 18 * MS, 26 * MS, node="n2")
-    r = b.op(3, "read", None, 30 * MS, 31 * MS, result=3, node="n2")
-    u = b.op(4, "write", 5, 12 * MS, None)
-    h = b.history()
+    builder = AnomalyBuilder()
+    w = builder.add_op(0, "write", 1, 10 * MS, 14 * MS, node="n1")
+    c1 = builder.add_op(1, "cas", (1, 2), 16 * MS, 22 * MS, node="n1")
+    c2 = builder.add_op(2, "cas", (1, 3), 18 * MS, 26 * MS, node="n2")
+    r = builder.add_op(3, "read", None, 30 * MS, 31 * MS, result=3, node="n2")
+    pending = builder.add_op(4, "write", 5, 12 * MS, None)
+    history = builder.build_history()
     edges = [
         (w, c1, "wr", "took the old value 1"),
         (w, c2, "wr", "took the old value 1"),
@@ -208,43 +225,51 @@ def cas_chain() -> tuple[History, Anomaly]:
         (c2, c1, "rw", ""),
         (c2, r, "wr", ""),
     ]
-    said = "two compare-and-sets both replaced 1, which was written once"
-    return h, b.anomaly(h, [w, c1, c2, r, u], c2, edges, said, key="x")
+    message = "two compare-and-sets both replaced 1, which was written once"
+    return history, builder.build_anomaly(
+        history, [w, c1, c2, r, pending], c2, edges, message, key="x"
+    )
 
 
-def crowd(lanes: int = 40) -> tuple[History, Anomaly]:
+def many_processes_example(processes: int = 40) -> tuple[History, Anomaly]:
     """Many processes; no graph is known, only that one operation cannot be placed."""
-    b = Builder()
-    numbers = []
-    for i in range(lanes):
+    builder = AnomalyBuilder()
+    op_ids = []
+    for i in range(processes):
         for j in range(5):
-            at = (10 * j + (i * 7) % 10) * MS
+            start = (10 * j + (i * 7) % 10) * MS
             f, value = ("write", i * 10 + j) if i % 2 else ("read", None)
             result = value if f == "write" else i
-            numbers.append(b.op(i, f, value, at, at + 8 * MS, result=result))
-    h = b.history()
-    return h, b.anomaly(h, numbers[100:102], numbers[101], [], "acquire by process 20: held twice")
+            op_ids.append(builder.add_op(i, f, value, start, start + 8 * MS, result=result))
+    history = builder.build_history()
+    return history, builder.build_anomaly(
+        history, op_ids[100:102], op_ids[101], [], "acquire by process 20: held twice"
+    )
 
 
-def one_after_the_other(
+def concatenate_examples(
     examples: Iterable[tuple[History, Anomaly]],
 ) -> tuple[History, tuple[Anomaly, ...]]:
     """Examples as one history, each with clients of its own, and their anomalies."""
     ops: list[Op] = []
-    found: list[Anomaly] = []
-    for history, it in examples:
-        at, start = len(ops), ops[-1].time + SECOND if ops else 0
+    anomalies: list[Anomaly] = []
+    for history, anomaly in examples:
+        offset, start = len(ops), ops[-1].time + SECOND if ops else 0
         for op in history.ops:
-            process = op.process + 100 * len(found) if isinstance(op.process, int) else op.process
-            ops.append(replace(op, index=at + op.index, time=start + op.time, process=process))
-        edges = [replace(e, source=at + e.source, target=at + e.target) for e in it.edges]
-        moved = replace(
-            it,
-            at=at + it.at,
-            core=tuple(at + i for i in it.core),
-            ops=tuple(at + i for i in it.ops),
-            window=(start + it.window[0], start + it.window[1]),
+            process = (
+                op.process + 100 * len(anomalies) if isinstance(op.process, int) else op.process
+            )
+            ops.append(replace(op, index=offset + op.index, time=start + op.time, process=process))
+        edges = [
+            replace(e, source=offset + e.source, target=offset + e.target) for e in anomaly.edges
+        ]
+        shifted = replace(
+            anomaly,
+            violating_op=offset + anomaly.violating_op,
+            counterexample=tuple(offset + i for i in anomaly.counterexample),
+            window_ops=tuple(offset + i for i in anomaly.window_ops),
+            window=(start + anomaly.window[0], start + anomaly.window[1]),
             edges=tuple(edges),
         )
-        found.append(moved)
-    return History(ops), tuple(found)
+        anomalies.append(shifted)
+    return History(ops), tuple(anomalies)

@@ -10,44 +10,44 @@ from weaklink.harness.history.op import Op
 MS = 1_000_000
 
 
-def h(*rows: tuple[Any, ...], dumps: Any = None) -> History:
+def history_from_rows(*rows: tuple[Any, ...], dumps: Any = None) -> History:
     """A history of rows (time in ms, process, type, f, value, {other fields})."""
     ops = []
     for i, (time, process, type_, f, value, *rest) in enumerate(rows):
         ops.append(Op(i, round(time * MS), process, type_, f, value, **(rest[0] if rest else {})))
-    return History(ops, dumps=dumps)
+    return History(ops, node_states=dumps)
 
 
-def ok(start: float, end: float, process: int, f: str, value: Any, **fields: Any) -> list[Any]:
+def ok_op(start: float, end: float, process: int, f: str, value: Any, **fields: Any) -> list[Any]:
     """Two rows: an operation and its ok; a read is asked with None."""
-    asked = None if f in ("read", "get") else value
+    argument = None if f in ("read", "get") else value
     key = {"key": fields["key"]} if "key" in fields else {}
-    return [(start, process, "invoke", f, asked, key), (end, process, "ok", f, value, fields)]
+    return [(start, process, "invoke", f, argument, key), (end, process, "ok", f, value, fields)]
 
 
-def call(
+def keyed_op(
     start: float,
     end: float,
     process: int,
     f: str,
     value: Any = None,
-    answer: Any = None,
-    how: str = "ok",
+    result: Any = None,
+    outcome: str = "ok",
     *,
     key: Any = 1,
     **fields: Any,
 ) -> list[Any]:
     """Two rows: an operation on a key, and what came of it."""
-    done = (end, process, how, f, answer, {"key": key, **fields})
-    return [(start, process, "invoke", f, value, {"key": key}), done]
+    completion = (end, process, outcome, f, result, {"key": key, **fields})
+    return [(start, process, "invoke", f, value, {"key": key}), completion]
 
 
-def lost(start: float, process: int, f: str, value: Any, **fields: Any) -> list[Any]:
+def pending_op(start: float, process: int, f: str, value: Any, **fields: Any) -> list[Any]:
     """One row: an operation that has no answer."""
     return [(start, process, "invoke", f, value, fields)]
 
 
-def fault(start: float, f: str, **report: Any) -> list[Any]:
+def fault_op(start: float, f: str, **report: Any) -> list[Any]:
     """Two rows: an op of the nemesis, asked and done a millisecond later."""
     return [
         (start, "nemesis", "info", f, None),
@@ -55,7 +55,7 @@ def fault(start: float, f: str, **report: Any) -> list[Any]:
     ]
 
 
-def merged(*parts: list[Any]) -> History:
+def build_history(*row_groups: list[Any]) -> History:
     """A history of the parts' rows in the order of their times."""
-    rows = sorted((row for part in parts for row in part), key=lambda row: row[0])
-    return h(*rows)
+    rows = sorted((row for group in row_groups for row in group), key=lambda row: row[0])
+    return history_from_rows(*rows)

@@ -9,12 +9,12 @@ import pytest
 
 from weaklink.harness.base.options import OptionErrors, convert_options, format_path
 from weaklink.systems.external.client_config import ClientOptions
-from weaklink.systems.external.program import Program
+from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.program_options import ProgramOptions
 
 
-def make_program(nodes: int = 3, **options: Any) -> Program:
-    return Program(nodes, convert_options(ProgramOptions, options))
+def make_program(nodes: int = 3, **options: Any) -> ProgramSystem:
+    return ProgramSystem(nodes, convert_options(ProgramOptions, options))
 
 
 def client_options(**options: Any) -> ClientOptions:

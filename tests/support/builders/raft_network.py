@@ -16,61 +16,61 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
-    Compact,
+    CompactWal,
     Effect,
-    Note,
     Persist,
-    Record,
+    PersistSnapshot,
+    ReportState,
     Send,
     SetTimer,
-    Snapshot,
+    WalRecord,
 )
-from weaklink.systems.raft.invariant import ReplicaInvariants
-from weaklink.systems.raft.message import Administer, Administered
-from weaklink.systems.raft.replicated_service import Host
-from weaklink.systems.raft.state_machine import Put
-from weaklink.systems.raft.store import RaftOptions, RaftStore, Write
+from weaklink.systems.raft.invariants import RaftInvariants
+from weaklink.systems.raft.kv_state_machine import Put
+from weaklink.systems.raft.kv_store import KvWrite, RaftOptions, RaftStore
+from weaklink.systems.raft.message import RaftAdminReply, RaftAdminRequest
+from weaklink.systems.raft.replicated_service import ReplicatedService
 
 
-class Net:
+class RaftTestCluster:
     """Nodes of a system, with the invariants checked after every step."""
 
     def __init__(
         self,
         seed: int = 0,
         nodes: int = 3,
-        every: int = 0,
-        plant: Callable[[Any], Any] = lambda system: system,
+        snapshot_every: int = 0,
+        patch: Callable[[Any], Any] = lambda system: system,
         **options: Any,
     ) -> None:
-        typed = convert_options(RaftOptions, {"snapshot_every": every, **options})
-        self.system: Any = plant(RaftStore(nodes, typed))
+        raft_options = convert_options(RaftOptions, {"snapshot_every": snapshot_every, **options})
+        self.system: Any = patch(RaftStore(nodes, raft_options))
         self.rng = Random(seed)
         self.now: Nanos = 0
-        self.loss = self.double = self.shuffle = 0.0
-        self.slow: Nanos = 0  # more than usual
-        self.up: dict[str, Host] = {}
-        self.stored: dict[str, list[Record]] = {n: [] for n in self.system.nodes}
-        self.cut: set[str] = set()  # nodes that nobody reaches
-        self.inbox: list[tuple[str, str, Any]] = []  # node, client, message
-        self.carried: dict[type, int] = {}  # messages delivered between nodes, by type
-        self.notes: list[tuple[str, Note]] = []
-        self.starts = 0
+        self.loss_probability = self.duplicate_probability = self.reorder_probability = 0.0
+        self.extra_delay: Nanos = 0  # more than usual
+        self.up: dict[str, ReplicatedService] = {}
+        self.disks: dict[str, list[WalRecord]] = {n: [] for n in self.system.nodes}
+        self.isolated: set[str] = set()  # nodes that nobody reaches
+        self.client_replies: list[tuple[str, str, Any]] = []  # node, client, message
+        self.delivered_counts: dict[type, int] = {}  # messages delivered between nodes, by type
+        self.state_reports: list[tuple[str, ReportState]] = []
+        self.start_count = 0
         self.seq = 0
         self._queue: list[tuple[Nanos, int, Callable[[], None]]] = []
-        self._n = 0
+        self._event_count = 0
         self._timers: dict[tuple[str, str], int] = {}
-        self._watch = ReplicaInvariants()
+        self._invariants = RaftInvariants()
         for node in self.system.nodes:
             self.start(node)
 
     # --- nodes
 
     def start(self, node: str) -> None:
-        self.starts += 1
-        core = self.system.node(node, Random(f"{node}/{self.starts}"))
-        self.up[node] = core
-        self._carry_out(node, core.start(list(self.stored[node]), self.now))
+        self.start_count += 1
+        replica = self.system.node(node, Random(f"{node}/{self.start_count}"))
+        self.up[node] = replica
+        self._apply_effects(node, replica.start(list(self.disks[node]), self.now))
 
     def kill(self, node: str) -> None:
         del self.up[node]
@@ -78,7 +78,7 @@ class Net:
 
     def wipe(self, node: str) -> None:
         assert node not in self.up
-        self.stored[node] = []
+        self.disks[node] = []
 
     def restart(self, node: str, *, wiped: bool = False) -> None:
         self.kill(node)
@@ -89,18 +89,22 @@ class Net:
     @property
     def leader(self) -> str | None:
         """Who leads the highest term that is led."""
-        leads = [(c.raft.term, n) for n, c in self.up.items() if c.raft.is_leader]
-        return max(leads)[1] if leads else None
+        leaders = [
+            (replica.raft.term, n)
+            for n, replica in self.up.items()
+            if replica.raft.is_active_leader
+        ]
+        return max(leaders)[1] if leaders else None
 
     # --- time
 
-    def run(self, span: Nanos, until: Callable[[], object] = lambda: False) -> bool:
+    def run(self, duration: Nanos, until: Callable[[], object] = lambda: False) -> bool:
         """Let time pass; whether `until` came true."""
-        end = self.now + span
+        end = self.now + duration
         while self._queue and self._queue[0][0] <= end:
-            self.now, _, act = heappop(self._queue)
-            act()
-            self._watch.check(self.up)
+            self.now, _, callback = heappop(self._queue)
+            callback()
+            self._invariants.check(self.up)
             if until():
                 return True
         self.now = end
@@ -110,11 +114,11 @@ class Net:
         """Until anybody leads and has committed in its term; then hand over to `node`."""
 
         def is_settled() -> bool:
-            at = self.leader
-            if at is None or at in self.cut:
+            leader = self.leader
+            if leader is None or leader in self.isolated:
                 return False
-            raft = self.up[at].raft
-            return raft.log.term(raft.commit) == raft.term
+            raft = self.up[leader].raft
+            return raft.log.term_at(raft.commit_index) == raft.term
 
         assert self.run(20_000 * MS, is_settled), "nobody leads"
         assert self.leader is not None
@@ -124,94 +128,96 @@ class Net:
 
     # --- clients
 
-    def tell(self, node: str, message: Any, client: str = "c1") -> None:
+    def send(self, node: str, message: Any, client: str = "c1") -> None:
         if node in self.up:
-            self._carry_out(node, self.up[node].receive(client, message, self.now))
+            self._apply_effects(node, self.up[node].receive(client, message, self.now))
 
-    def write(self, count: int = 1, span: Nanos = 20_000 * MS) -> None:
+    def write(self, count: int = 1, duration: Nanos = 20_000 * MS) -> None:
         """Write x = 1, 2, ... through whoever leads, each until it is acknowledged."""
         for _ in range(count):
             self.seq += 1
-            write = Write("c1", self.seq, Put("x", self.seq))
-            end = self.now + span
-            while not self._answered(self.seq):
+            write = KvWrite("c1", self.seq, Put("x", self.seq))
+            end = self.now + duration
+            while not self._has_reply(self.seq):
                 assert self.now < end, f"write {self.seq} is not acknowledged"
                 if self.leader is not None:
-                    self.tell(self.leader, write)
-                self.run(100 * MS, lambda: self._answered(self.seq))
+                    self.send(self.leader, write)
+                self.run(100 * MS, lambda: self._has_reply(self.seq))
 
-    def administer(self, what: str, node: str, span: Nanos = 10_000 * MS) -> Administered:
+    def administer(
+        self, operation: str, node: str, duration: Nanos = 10_000 * MS
+    ) -> RaftAdminReply:
         """Ask who leads until it is so, or refused."""
         self.seq += 1
-        answer: list[Administered] = []
-        end = self.now + span
-        while not any(a.done or a.refused for a in answer):
-            assert self.now < end, f"{what} {node} does not come about"
+        replies: list[RaftAdminReply] = []
+        end = self.now + duration
+        while not any(reply.done or reply.error for reply in replies):
+            assert self.now < end, f"{operation} {node} does not come about"
             if self.leader is not None:
-                self.tell(self.leader, Administer(self.seq, what, node), "admin")
+                self.send(self.leader, RaftAdminRequest(self.seq, operation, node), "admin")
             self.run(40 * MS)
-            said = [m for _, _, m in self.inbox if isinstance(m, Administered)]
-            answer = [m for m in said if m.id == self.seq]
-        return next(a for a in answer if a.done or a.refused)
+            admin_replies = [m for _, _, m in self.client_replies if isinstance(m, RaftAdminReply)]
+            replies = [m for m in admin_replies if m.id == self.seq]
+        return next(reply for reply in replies if reply.done or reply.error)
 
     def voters(self, node: str | None = None) -> list[str]:
         """Who votes, in the log of a node or of the leader."""
-        at = node or self.leader
-        assert at is not None
-        return sorted(self.up[at].raft.members.voters)
+        node_id = node or self.leader
+        assert node_id is not None
+        return sorted(self.up[node_id].raft.config.voters)
 
-    def _answered(self, seq: int) -> bool:
-        return any(getattr(m, "seq", None) == seq for _, _, m in self.inbox)
+    def _has_reply(self, seq: int) -> bool:
+        return any(getattr(m, "seq", None) == seq for _, _, m in self.client_replies)
 
     # --- effects
 
-    def _carry_out(self, node: str, effects: Iterable[Effect]) -> None:
+    def _apply_effects(self, node: str, effects: Iterable[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, Persist):
-                self.stored[node].append(effect.record)
-            elif isinstance(effect, (Snapshot, Compact)):
-                self.stored[node] = [effect.record]
+                self.disks[node].append(effect.record)
+            elif isinstance(effect, (PersistSnapshot, CompactWal)):
+                self.disks[node] = [effect.record]
             elif isinstance(effect, Send):
                 self._send(node, effect)
             elif isinstance(effect, SetTimer):
-                self._set(node, effect)
+                self._set_timer(node, effect)
             elif isinstance(effect, CancelTimer):
                 self._timers.pop((node, effect.name), None)
-            elif isinstance(effect, Note):
-                self.notes.append((node, effect))
+            elif isinstance(effect, ReportState):
+                self.state_reports.append((node, effect))
 
-    def _at(self, delay: Nanos, act: Callable[[], None]) -> int:
-        self._n += 1
-        heappush(self._queue, (self.now + delay, self._n, act))
-        return self._n
+    def _schedule(self, delay: Nanos, callback: Callable[[], None]) -> int:
+        self._event_count += 1
+        heappush(self._queue, (self.now + delay, self._event_count, callback))
+        return self._event_count
 
-    def _set(self, node: str, timer: SetTimer) -> None:
+    def _set_timer(self, node: str, timer: SetTimer) -> None:
         key = (node, timer.name)
 
         def fire() -> None:
-            if self._timers.get(key) == number:
+            if self._timers.get(key) == timer_id:
                 del self._timers[key]
-                self._carry_out(node, self.up[node].timer(timer.name, self.now))
+                self._apply_effects(node, self.up[node].on_timer(timer.name, self.now))
 
-        number = self._timers[key] = self._at(timer.delay, fire)
+        timer_id = self._timers[key] = self._schedule(timer.delay, fire)
 
     def _send(self, node: str, send: Send) -> None:
-        if send.to not in self.stored:
-            self.inbox.append((node, send.to, send.message))
+        if send.to not in self.disks:
+            self.client_replies.append((node, send.to, send.message))
             return
         rng = self.rng
-        for _ in range(1 + (rng.random() < self.double)):
-            if rng.random() >= self.loss:
-                held = 50 * MS if rng.random() < self.shuffle else 0
-                delay = rng.randint(1, 3) * MS + held + self.slow
-                self._at(delay, lambda: self._deliver(node, send.to, send.message))
+        for _ in range(1 + (rng.random() < self.duplicate_probability)):
+            if rng.random() >= self.loss_probability:
+                reorder_delay = 50 * MS if rng.random() < self.reorder_probability else 0
+                delay = rng.randint(1, 3) * MS + reorder_delay + self.extra_delay
+                self._schedule(delay, lambda: self._deliver(node, send.to, send.message))
 
-    def _deliver(self, source: str, to: str, message: Any) -> None:
-        if to in self.up and not {source, to} & self.cut:
-            self.carried[type(message)] = self.carried.get(type(message), 0) + 1
-            self._carry_out(to, self.up[to].receive(source, message, self.now))
+    def _deliver(self, source: str, target: str, message: Any) -> None:
+        if target in self.up and not {source, target} & self.isolated:
+            self.delivered_counts[type(message)] = self.delivered_counts.get(type(message), 0) + 1
+            self._apply_effects(target, self.up[target].receive(source, message, self.now))
 
 
-def digests(net: Net, nodes: Sequence[str] | None = None) -> set[int]:
+def state_digests(cluster: RaftTestCluster, nodes: Sequence[str] | None = None) -> set[int]:
     """The digests of the states of nodes that have applied everything; one where all agree."""
-    return {net.up[n].machine.digest for n in nodes or net.up}
+    return {cluster.up[n].machine.digest for n in nodes or cluster.up}

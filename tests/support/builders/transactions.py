@@ -8,29 +8,29 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.builders.histories import merged
+from tests.support.builders.histories import build_history
 from weaklink.harness.history.history import History
 
 
-def parts(text: str) -> list[list[Any]]:
+def parse_micro_ops(text: str) -> list[list[Any]]:
     """What was asked and told."""
-    found: list[list[Any]] = []
-    for word in text.split():
-        f, key, digits = word[0], word[1], [int(digit) for digit in word[2:]]
-        found += [["append", key, digits[0]]] if f == "a" else [["r", key, digits]]
-    return found
+    micro_ops: list[list[Any]] = []
+    for token in text.split():
+        f, key, digits = token[0], token[1], [int(digit) for digit in token[2:]]
+        micro_ops += [["append", key, digits[0]]] if f == "a" else [["r", key, digits]]
+    return micro_ops
 
 
-def t(process: int, start: float, end: float, text: str, type_: str = "ok") -> list[Any]:
+def list_txn(process: int, start: float, end: float, text: str, type_: str = "ok") -> list[Any]:
     """The two rows of a transaction; a third outcome `open` leaves the second out."""
-    told = parts(text)
-    asked = [[f, key, None if f == "r" else value] for f, key, value in told]
-    rows: list[Any] = [(start, process, "invoke", "txn", asked)]
+    completed = parse_micro_ops(text)
+    invoked = [[f, key, None if f == "r" else value] for f, key, value in completed]
+    rows: list[Any] = [(start, process, "invoke", "txn", invoked)]
     if type_ != "open":
-        rows.append((end, process, type_, "txn", told if type_ == "ok" else asked))
+        rows.append((end, process, type_, "txn", completed if type_ == "ok" else invoked))
     return rows
 
 
-def txns(*each: list[Any]) -> History:
+def txn_history(*transactions: list[Any]) -> History:
     """The history of these transactions."""
-    return merged(*each)
+    return build_history(*transactions)

@@ -16,50 +16,52 @@ from msgspec.structs import replace
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, invoke
 
-Part = list[Any]
-Lists = dict[Any, list[int]]
+ListMicroOp = list[Any]
+ListsByKey = dict[Any, list[int]]
 
 
-class Profile(Struct, frozen=True):
+class TxnClientProfile(Struct, frozen=True):
     """What clients do: how many, on which keys, with which shares of odd outcomes."""
 
     processes: int = 5
     keys: int = 3
     max_txn_length: int = 4
-    append_share: float = 0.5
-    lost: float = 0.1
-    aborted: float = 0.1
-    retired: int = 32  # appends to a key after which a new one takes its place
+    append_ratio: float = 0.5
+    loss_probability: float = 0.1
+    abort_probability: float = 0.1
+    max_appends_per_key: int = 32  # appends to a key after which a new one takes its place
 
 
-class Store:
+class SerializableStore:
     """Serializable, and strictly: a transaction runs as a whole at one moment."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
-        self.lists: Lists = {}
+        self.lists: ListsByKey = {}
 
-    def run(self, parts: list[Part], aborts: bool) -> Iterator[list[Part] | None]:
+    def run(
+        self, micro_ops: list[ListMicroOp], should_abort: bool
+    ) -> Iterator[list[ListMicroOp] | None]:
         """Yields None after each step but the last, which gives the answer; None as the last: it
         was refused, and nothing was done."""
-        if aborts:
+        if should_abort:
             yield None
             return
-        yield self.apply(self.lists, parts)
+        yield self.apply(self.lists, micro_ops)
 
-    def apply(self, lists: Lists, parts: list[Part]) -> list[Part]:
+    def apply(self, lists: ListsByKey, micro_ops: list[ListMicroOp]) -> list[ListMicroOp]:
         """Do all parts on some lists."""
-        told = []
-        for f, key, value in parts:
+        results = []
+        for f, key, value in micro_ops:
             if f == "append":
                 lists.setdefault(key, []).append(value)
-                told.append([f, key, value])
+                results.append([f, key, value])
             else:
-                told.append([f, key, list(lists.get(key, []))])
-        return told
+                results.append([f, key, list(lists.get(key, []))])
+        return results
 
 
-class Snapshots(Store):
+class SnapshotIsolationStore(SerializableStore):
     """Snapshot isolation: reads are of the start, and of two that overlap and append to one key
     the later one is refused. Write skew is possible."""
 
@@ -67,132 +69,152 @@ class Snapshots(Store):
 
     def __init__(self, rng: Random) -> None:
         super().__init__(rng)
-        self._newest: dict[Any, int] = {}
+        self._last_commit_time: dict[Any, int] = {}
         self._time = 0
 
-    def run(self, parts: list[Part], aborts: bool) -> Iterator[list[Part] | None]:
-        snapshot = {key: list(self.lists.get(key, [])) for _, key, _ in parts}
+    def run(
+        self, micro_ops: list[ListMicroOp], should_abort: bool
+    ) -> Iterator[list[ListMicroOp] | None]:
+        snapshot = {key: list(self.lists.get(key, [])) for _, key, _ in micro_ops}
         start = self._time
-        told = self.apply(snapshot, parts)
+        results = self.apply(snapshot, micro_ops)
         for _ in range(self.rng.randint(0, 4)):
             yield None
-        keys = {key for f, key, _ in parts if f == "append"}
-        late = any(self._newest.get(key, 0) > start for key in keys)
-        if aborts or (late and self.checks_conflicts):
+        keys = {key for f, key, _ in micro_ops if f == "append"}
+        has_conflict = any(self._last_commit_time.get(key, 0) > start for key in keys)
+        if should_abort or (has_conflict and self.checks_conflicts):
             yield None
             return
         self._time += 1
-        for f, key, value in parts:
+        for f, key, value in micro_ops:
             if f == "append":
                 self.lists.setdefault(key, []).append(value)
-                self._newest[key] = self._time
-        yield told
+                self._last_commit_time[key] = self._time
+        yield results
 
 
-class LostUpdates(Snapshots):
+class LostUpdateStore(SnapshotIsolationStore):
     """Snapshots without the check: two that overlap both append to one key."""
 
     checks_conflicts = False
 
 
-class ReadCommitted(Store):
+class ReadCommittedStore(SerializableStore):
     """Each read is of what is committed at its own moment, appends are done at the end."""
 
-    def run(self, parts: list[Part], aborts: bool) -> Iterator[list[Part] | None]:
-        told: list[Part] = []
-        own: Lists = {}
-        for f, key, value in parts:
+    def run(
+        self, micro_ops: list[ListMicroOp], should_abort: bool
+    ) -> Iterator[list[ListMicroOp] | None]:
+        results: list[ListMicroOp] = []
+        own_appends: ListsByKey = {}
+        for f, key, value in micro_ops:
             if f == "append":
-                own.setdefault(key, []).append(value)
-                told.append([f, key, value])
+                own_appends.setdefault(key, []).append(value)
+                results.append([f, key, value])
             else:
-                told.append([f, key, [*self.lists.get(key, []), *own.get(key, [])]])
+                results.append([f, key, [*self.lists.get(key, []), *own_appends.get(key, [])]])
             if self.rng.random() < 0.5:
                 yield None
-        if aborts:
+        if should_abort:
             yield None
             return
-        for key, values in own.items():
+        for key, values in own_appends.items():
             self.lists.setdefault(key, []).extend(values)
-        yield told
+        yield results
 
 
-class ReadUncommitted(Store):
+class ReadUncommittedStore(SerializableStore):
     """Each part is done at its own moment, for all to see; an abort takes back what it appended."""
 
-    def run(self, parts: list[Part], aborts: bool) -> Iterator[list[Part] | None]:
-        told: list[Part] = []
-        for part in parts:
-            told += self.apply(self.lists, [part])
+    def run(
+        self, micro_ops: list[ListMicroOp], should_abort: bool
+    ) -> Iterator[list[ListMicroOp] | None]:
+        results: list[ListMicroOp] = []
+        for micro_op in micro_ops:
+            results += self.apply(self.lists, [micro_op])
             if self.rng.random() < 0.5:
                 yield None
-        if not aborts:
-            yield told
+        if not should_abort:
+            yield results
             return
         yield None
-        for f, key, value in parts:
+        for f, key, value in micro_ops:
             if f == "append":
                 self.lists[key].remove(value)
         yield None
 
 
-class StaleReads(Store):
+class StaleReadStore(SerializableStore):
     """Serializable but not strictly: what only reads is answered from an old state at times."""
 
     def __init__(self, rng: Random) -> None:
         super().__init__(rng)
-        self._recent: list[set[int]] = []  # what the last few transactions appended
+        self._recent_appends: list[set[int]] = []  # what the last few transactions appended
 
-    def run(self, parts: list[Part], aborts: bool) -> Iterator[list[Part] | None]:
-        if any(f == "append" for f, _, _ in parts):
-            appended = {value for f, _, value in parts if f == "append" and not aborts}
-            self._recent = [*self._recent[-5:], appended]
-            yield from super().run(parts, aborts)
+    def run(
+        self, micro_ops: list[ListMicroOp], should_abort: bool
+    ) -> Iterator[list[ListMicroOp] | None]:
+        if any(f == "append" for f, _, _ in micro_ops):
+            appended = {value for f, _, value in micro_ops if f == "append" and not should_abort}
+            self._recent_appends = [*self._recent_appends[-5:], appended]
+            yield from super().run(micro_ops, should_abort)
             return
-        old_by = max(0, len(self._recent) - self.rng.randint(0, 5))
-        unseen = {value for appended in self._recent[old_by:] for value in appended}
-        old = {
-            key: [value for value in self.lists.get(key, []) if value not in unseen]
-            for _, key, _ in parts
+        first_hidden = max(0, len(self._recent_appends) - self.rng.randint(0, 5))
+        hidden = {value for appended in self._recent_appends[first_hidden:] for value in appended}
+        stale_lists = {
+            key: [value for value in self.lists.get(key, []) if value not in hidden]
+            for _, key, _ in micro_ops
         }
-        yield self.apply(old, parts)
+        yield self.apply(stale_lists, micro_ops)
 
 
-class _Client(Struct):
+class _TxnClient(Struct):
     process: int
-    steps: Iterator[list[Part] | None] | None = None
-    asked: Op | None = None
-    told: list[Part] | None = None
-    is_over: bool = False
+    steps: Iterator[list[ListMicroOp] | None] | None = None
+    invocation: Op | None = None
+    result: list[ListMicroOp] | None = None
+    is_finished: bool = False
 
 
-STORES = (Store, Snapshots, LostUpdates, ReadCommitted, ReadUncommitted, StaleReads)
+STORE_TYPES = (
+    SerializableStore,
+    SnapshotIsolationStore,
+    LostUpdateStore,
+    ReadCommittedStore,
+    ReadUncommittedStore,
+    StaleReadStore,
+)
 
 
-def history(make: type[Store], seed: int, count: int, profile: Profile | None = None) -> History:
+def generate_history(
+    store_type: type[SerializableStore],
+    seed: int,
+    count: int,
+    profile: TxnClientProfile | None = None,
+) -> History:
     """`count` transactions of random clients on a store of this kind."""
-    profile = profile or Profile()
+    profile = profile or TxnClientProfile()
     rng = Random(seed)
-    return _World(make(rng), rng, profile).run(count)
+    return _TxnSimulation(store_type(rng), rng, profile).run(count)
 
 
-class _World:
-    def __init__(self, store: Store, rng: Random, profile: Profile) -> None:
+class _TxnSimulation:
+    def __init__(self, store: SerializableStore, rng: Random, profile: TxnClientProfile) -> None:
         self.store, self.rng, self.profile = store, rng, profile
         self.ops: list[Op] = []
-        self.clients = [_Client(i) for i in range(profile.processes)]
-        self.appended = 0
+        self.clients = [_TxnClient(i) for i in range(profile.processes)]
+        self.append_count = 0
 
     def run(self, count: int) -> History:
-        made = 0
-        while made < count or any(client.asked for client in self.clients):
+        invoked = 0
+        while invoked < count or any(client.invocation for client in self.clients):
             client = self.rng.choice(self.clients)
-            if client.asked is None:
-                if made < count:
-                    made += 1
-                    self.begin(client)
-            elif client.is_over:
-                self.end(client)
+            if client.invocation is None:
+                if invoked < count:
+                    invoked += 1
+                    self.invoke(client)
+            elif client.is_finished:
+                self.complete(client)
             else:
                 self.step(client)
         return History(self.ops)
@@ -202,37 +224,41 @@ class _World:
         time += self.rng.randint(0, 3)
         self.ops.append(replace(op, index=len(self.ops), time=time))
 
-    def begin(self, client: _Client) -> None:
-        parts = [self.part() for _ in range(self.rng.randint(1, self.profile.max_txn_length))]
-        client.asked = invoke("txn", parts, process=client.process)
-        aborts = self.rng.random() < self.profile.aborted
-        client.steps = self.store.run(parts, aborts)
-        client.told, client.is_over = None, False
-        self.record(client.asked)
+    def invoke(self, client: _TxnClient) -> None:
+        micro_ops = [
+            self.random_micro_op() for _ in range(self.rng.randint(1, self.profile.max_txn_length))
+        ]
+        client.invocation = invoke("txn", micro_ops, process=client.process)
+        should_abort = self.rng.random() < self.profile.abort_probability
+        client.steps = self.store.run(micro_ops, should_abort)
+        client.result, client.is_finished = None, False
+        self.record(client.invocation)
 
-    def part(self) -> Part:
+    def random_micro_op(self) -> ListMicroOp:
         slot = self.rng.randrange(self.profile.keys)
-        key = f"k{slot}.{self.appended // (self.profile.retired * self.profile.keys)}"
-        if self.rng.random() >= self.profile.append_share:
+        key = (
+            f"k{slot}.{self.append_count // (self.profile.max_appends_per_key * self.profile.keys)}"
+        )
+        if self.rng.random() >= self.profile.append_ratio:
             return ["r", key, None]
-        self.appended += 1
-        return ["append", key, self.appended]
+        self.append_count += 1
+        return ["append", key, self.append_count]
 
-    def step(self, client: _Client) -> None:
+    def step(self, client: _TxnClient) -> None:
         assert client.steps is not None
         try:
-            client.told = next(client.steps)
+            client.result = next(client.steps)
         except StopIteration:
-            client.is_over = True
+            client.is_finished = True
 
-    def end(self, client: _Client) -> None:
-        asked = client.asked
-        assert asked is not None
-        if self.rng.random() < self.profile.lost:
-            self.record(replace(asked, type="info", error="timeout"))
+    def complete(self, client: _TxnClient) -> None:
+        invocation = client.invocation
+        assert invocation is not None
+        if self.rng.random() < self.profile.loss_probability:
+            self.record(replace(invocation, type="info", error="timeout"))
             client.process += self.profile.processes
-        elif client.told is None:
-            self.record(replace(asked, type="fail", error="aborted"))
+        elif client.result is None:
+            self.record(replace(invocation, type="fail", error="aborted"))
         else:
-            self.record(replace(asked, type="ok", value=client.told))
-        client.asked = None
+            self.record(replace(invocation, type="ok", value=client.result))
+        client.invocation = None

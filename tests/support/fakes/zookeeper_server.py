@@ -23,43 +23,43 @@ from typing import Any
 from msgspec import Struct, json
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.base.errors import OUTCOMES
+from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
-    ClientCore,
-    Complete,
+    ClientStateMachine,
+    CompleteOp,
     Effect,
     Message,
-    Observe,
+    RecordObservation,
     Send,
     SetTimer,
 )
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import Op, fail, info, ok, seen
+from weaklink.harness.history.op import Op, fail, info, observation, ok
 
-SERVER = "n1"
-TERM = 1 << 32
-READS = ("exists", "getData", "getChildren", "sync")
-PING = "fake-ping"
+SERVER_ID = "n1"
+EPOCH_PREFIX = 1 << 32
+READ_OPERATIONS = ("exists", "getData", "getChildren", "sync")
+PING_TIMER = "fake-ping"
 
 
-class Request(Struct, frozen=True):
-    """`era` counts the client's sessions, so that a late request is known for what it is."""
+class FakeZkRequest(Struct, frozen=True):
+    """`generation` counts the client's sessions, so that a late request is known for what it is."""
 
     client: str
-    era: int
+    generation: int
     f: str
     value: Any
     seq: int
 
 
-class Ping(Struct, frozen=True):
+class FakeZkPing(Struct, frozen=True):
     client: str
-    era: int
+    generation: int
 
 
-class Answer(Struct, frozen=True):
-    era: int
+class FakeZkResponse(Struct, frozen=True):
+    generation: int
     seq: int
     value: Any
     error: Any
@@ -67,29 +67,29 @@ class Answer(Struct, frozen=True):
     session: str | None
 
 
-class Event(Struct, frozen=True):
+class FakeZkWatchEvent(Struct, frozen=True):
     kind: str
     path: str
     session: str
     position: int
 
 
-class Expired(Struct, frozen=True):
-    era: int
+class FakeZkSessionExpired(Struct, frozen=True):
+    generation: int
     session: str
 
 
-class Refusal(Exception):
+class FakeZkError(Exception):
     """Not done, with the code for why."""
 
 
-class Znode(Struct):
+class FakeZnode(Struct):
     data: Any
     czxid: int
     mzxid: int
     pzxid: int
-    time_ms: int
-    changed_ms: int
+    ctime_ms: int
+    mtime_ms: int
     owner: str | None = None
     version: int = 0
     cversion: int = 0
@@ -104,229 +104,240 @@ class Znode(Struct):
             "cversion": self.cversion,
             "aversion": 0,
             "ephemeralOwner": self.owner,
-            "dataLength": _length(self.data),
+            "dataLength": _data_length(self.data),
             "numChildren": len(self.children),
-            "ctime": self.time_ms,
-            "mtime": self.changed_ms,
+            "ctime": self.ctime_ms,
+            "mtime": self.mtime_ms,
         }
 
 
-def _length(data: Any) -> int:
+def _data_length(data: Any) -> int:
     if data is None:
         return 0
     return len(data.encode() if isinstance(data, str) else json.encode(data))
 
 
-def parent_of(path: str) -> str:
+def parent_path(path: str) -> str:
     return path.rpartition("/")[0] or "/"
 
 
-class Session(Struct):
+class FakeZkSession(Struct):
     name: str
     client: str
-    era: int
-    heard: Nanos
+    generation: int
+    last_contact: Nanos
     ephemerals: dict[str, None] = {}
-    alive: bool = True
+    is_alive: bool = True
 
 
-class Server:
-    """The tree, the sessions and the watches. `out` is what is to be sent: (client, message)."""
+class FakeZkServer:
+    """The tree, the sessions and the watches. `outbox` is what is to be sent: (client, message)."""
 
     def __init__(self) -> None:
-        self.znodes = {"/": Znode(None, 0, 0, 0, 0, 0)}
-        self.sessions: dict[tuple[str, int], Session] = {}
-        self.out: list[tuple[str, Message]] = []
-        self.requests: Counter[str] = Counter()  # by f: pings are none
-        self.events: Counter[str] = Counter()  # by type
+        self.znodes = {"/": FakeZnode(None, 0, 0, 0, 0, 0)}
+        self.sessions: dict[tuple[str, int], FakeZkSession] = {}
+        self.outbox: list[tuple[str, Message]] = []
+        self.request_counts: Counter[str] = Counter()  # by f: pings are none
+        self.event_counts: Counter[str] = Counter()  # by type
         self._index = 0
-        self._data: dict[str, dict[tuple[str, int], None]] = {}
-        self._child: dict[str, dict[tuple[str, int], None]] = {}
+        self._data_watches: dict[str, dict[tuple[str, int], None]] = {}
+        self._child_watches: dict[str, dict[tuple[str, int], None]] = {}
 
     # --- sessions
 
     def receive(self, message: Message, now: Nanos) -> None:
-        key = (message.client, message.era)
+        key = (message.client, message.generation)
         if key not in self.sessions:
-            position = self._next()
-            self.sessions[key] = Session(f"0x{position:x}", *key, now, {})
+            position = self._next_zxid()
+            self.sessions[key] = FakeZkSession(f"0x{position:x}", *key, now, {})
         session = self.sessions[key]
-        session.heard = now
-        if isinstance(message, Ping):
-            if not session.alive:
-                self.out.append((session.client, Expired(session.era, session.name)))
+        session.last_contact = now
+        if isinstance(message, FakeZkPing):
+            if not session.is_alive:
+                self.outbox.append(
+                    (session.client, FakeZkSessionExpired(session.generation, session.name))
+                )
             return
-        self.requests[message.f] += 1
+        self.request_counts[message.f] += 1
         value, error = None, None
         try:
-            if not session.alive:
-                raise Refusal("session-expired")
-            value = self._do(session, message.f, message.value, now)
-        except Refusal as refusal:
-            error = refusal.args[0]
-        self.out.append(
+            if not session.is_alive:
+                raise FakeZkError("session-expired")
+            value = self._execute(session, message.f, message.value, now)
+        except FakeZkError as rejection:
+            error = rejection.args[0]
+        self.outbox.append(
             (
                 session.client,
-                Answer(session.era, message.seq, value, error, self.position, session.name),
+                FakeZkResponse(
+                    session.generation, message.seq, value, error, self.position, session.name
+                ),
             )
         )
         if message.f == "close":
-            self.end(session)
+            self.close_session(session)
 
-    def end(self, session: Session) -> None:
+    def close_session(self, session: FakeZkSession) -> None:
         """Close a session: its ephemerals go in one entry."""
-        if not session.alive:
+        if not session.is_alive:
             return
-        session.alive = False
-        position = self._next()
+        session.is_alive = False
+        position = self._next_zxid()
         for path in list(session.ephemerals):
             self._remove(path, position)
-        key = (session.client, session.era)
-        for table in (self._data, self._child):
+        key = (session.client, session.generation)
+        for table in (self._data_watches, self._child_watches):
             for watchers in table.values():
                 watchers.pop(key, None)
 
-    def silent(self, since: Nanos) -> list[Session]:
-        return [s for s in self.sessions.values() if s.alive and s.heard < since]
+    def find_idle_sessions(self, since: Nanos) -> list[FakeZkSession]:
+        return [s for s in self.sessions.values() if s.is_alive and s.last_contact < since]
 
     @property
     def position(self) -> int:
-        return TERM | self._index
+        return EPOCH_PREFIX | self._index
 
-    def _next(self) -> int:
+    def _next_zxid(self) -> int:
         self._index += 1
         return self.position
 
     # --- operations
 
-    def _do(self, session: Session, f: str, value: Any, now: Nanos) -> Any:
+    def _execute(self, session: FakeZkSession, f: str, value: Any, now: Nanos) -> Any:
         if f in ("sync", "close"):
             return None
-        if f in READS:
+        if f in READ_OPERATIONS:
             return self._read(session, f, value)
-        position = self._next()
+        position = self._next_zxid()
         if f != "multi":
             return self._write(session, [f, *value], position, now)
-        saved = json.encode(value)  # the parts are checked first, then done: all or nothing
-        trial, mine = self._copy(), Session(session.name, "", 0, now, {})
-        for i, part in enumerate(json.decode(saved)):
+        encoded = json.encode(value)  # the parts are checked first, then done: all or nothing
+        scratch, scratch_session = self._copy(), FakeZkSession(session.name, "", 0, now, {})
+        for i, sub_op in enumerate(json.decode(encoded)):
             try:
-                trial._write(mine, part, position, now)
-            except Refusal as refusal:
-                raise Refusal([refusal.args[0], f"operation {i}"]) from None
-        return [self._write(session, part, position, now) for part in value]
+                scratch._write(scratch_session, sub_op, position, now)
+            except FakeZkError as rejection:
+                raise FakeZkError([rejection.args[0], f"operation {i}"]) from None
+        return [self._write(session, sub_op, position, now) for sub_op in value]
 
-    def _copy(self) -> Server:
-        trial = Server()
-        trial.znodes = json.decode(json.encode(self.znodes), type=dict[str, Znode])
-        trial._index = self._index
-        return trial
+    def _copy(self) -> FakeZkServer:
+        scratch = FakeZkServer()
+        scratch.znodes = json.decode(json.encode(self.znodes), type=dict[str, FakeZnode])
+        scratch._index = self._index
+        return scratch
 
-    def _read(self, session: Session, f: str, value: Any) -> Any:
+    def _read(self, session: FakeZkSession, f: str, value: Any) -> Any:
         path, watch = value if isinstance(value, list) else (value, False)
         znode = self.znodes.get(path)
         if watch and (znode is not None or f == "exists"):
-            table = self._child if f == "getChildren" else self._data
-            table.setdefault(path, {})[session.client, session.era] = None
+            table = self._child_watches if f == "getChildren" else self._data_watches
+            table.setdefault(path, {})[session.client, session.generation] = None
         if f == "exists":
             return znode.stat() if znode else None
         if znode is None:
-            raise Refusal("no-node")
+            raise FakeZkError("no-node")
         return [sorted(znode.children) if f == "getChildren" else znode.data, znode.stat()]
 
-    def _write(self, session: Session, part: list[Any], position: int, now: Nanos) -> Any:
-        f, path, *rest = part
+    def _write(self, session: FakeZkSession, sub_op: list[Any], position: int, now: Nanos) -> Any:
+        f, path, *args = sub_op
         if f == "create":
-            return self._create(session, path, rest, position, now)
-        znode, version = self.znodes.get(path), rest[-1]
+            return self._create(session, path, args, position, now)
+        znode, version = self.znodes.get(path), args[-1]
         if znode is None:
-            raise Refusal("no-node")
+            raise FakeZkError("no-node")
         if version not in (-1, znode.version):
-            raise Refusal("bad-version")
+            raise FakeZkError("bad-version")
         if f == "delete":
             if znode.children:
-                raise Refusal("not-empty")
-            session_of = self._owner(znode.owner)
-            if session_of:
-                session_of.ephemerals.pop(path, None)
+                raise FakeZkError("not-empty")
+            owner = self._find_session(znode.owner)
+            if owner:
+                owner.ephemerals.pop(path, None)
             self._remove(path, position)
         elif f == "setData":
-            znode.data, znode.version = rest[0], znode.version + 1
-            znode.mzxid, znode.changed_ms = position, now // MS
-            self._fire(self._data, path, "changed")
+            znode.data, znode.version = args[0], znode.version + 1
+            znode.mzxid, znode.mtime_ms = position, now // MS
+            self._fire_watches(self._data_watches, path, "changed")
             return znode.stat()
         return None
 
     def _create(
-        self, session: Session, path: str, rest: list[Any], position: int, now: Nanos
+        self, session: FakeZkSession, path: str, args: list[Any], position: int, now: Nanos
     ) -> Any:
-        flags = rest[1] if len(rest) > 1 else ""
-        parent = self.znodes.get(parent_of(path))
+        flags = args[1] if len(args) > 1 else ""
+        parent = self.znodes.get(parent_path(path))
         if parent is None:
-            raise Refusal("no-node")
+            raise FakeZkError("no-node")
         if parent.owner is not None:
-            raise Refusal("no-children-for-ephemerals")
-        actual = f"{path}{parent.cversion:010d}" if "s" in flags else path
-        if actual in self.znodes:
-            raise Refusal("node-exists")
+            raise FakeZkError("no-children-for-ephemerals")
+        created_path = f"{path}{parent.cversion:010d}" if "s" in flags else path
+        if created_path in self.znodes:
+            raise FakeZkError("node-exists")
         owner = session.name if "e" in flags else None
-        znode = Znode(rest[0], position, position, position, now // MS, now // MS, owner)
+        znode = FakeZnode(args[0], position, position, position, now // MS, now // MS, owner)
         znode.children = {}
-        self.znodes[actual] = znode
-        parent.children[actual.rpartition("/")[2]] = None
+        self.znodes[created_path] = znode
+        parent.children[created_path.rpartition("/")[2]] = None
         parent.cversion, parent.pzxid = parent.cversion + 1, position
         if owner:
-            session.ephemerals[actual] = None
-        self._fire(self._data, actual, "created")
-        self._fire(self._child, parent_of(actual), "child")
-        return [actual, znode.stat()]
+            session.ephemerals[created_path] = None
+        self._fire_watches(self._data_watches, created_path, "created")
+        self._fire_watches(self._child_watches, parent_path(created_path), "child")
+        return [created_path, znode.stat()]
 
-    def _owner(self, name: str | None) -> Session | None:
+    def _find_session(self, name: str | None) -> FakeZkSession | None:
         return next((s for s in self.sessions.values() if s.name == name), None)
 
     def _remove(self, path: str, position: int) -> None:
         if self.znodes.pop(path, None) is None:
             return
-        parent = self.znodes[parent_of(path)]
+        parent = self.znodes[parent_path(path)]
         del parent.children[path.rpartition("/")[2]]
         parent.cversion, parent.pzxid = parent.cversion + 1, position
-        self._fire(self._data, path, "deleted")
-        self._fire(self._child, path, "deleted")
-        self._fire(self._child, parent_of(path), "child")
+        self._fire_watches(self._data_watches, path, "deleted")
+        self._fire_watches(self._child_watches, path, "deleted")
+        self._fire_watches(self._child_watches, parent_path(path), "child")
 
-    def _fire(self, table: dict[str, dict[tuple[str, int], None]], path: str, kind: str) -> None:
+    def _fire_watches(
+        self, table: dict[str, dict[tuple[str, int], None]], path: str, kind: str
+    ) -> None:
         for key in table.pop(path, {}):
             session = self.sessions[key]
-            self.events[kind] += 1
-            self.out.append((session.client, Event(kind, path, session.name, self.position)))
+            self.event_counts[kind] += 1
+            self.outbox.append(
+                (session.client, FakeZkWatchEvent(kind, path, session.name, self.position))
+            )
 
 
-class Client:
+class FakeZkClient:
     """The fake's ClientCore. Operations may be pipelined: the links keep their order."""
 
-    def __init__(self, me: str, timeout: Nanos | None, ping: Nanos | None) -> None:
-        self._me, self._timeout, self._ping = me, timeout, ping
-        self._era, self._seq = 0, 0
+    def __init__(self, client_id: str, timeout: Nanos | None, ping_interval: Nanos | None) -> None:
+        self._client_id, self._timeout, self._ping_interval = client_id, timeout, ping_interval
+        self._generation, self._seq = 0, 0
         self._session: str | None = None
-        self._open: dict[int, Op] = {}
+        self._pending: dict[int, Op] = {}
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
         self._seq += 1
-        self._open[self._seq] = op
+        self._pending[self._seq] = op
         effects: list[Effect] = [
-            Send(SERVER, Request(self._me, self._era, op.f, op.value, self._seq))
+            Send(
+                SERVER_ID,
+                FakeZkRequest(self._client_id, self._generation, op.f, op.value, self._seq),
+            )
         ]
         if self._timeout:
             effects.append(SetTimer(f"fake-{self._seq}", self._timeout))
-        if self._ping:
-            effects.append(SetTimer(PING, self._ping))
+        if self._ping_interval:
+            effects.append(SetTimer(PING_TIMER, self._ping_interval))
         return effects
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        if isinstance(message, Event):
+        if isinstance(message, FakeZkWatchEvent):
             return [
-                Observe(
-                    seen(
+                RecordObservation(
+                    observation(
                         "watch",
                         [message.kind, message.path],
                         session=message.session,
@@ -335,65 +346,68 @@ class Client:
                     )
                 )
             ]
-        if message.era != self._era:
-            return self._answered(message) if isinstance(message, Answer) else []
+        if message.generation != self._generation:
+            return self._on_response(message) if isinstance(message, FakeZkResponse) else []
         effects: list[Effect] = []
-        if isinstance(message, Answer):
-            effects += self._answered(message)
+        if isinstance(message, FakeZkResponse):
+            effects += self._on_response(message)
             if message.error != "session-expired" and self._session is None:
                 self._session = message.session
-                effects.insert(0, self._said("opened", source))
+                effects.insert(0, self._make_session_event("opened", source))
             if message.error != "session-expired":
                 return effects
-        effects.append(self._said("expired", source))
-        self._era, self._session = self._era + 1, None
+        effects.append(self._make_session_event("expired", source))
+        self._generation, self._session = self._generation + 1, None
         return effects
 
-    def _said(self, what: str, source: NodeId) -> Effect:
-        return Observe(seen("session", what, session=self._session, node=source))
+    def _make_session_event(self, state: str, source: NodeId) -> Effect:
+        return RecordObservation(observation("session", state, session=self._session, node=source))
 
-    def _answered(self, answer: Answer) -> list[Effect]:
-        op = self._open.pop(answer.seq, None)
+    def _on_response(self, response: FakeZkResponse) -> list[Effect]:
+        op = self._pending.pop(response.seq, None)
         if op is None:
             return []
         fields = {
-            "node": SERVER,
-            "session": answer.session,
-            "seq": answer.seq,
-            "position": answer.position,
+            "node": SERVER_ID,
+            "session": response.session,
+            "seq": response.seq,
+            "position": response.position,
         }
-        if answer.error is None:
-            done = ok(op, answer.value, **fields)
+        if response.error is None:
+            completion = ok(op, response.value, **fields)
         else:
-            code = answer.error if isinstance(answer.error, str) else answer.error[0]
-            definite = OUTCOMES.get(code, True) or op.f in READS
-            done = (fail if definite else info)(op, answer.error, **fields)
-        effects: list[Effect] = [Complete(done)]
+            code = response.error if isinstance(response.error, str) else response.error[0]
+            is_definite = IS_DEFINITE_FAILURE.get(code, True) or op.f in READ_OPERATIONS
+            completion = (fail if is_definite else info)(op, response.error, **fields)
+        effects: list[Effect] = [CompleteOp(completion)]
         if self._timeout:
-            effects.insert(0, CancelTimer(f"fake-{answer.seq}"))
+            effects.insert(0, CancelTimer(f"fake-{response.seq}"))
         if op.f == "close":
-            self._era, self._session = self._era + 1, None
+            self._generation, self._session = self._generation + 1, None
         return effects
 
-    def timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        if name == PING:
-            assert self._ping is not None
-            return [Send(SERVER, Ping(self._me, self._era)), SetTimer(PING, self._ping)]
-        op = self._open.pop(int(name.removeprefix("fake-")), None)
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        if name == PING_TIMER:
+            assert self._ping_interval is not None
+            return [
+                Send(SERVER_ID, FakeZkPing(self._client_id, self._generation)),
+                SetTimer(PING_TIMER, self._ping_interval),
+            ]
+        op = self._pending.pop(int(name.removeprefix("fake-")), None)
         if op is None:
             return []
-        if op.f in READS:
-            return [Complete(fail(op, "timeout"))]
-        effects = [Complete(info(op, "timeout")), self._said("closed", SERVER)]
-        for other in self._open.values():  # a write without an answer ends the session
-            ends = fail if other.f in READS else info
-            effects.append(Complete(ends(other, "connection-lost")))
-        self._open.clear()
-        self._era, self._session = self._era + 1, None
+        if op.f in READ_OPERATIONS:
+            return [CompleteOp(fail(op, "timeout"))]
+        effects = [CompleteOp(info(op, "timeout")), self._make_session_event("closed", SERVER_ID)]
+        for other in self._pending.values():  # a write without an answer ends the session
+            complete = fail if other.f in READ_OPERATIONS else info
+            effects.append(CompleteOp(complete(other, "connection-lost")))
+        self._pending.clear()
+        self._generation, self._session = self._generation + 1, None
         return effects
 
 
-class World:
+class FakeZkSimulation:
     """The server, the clients, the links between them, and a clock that jumps."""
 
     def __init__(
@@ -402,43 +416,48 @@ class World:
         latency: Nanos = MS,
         timeout: Nanos | None = None,
         session_timeout: Nanos | None = None,
-        lose: Callable[[str, Message], bool] = lambda to, message: False,
+        should_drop: Callable[[str, Message], bool] = lambda to, message: False,
     ) -> None:
-        self.server = Server()
+        self.server = FakeZkServer()
         self.history: list[Op] = []
         self.now: Nanos = 0
-        self.clients: dict[str, ClientCore] = {}
+        self.clients: dict[str, ClientStateMachine] = {}
         self.on_complete: Callable[[str, Op], None] = lambda client, op: None
         self._latency, self._timeout, self._session_timeout = latency, timeout, session_timeout
-        self._lose = lose  # told of every message, by its receiver; true: it is dropped
+        # told of every message, by its receiver; true: it is dropped
+        self._should_drop = should_drop
         self._queue: list[tuple[Nanos, int, Callable[[], None]]] = []
-        self._order = count()
+        self._sequence = count()
         self._timers: dict[tuple[str, str], int] = {}
         if session_timeout:
-            self.at(session_timeout, self._look)
+            self.schedule(session_timeout, self._expire_idle_sessions)
 
-    def client(
-        self, name: str, wrap: Callable[[ClientCore], ClientCore] = lambda core: core
-    ) -> ClientCore:
+    def add_client(
+        self,
+        name: str,
+        wrap: Callable[[ClientStateMachine], ClientStateMachine] = lambda core: core,
+    ) -> ClientStateMachine:
         """A new client; `wrap` puts a recipe around it."""
-        ping = self._session_timeout // 3 if self._session_timeout else None
-        core = self.clients[name] = wrap(Client(name, self._timeout, ping))
-        return core
+        ping_interval = self._session_timeout // 3 if self._session_timeout else None
+        client = self.clients[name] = wrap(FakeZkClient(name, self._timeout, ping_interval))
+        return client
 
-    def at(self, time: Nanos, act: Callable[[], None]) -> None:
-        heapq.heappush(self._queue, (time, next(self._order), act))
+    def schedule(self, time: Nanos, callback: Callable[[], None]) -> None:
+        heapq.heappush(self._queue, (time, next(self._sequence), callback))
 
     def invoke(self, name: str, op: Op, at: Nanos | None = None) -> None:
         """Give a client an operation, now or at a time."""
-        self.at(self.now if at is None else at, lambda: self._invoke(name, op))
+        self.schedule(self.now if at is None else at, lambda: self._invoke(name, op))
 
     def expire(self, name: str) -> None:
         """End the session that a client has now."""
         for session in self.server.sessions.values():
-            if session.client == name and session.alive:
-                self.server.end(session)
-                self.server.out.append((name, Expired(session.era, session.name)))
-        self._deliver()
+            if session.client == name and session.is_alive:
+                self.server.close_session(session)
+                self.server.outbox.append(
+                    (name, FakeZkSessionExpired(session.generation, session.name))
+                )
+        self._flush_outbox()
 
     def run(self, until: Nanos = 3600 * SECOND) -> None:
         """Go on until nothing is left to do, or till a time."""
@@ -447,64 +466,69 @@ class World:
 
     def step(self) -> None:
         """The next event."""
-        self.now, _, act = heapq.heappop(self._queue)
-        act()
+        self.now, _, callback = heapq.heappop(self._queue)
+        callback()
 
-    def retire(self, name: str) -> None:
+    def remove_client(self, name: str) -> None:
         """A client that does nothing any more, and says nothing."""
         del self.clients[name]
 
-    def _look(self) -> None:
+    def _expire_idle_sessions(self) -> None:
         assert self._session_timeout is not None
-        for session in self.server.silent(self.now - self._session_timeout):
+        for session in self.server.find_idle_sessions(self.now - self._session_timeout):
             self.expire(session.client)
         if self._queue:
-            self.at(self.now + self._session_timeout // 10, self._look)
+            self.schedule(self.now + self._session_timeout // 10, self._expire_idle_sessions)
 
     def _invoke(self, name: str, op: Op) -> None:
         self._record(op)
-        self._carry(name, self.clients[name].invoke(self.history[-1], self.now))
+        self._apply_effects(name, self.clients[name].invoke(self.history[-1], self.now))
 
-    def _carry(self, name: str, effects: Iterable[Effect]) -> None:
+    def _apply_effects(self, name: str, effects: Iterable[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, Send):
                 self._send(effect.message)
-            elif isinstance(effect, Complete):
+            elif isinstance(effect, CompleteOp):
                 self._record(effect.op)
                 self.on_complete(name, self.history[-1])
-            elif isinstance(effect, Observe):
+            elif isinstance(effect, RecordObservation):
                 self._record(effect.op)
             elif isinstance(effect, SetTimer):
-                self._set(name, effect)
+                self._set_timer(name, effect)
             elif isinstance(effect, CancelTimer):
                 self._timers.pop((name, effect.name), None)
 
     def _send(self, message: Message) -> None:
-        if not self._lose(SERVER, message):
-            self.at(self.now + self._latency, lambda: self._serve(message))
+        if not self._should_drop(SERVER_ID, message):
+            self.schedule(self.now + self._latency, lambda: self._deliver_to_server(message))
 
-    def _serve(self, message: Message) -> None:
+    def _deliver_to_server(self, message: Message) -> None:
         self.server.receive(message, self.now)
-        self._deliver()
+        self._flush_outbox()
 
-    def _deliver(self) -> None:
-        out, self.server.out = self.server.out, []
-        for name, message in out:
-            if not self._lose(name, message):
-                self.at(self.now + self._latency, lambda n=name, m=message: self._hear(n, m))
+    def _flush_outbox(self) -> None:
+        outbox, self.server.outbox = self.server.outbox, []
+        for name, message in outbox:
+            if not self._should_drop(name, message):
+                self.schedule(
+                    self.now + self._latency,
+                    lambda n=name, m=message: self._deliver_to_client(n, m),
+                )
 
-    def _hear(self, name: str, message: Message) -> None:
+    def _deliver_to_client(self, name: str, message: Message) -> None:
         if name in self.clients:
-            self._carry(name, self.clients[name].receive(SERVER, message, self.now))
+            self._apply_effects(name, self.clients[name].receive(SERVER_ID, message, self.now))
 
-    def _set(self, name: str, effect: SetTimer) -> None:
-        number = self._timers[name, effect.name] = next(self._order)
-        self.at(self.now + effect.delay, lambda: self._fire(name, effect.name, number))
+    def _set_timer(self, name: str, effect: SetTimer) -> None:
+        timer_id = self._timers[name, effect.name] = next(self._sequence)
+        self.schedule(
+            self.now + effect.delay, lambda: self._fire_timer(name, effect.name, timer_id)
+        )
 
-    def _fire(self, name: str, timer: str, number: int) -> None:
-        if self._timers.get((name, timer)) == number and name in self.clients:
+    def _fire_timer(self, name: str, timer: str, timer_id: int) -> None:
+        if self._timers.get((name, timer)) == timer_id and name in self.clients:
             del self._timers[name, timer]
-            self._carry(name, self.clients[name].timer(timer, self.now))
+            self._apply_effects(name, self.clients[name].on_timer(timer, self.now))
 
     def _record(self, op: Op) -> None:
         from msgspec.structs import replace

@@ -16,12 +16,12 @@ import msgspec
 
 Json = dict[str, Any]
 PUT, DELETE, RANGE = "put-operation", "delete-operation", "range-operation"
-COMPACTED = {"ClientError": "mvcc: required revision has been compacted"}
-FUTURE = {"ClientError": "mvcc: required revision is a future revision"}
-LOST = {"Error": "context deadline exceeded"}
+COMPACTED_ERROR = {"ClientError": "mvcc: required revision has been compacted"}
+FUTURE_REVISION_ERROR = {"ClientError": "mvcc: required revision is a future revision"}
+TIMEOUT_ERROR = {"Error": "context deadline exceeded"}
 
 
-def step(kind: str, key: str, value: str = "", lease: int = 0) -> Json:
+def txn_op(kind: str, key: str, value: str = "", lease: int = 0) -> Json:
     return {
         "Type": kind,
         "Range": {"Start": key if kind == RANGE else "", "End": "", "Limit": 0},
@@ -30,71 +30,79 @@ def step(kind: str, key: str, value: str = "", lease: int = 0) -> Json:
     }
 
 
-def txn(*success: Json, when: Json | None = None, failure: Iterable[Json] = ()) -> Json:
+def txn_request(
+    *success: Json, condition: Json | None = None, failure: Iterable[Json] = ()
+) -> Json:
     branches = {"OperationsOnSuccess": [*success], "OperationsOnFailure": [*failure] or None}
-    return {"Type": "txn", "Range": None, "Txn": {"Conditions": when and [when], **branches}}
+    return {
+        "Type": "txn",
+        "Range": None,
+        "Txn": {"Conditions": condition and [condition], **branches},
+    }
 
 
-def put(key: str, value: str, lease: int = 0) -> Json:
-    return txn(step(PUT, key, value, lease))
+def put_request(key: str, value: str, lease: int = 0) -> Json:
+    return txn_request(txn_op(PUT, key, value, lease))
 
 
-def delete(key: str) -> Json:
-    return txn(step(DELETE, key))
+def delete_request(key: str) -> Json:
+    return txn_request(txn_op(DELETE, key))
 
 
-def read(start: str, end: str = "", limit: int = 0, revision: int = 0) -> Json:
-    asked = {"Start": start, "End": end, "Limit": limit, "Revision": revision}
-    return {"Type": "range", "Range": asked, "Txn": None}
+def range_request(start: str, end: str = "", limit: int = 0, revision: int = 0) -> Json:
+    options = {"Start": start, "End": end, "Limit": limit, "Revision": revision}
+    return {"Type": "range", "Range": options, "Txn": None}
 
 
-def grant(lease: int) -> Json:
+def grant_request(lease: int) -> Json:
     return {"Type": "leaseGrant", "LeaseGrant": {"LeaseID": lease}}
 
 
-def revoke(lease: int) -> Json:
+def revoke_request(lease: int) -> Json:
     return {"Type": "leaseRevoke", "LeaseRevoke": {"LeaseID": lease}}
 
 
-def compact(revision: int) -> Json:
+def compact_request(revision: int) -> Json:
     return {"Type": "compact", "Compact": {"Revision": revision}}
 
 
-class Entry(NamedTuple):
+class EtcdKeyValue(NamedTuple):
     value: str
     mod_revision: int
     version: int
     lease: int
 
-    def seen(self) -> Json:
+    def to_json(self) -> Json:
         value = {"Value": self.value}
         return {"Value": value, "ModRevision": self.mod_revision, "Version": self.version}
 
 
-class Store:
+class ReferenceEtcd:
     """A correct etcd that keeps a copy of all keys for every revision."""
 
     def __init__(self) -> None:
-        self.states: list[dict[str, Entry]] = [{}, {}]
+        self.states: list[dict[str, EtcdKeyValue]] = [{}, {}]
         self.leases: frozenset[int] = frozenset()
         self.compacted = -1
 
-    def copy(self) -> Store:
-        other = Store()
+    def copy(self) -> ReferenceEtcd:
+        other = ReferenceEtcd()
         other.states, other.leases, other.compacted = self.states[:], self.leases, self.compacted
         return other
 
-    def do(self, request: Json) -> Json:
-        keys, out = dict(self.states[-1]), {}
+    def apply(self, request: Json) -> Json:
+        keys, response = dict(self.states[-1]), {}
         if request["Type"] == "range":
             revision = request["Range"]["Revision"] or len(self.states) - 1
             if not self.compacted <= revision < len(self.states):
-                return dict(COMPACTED if revision < self.compacted else FUTURE)
-            out = {"Range": _found(self.states[revision], request["Range"])}
+                return dict(COMPACTED_ERROR if revision < self.compacted else FUTURE_REVISION_ERROR)
+            response = {"Range": _range_result(self.states[revision], request["Range"])}
         elif request["Type"] == "compact":
             revision = request["Compact"]["Revision"]
             if not self.compacted < revision < len(self.states):
-                return dict(COMPACTED if revision <= self.compacted else FUTURE)
+                return dict(
+                    COMPACTED_ERROR if revision <= self.compacted else FUTURE_REVISION_ERROR
+                )
             self.compacted = revision
             return {"Compact": {}, "Revision": -1}
         elif request["Type"] == "leaseGrant":
@@ -103,39 +111,39 @@ class Store:
             lease = request["LeaseRevoke"]["LeaseID"]
             self.leases -= {lease}
             keys = {key: entry for key, entry in keys.items() if entry.lease != lease}
-        elif done := self._transact(keys, request["Txn"]):
-            out = {"Txn": done}
+        elif txn_result := self._apply_txn(keys, request["Txn"]):
+            response = {"Txn": txn_result}
         else:
             return {"Error": "etcdserver: requested lease not found"}
         if keys != self.states[-1]:
             self.states.append(keys)
-        return out | {"Revision": len(self.states) - 1}
+        return response | {"Revision": len(self.states) - 1}
 
-    def _transact(self, keys: dict[str, Entry], asked: Json) -> Json | None:
-        none = Entry("", 0, 0, 0)
-        fails = any(
-            keys.get(one["Key"], none).version != one["ExpectedVersion"]
-            if one.get("ExpectedVersion")
-            else keys.get(one["Key"], none).mod_revision != one.get("ExpectedRevision", 0)
-            for one in asked["Conditions"] or ()
+    def _apply_txn(self, keys: dict[str, EtcdKeyValue], request: Json) -> Json | None:
+        missing = EtcdKeyValue("", 0, 0, 0)
+        has_failed = any(
+            keys.get(item["Key"], missing).version != item["ExpectedVersion"]
+            if item.get("ExpectedVersion")
+            else keys.get(item["Key"], missing).mod_revision != item.get("ExpectedRevision", 0)
+            for item in request["Conditions"] or ()
         )
         results = []
-        for one in asked["OperationsOnFailure" if fails else "OperationsOnSuccess"] or ():
+        for item in request["OperationsOnFailure" if has_failed else "OperationsOnSuccess"] or ():
             result: Json = {"KVs": None, "Count": 0, "Deleted": 0}
-            if one["Type"] == RANGE:
-                result |= _found(keys, one["Range"])
-            elif one["Type"] == DELETE:
-                result["Deleted"] = int(keys.pop(one["Delete"]["Key"], None) is not None)
+            if item["Type"] == RANGE:
+                result |= _range_result(keys, item["Range"])
+            elif item["Type"] == DELETE:
+                result["Deleted"] = int(keys.pop(item["Delete"]["Key"], None) is not None)
             else:
-                key, value, lease = one["Put"].values()
+                key, value, lease = item["Put"].values()
                 if lease and lease not in self.leases:
                     return None
-                version = keys.get(key, none).version + 1
-                keys[key] = Entry(value["Value"], len(self.states), version, lease)
+                version = keys.get(key, missing).version + 1
+                keys[key] = EtcdKeyValue(value["Value"], len(self.states), version, lease)
             results.append(result)
-        return {"Failure": fails, "Results": results}
+        return {"Failure": has_failed, "Results": results}
 
-    def events(self, asked: Json, revision: int) -> list[Json]:
+    def watch_events(self, request: Json, revision: int) -> list[Json]:
         """What a watch is to be told of a revision."""
         old, new = self.states[revision - 1], self.states[revision]
         return [
@@ -145,206 +153,251 @@ class Store:
                 "Value": {"Value": new[key].value if key in new else ""},
                 "Revision": revision,
                 "IsCreate": key not in old,
-                "PrevValue": old[key].seen() if key in old and asked["WithPrevKV"] else None,
+                "PrevValue": old[key].to_json() if key in old and request["WithPrevKV"] else None,
             }
             for key in sorted({*old, *new})
             if old.get(key) != new.get(key)
-            and (key.startswith(asked["Key"]) if asked["WithPrefix"] else key == asked["Key"])
+            and (key.startswith(request["Key"]) if request["WithPrefix"] else key == request["Key"])
         ]
 
-    def watch(self, key: str = "", first: int = 1, last: int = 0, previous: bool = True) -> Json:
+    def make_watch(
+        self,
+        key: str = "",
+        first_revision: int = 1,
+        end_revision: int = 0,
+        with_prev_kv: bool = True,
+    ) -> Json:
         """A watch of a key, or of all, with a response for each revision."""
-        asked = {"Key": key, "Revision": first, "WithPrefix": not key, "WithPrevKV": previous}
+        request = {
+            "Key": key,
+            "Revision": first_revision,
+            "WithPrefix": not key,
+            "WithPrevKV": with_prev_kv,
+        }
         responses = [
             {"Events": events, "IsProgressNotify": False, "Revision": revision, "Time": 1}
-            for revision in range(first, last or len(self.states))
-            if (events := self.events(asked, revision))
+            for revision in range(first_revision, end_revision or len(self.states))
+            if (events := self.watch_events(request, revision))
         ]
-        return {"Request": asked, "Responses": responses}
+        return {"Request": request, "Responses": responses}
 
 
-def _found(keys: dict[str, Entry], asked: Json) -> Json:
-    start, end = asked["Start"], asked["End"]
+def _range_result(keys: dict[str, EtcdKeyValue], request: Json) -> Json:
+    start, end = request["Start"], request["End"]
     names = sorted(key for key in keys if (start <= key < end if end else key == start))
-    kvs = [{"Key": key, **keys[key].seen()} for key in names[: asked["Limit"] or None]]
+    kvs = [{"Key": key, **keys[key].to_json()} for key in names[: request["Limit"] or None]]
     return {"KVs": kvs, "Count": len(names)}
 
 
-def progress(revision: int) -> Json:
+def progress_notification(revision: int) -> Json:
     return {"Events": None, "IsProgressNotify": True, "Revision": revision, "Time": 1}
 
 
-def operations(
-    store: Store, rng: Random, count: int, keys: str, lost: float, values: int = 0
+def generate_operations(
+    store: ReferenceEtcd,
+    rng: Random,
+    count: int,
+    keys: str,
+    loss_probability: float,
+    values: int = 0,
 ) -> Iterator[Json]:
     """What eight clients saw, after a first read. A share gets no answer: half of these take
     effect, some of them long after the error. `values`: so many are written again and again."""
-    late: list[Json] = []
+    delayed_requests: list[Json] = []
     for number in range(count + 1):
-        if late and rng.random() < 0.3:
-            store.do(late.pop(rng.randrange(len(late))))
+        if delayed_requests and rng.random() < 0.3:
+            store.apply(delayed_requests.pop(rng.randrange(len(delayed_requests))))
         value = str(rng.randrange(values) if values else number)
-        request = _request(store, rng, keys, value, number) if number else read("a", "z")
-        if number and rng.random() < lost:
-            late += [request] * (rng.random() < 0.5)
-            out = dict(LOST)
+        request = (
+            _random_request(store, rng, keys, value, number) if number else range_request("a", "z")
+        )
+        if number and rng.random() < loss_probability:
+            delayed_requests += [request] * (rng.random() < 0.5)
+            response = dict(TIMEOUT_ERROR)
         else:
-            out = store.do(request)
+            response = store.apply(request)
         call, returned = 10 * number + 40 - rng.randrange(30), 10 * number + 40 + rng.randrange(30)
         yield {
             "ClientId": number % 8,
             "Input": request,
             "Call": call,
-            "Output": out,
+            "Output": response,
             "Return": returned,
         }
 
 
-def _request(store: Store, rng: Random, keys: str, value: str, number: int) -> Json:
-    draw, key = rng.random(), rng.choice(keys)
-    older = max(1, len(store.states) - rng.randrange(4))
+def _random_request(store: ReferenceEtcd, rng: Random, keys: str, value: str, number: int) -> Json:
+    roll, key = rng.random(), rng.choice(keys)
+    past_revision = max(1, len(store.states) - rng.randrange(4))
     lease = min(store.leases, default=0)
 
-    def one(key: str) -> Json:
+    def random_txn_op(key: str) -> Json:
         kind = rng.choice((PUT, PUT, DELETE, RANGE))
-        return step(kind, key, *((value, rng.choice((0, lease))) if kind == PUT else ()))
+        return txn_op(kind, key, *((value, rng.choice((0, lease))) if kind == PUT else ()))
 
-    if draw < 0.3:
-        revision = rng.choice((0, 0, older))
-        return rng.choice((read(key, "", 0, revision), read("a", "z", rng.randrange(3), revision)))
-    if draw < 0.4:
-        return revoke(lease) if lease else grant(number)
-    if draw < 0.47:
-        return compact(older)
-    if draw < 0.75:
-        return txn(one(key))
-    if draw < 0.85:
-        return txn(*map(one, rng.sample(keys, 2)))
-    entry = store.states[min(older, len(store.states) - 1)].get(key, Entry("", 0, 0, 0))
+    if roll < 0.3:
+        revision = rng.choice((0, 0, past_revision))
+        return rng.choice(
+            (
+                range_request(key, "", 0, revision),
+                range_request("a", "z", rng.randrange(3), revision),
+            )
+        )
+    if roll < 0.4:
+        return revoke_request(lease) if lease else grant_request(number)
+    if roll < 0.47:
+        return compact_request(past_revision)
+    if roll < 0.75:
+        return txn_request(random_txn_op(key))
+    if roll < 0.85:
+        return txn_request(*map(random_txn_op, rng.sample(keys, 2)))
+    entry = store.states[min(past_revision, len(store.states) - 1)].get(
+        key, EtcdKeyValue("", 0, 0, 0)
+    )
     name, expected = rng.choice((("Revision", entry.mod_revision), ("Version", entry.version)))
-    when = {"Key": key, f"Expected{name}": expected}
-    return txn(one(key), when=when, failure=[one(rng.choice(keys))])
+    condition = {"Key": key, f"Expected{name}": expected}
+    return txn_request(
+        random_txn_op(key), condition=condition, failure=[random_txn_op(rng.choice(keys))]
+    )
 
 
-def small(seed: int) -> tuple[list[Json], list[Json]]:
+def generate_small_report(seed: int) -> tuple[list[Json], list[Json]]:
     """The operations and watches of a small report; two in three have something changed."""
-    rng, store = Random(seed), Store()
+    rng, store = Random(seed), ReferenceEtcd()
     lost, values = rng.choice((0, 0.3, 0.6)), rng.choice((0, 2))
-    ops = [*operations(store, rng, rng.randrange(3, 11), rng.choice(("ab", "abc")), lost, values)]
+    ops = [
+        *generate_operations(
+            store, rng, rng.randrange(3, 11), rng.choice(("ab", "abc")), lost, values
+        )
+    ]
     watches = []
     for _ in range(rng.randrange(3)):
         first = rng.choice((1, rng.randrange(1, len(store.states))))
         last = rng.choice((len(store.states), rng.randint(first + 1, len(store.states))))
-        watch = store.watch(rng.choice(("", "", "a")), first, last, rng.random() < 0.5)
-        watch["Responses"] += [progress(last - 1)] * rng.randrange(2)
+        watch = store.make_watch(rng.choice(("", "", "a")), first, last, rng.random() < 0.5)
+        watch["Responses"] += [progress_notification(last - 1)] * rng.randrange(2)
         watch["Request"]["Revision"] *= rng.random() < 0.8
         watches.append(watch)
     ops = deepcopy(ops)
     for _ in range(rng.randrange(3)):
-        _change(rng, ops, watches)
+        _corrupt_report(rng, ops, watches)
     return ops, watches
 
 
-def _change(rng: Random, ops: list[Json], watches: list[Json]) -> None:
-    draw, op = rng.random(), rng.choice(ops[1:] or ops)
+def _corrupt_report(rng: Random, ops: list[Json], watches: list[Json]) -> None:
+    roll, op = rng.random(), rng.choice(ops[1:] or ops)
     responses = rng.choice(watches)["Responses"] if watches else []
-    if draw < 0.15 and len(ops) > 2:
+    if roll < 0.15 and len(ops) > 2:
         ops.remove(op)
-    elif draw < 0.4:
+    elif roll < 0.4:
         shift = rng.randrange(-60, 60)
         op["Call"], op["Return"] = op["Call"] + shift, op["Return"] + shift
-    elif draw < 0.5 and responses:
-        taken = responses.pop(rng.randrange(len(responses)))
+    elif roll < 0.5 and responses:
+        removed = responses.pop(rng.randrange(len(responses)))
         for _ in range(rng.randrange(3)):
-            responses.insert(rng.randint(0, len(responses)), deepcopy(taken))
+            responses.insert(rng.randint(0, len(responses)), deepcopy(removed))
     elif (
-        draw < 0.6
+        roll < 0.6
         and "ClientError" not in op["Output"]
         and op["Input"]["Type"] in ("range", "compact")
     ):
         op["Output"] = (
-            dict(rng.choice((COMPACTED, FUTURE))) if _revision_asked(op) else op["Output"]
+            dict(rng.choice((COMPACTED_ERROR, FUTURE_REVISION_ERROR)))
+            if _requested_revision(op)
+            else op["Output"]
         )
     elif leaves := [
-        *_leaves(responses if draw < 0.75 and responses else [op["Output"], op["Input"]])
+        *_mutable_fields(responses if roll < 0.75 and responses else [op["Output"], op["Input"]])
     ]:
-        holder, name = rng.choice(leaves)
-        old = holder[name]
+        container, name = rng.choice(leaves)
+        old = container[name]
         if isinstance(old, bool | str):
-            holder[name] = not old if isinstance(old, bool) else str(rng.randrange(3))
+            container[name] = not old if isinstance(old, bool) else str(rng.randrange(3))
         else:
-            holder[name] = max(int(name != "Count"), old + rng.choice((-1, 1)))
+            container[name] = max(int(name != "Count"), old + rng.choice((-1, 1)))
 
 
-def _revision_asked(op: Json) -> int:
+def _requested_revision(op: Json) -> int:
     return int((op["Input"].get("Range") or op["Input"]["Compact"])["Revision"])
 
 
-def _leaves(value: Any) -> Iterator[tuple[Json, str]]:
+def _mutable_fields(value: Any) -> Iterator[tuple[Json, str]]:
     """The fields that may be changed."""
     names = "Revision ModRevision Version Count Deleted Failure IsCreate Value LeaseID".split()
-    for name, part in value.items() if isinstance(value, dict) else enumerate(value):
-        if isinstance(part, dict | list):
-            yield from _leaves(part)
-        elif name in names and part not in ("", -1):
+    for name, child in value.items() if isinstance(value, dict) else enumerate(value):
+        if isinstance(child, dict | list):
+            yield from _mutable_fields(child)
+        elif name in names and child not in ("", -1):
             yield value, name
 
 
-def is_possible(ops: list[Json], watches: list[Json]) -> bool:
+def is_valid_by_brute_force(ops: list[Json], watches: list[Json]) -> bool:
     """Whether some order of the answered operations and of any others explains everything."""
-    tried: set[str] = set()
+    visited: set[str] = set()
 
-    def goes_on(store: Store, left: frozenset[int]) -> bool:
-        if (state := repr((store.states, store.leases, store.compacted, sorted(left)))) in tried:
+    def search(store: ReferenceEtcd, remaining: frozenset[int]) -> bool:
+        if (
+            state := repr((store.states, store.leases, store.compacted, sorted(remaining)))
+        ) in visited:
             return False
-        tried.add(state)
-        due = [ops[i]["Return"] for i in left if "Error" not in ops[i]["Output"]]
-        if not due and all(_is_told(store, watch) for watch in watches):
+        visited.add(state)
+        return_times = [ops[i]["Return"] for i in remaining if "Error" not in ops[i]["Output"]]
+        if not return_times and all(_is_watch_valid(store, watch) for watch in watches):
             return True
-        for i in left:
-            if not due or ops[i]["Call"] <= min(due):
-                after, said = store.copy(), ops[i]["Output"]
-                is_right = after.do(ops[i]["Input"]) == said or "Error" in said
-                if is_right and goes_on(after, left - {i}):
+        for i in remaining:
+            if not return_times or ops[i]["Call"] <= min(return_times):
+                next_store, response = store.copy(), ops[i]["Output"]
+                matches = next_store.apply(ops[i]["Input"]) == response or "Error" in response
+                if matches and search(next_store, remaining - {i}):
                     return True
         return False
 
-    return goes_on(Store(), frozenset(range(len(ops))))
+    return search(ReferenceEtcd(), frozenset(range(len(ops))))
 
 
-def _is_told(store: Store, watch: Json) -> bool:
-    asked = watch["Request"]
-    due, reached = asked["Revision"], 0
+def _is_watch_valid(store: ReferenceEtcd, watch: Json) -> bool:
+    request = watch["Request"]
+    next_revision, last_revision = request["Revision"], 0
     for response in watch["Responses"]:
         events = response["Events"] or []
-        upto = events[-1]["Revision"] if events else response["Revision"]
-        due = due or (events[0]["Revision"] if events else upto + 1)
-        if not reached <= upto < len(store.states):
+        end_revision = events[-1]["Revision"] if events else response["Revision"]
+        next_revision = next_revision or (events[0]["Revision"] if events else end_revision + 1)
+        if not last_revision <= end_revision < len(store.states):
             return False
-        if events != [one for at in range(due, upto + 1) for one in store.events(asked, at)]:
+        if events != [
+            event
+            for revision in range(next_revision, end_revision + 1)
+            for event in store.watch_events(request, revision)
+        ]:
             return False
-        due, reached = max(due, upto + 1), upto
+        next_revision, last_revision = max(next_revision, end_revision + 1), end_revision
     return True
 
 
-def write(folder: Path, ops: Iterable[Json], watches: Iterable[Json], indent: bool = False) -> Path:
+def write_report(
+    directory: Path, ops: Iterable[Json], watches: Iterable[Json], indent: bool = False
+) -> Path:
     """A report's folder; the watches are taken after all operations."""
     files: dict[tuple[int, str], Any] = {}
     for name, objects in (("operations.json", ops), ("watch.json", watches)):
-        for number, one in enumerate(objects):
-            client = one.get("ClientId", number)
+        for number, record in enumerate(objects):
+            client = record.get("ClientId", number)
             if (client, name) not in files:
-                (folder / f"client-{client}").mkdir(parents=True, exist_ok=True)
-                files[client, name] = (folder / f"client-{client}" / name).open("wb")
-            text = json.dumps(one, indent=2).encode() if indent else msgspec.json.encode(one)
+                (directory / f"client-{client}").mkdir(parents=True, exist_ok=True)
+                files[client, name] = (directory / f"client-{client}" / name).open("wb")
+            text = json.dumps(record, indent=2).encode() if indent else msgspec.json.encode(record)
             files[client, name].write(text + b"\n")
     for file in files.values():
         file.close()
-    return folder
+    return directory
 
 
-def large(folder: Path, count: int, lost: float = 0.01, watches: int = 3) -> Path:
+def write_large_report(
+    directory: Path, count: int, loss_probability: float = 0.01, watches: int = 3
+) -> Path:
     """A valid report of ten keys, with so many watches of everything: etcd has one a member."""
-    store = Store()
-    ops = operations(store, Random(1), count - 1, "abcdefghij", lost)
-    return write(folder, ops, (store.watch(previous=False) for _ in range(watches)))
+    store = ReferenceEtcd()
+    ops = generate_operations(store, Random(1), count - 1, "abcdefghij", loss_probability)
+    return write_report(
+        directory, ops, (store.make_watch(with_prev_kv=False) for _ in range(watches))
+    )

@@ -8,11 +8,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INFO, INVOKE, OK, Op
 
-FS = {
+OPERATIONS_BY_MODEL = {
     "fifo-queue": ("enqueue", "dequeue"),
     "stack": ("push", "pop"),
     "priority-queue": ("insert", "extract-min"),
@@ -20,82 +20,84 @@ FS = {
 }
 
 
-def history(
+def generate_history(
     rng: Random,
-    name: str,
+    model_name: str,
     ops: int = 300,
     clients: int = 8,
     values: int = 5,
     *,
-    unanswered: float = 0.02,
-    spoiled: bool = False,
+    loss_probability: float = 0.02,
+    corrupt: bool = False,
 ) -> History:
-    """What the clients of a correct object saw. `spoiled` changes one answer, which often makes the
+    """What the clients of a correct object saw. `corrupt` changes one answer, which often makes the
     history invalid."""
-    put, take = FS[name]
-    inside: list[int] = []
-    lines: list[Op] = []
+    put, take = OPERATIONS_BY_MODEL[model_name]
+    elements: list[int] = []
+    events: list[Op] = []
     processes = list(range(clients))
-    called: dict[int, tuple[str, Any]] = {}
-    done: dict[int, tuple[str, str, Any]] = {}
-    while ops or called or done:
+    invoked: dict[int, tuple[str, Any]] = {}
+    applied: dict[int, tuple[str, str, Any]] = {}
+    while ops or invoked or applied:
         client = rng.randrange(clients)
         process = processes[client]
-        if client in done:
-            lines.append(Op(len(lines), len(lines), process, *done.pop(client)))
-            processes[client] += clients * (lines[-1].type == INFO)
-        elif client in called:
-            f, value = called.pop(client)
-            is_lost = rng.random() < unanswered
-            answer = _do(inside, f, value) if not is_lost or rng.random() < 0.5 else None
-            done[client] = (INFO, f, value) if is_lost else (OK, f, answer)
+        if client in applied:
+            events.append(Op(len(events), len(events), process, *applied.pop(client)))
+            processes[client] += clients * (events[-1].type == INFO)
+        elif client in invoked:
+            f, value = invoked.pop(client)
+            is_lost = rng.random() < loss_probability
+            result = _apply(elements, f, value) if not is_lost or rng.random() < 0.5 else None
+            applied[client] = (INFO, f, value) if is_lost else (OK, f, result)
         elif ops:
             ops -= 1
-            called[client] = (put, rng.randrange(values)) if rng.random() < 0.5 else (take, None)
-            lines.append(Op(len(lines), len(lines), process, INVOKE, *called[client]))
-    answers = [op for op in lines if op.type == OK and op.f == take]
-    if spoiled and answers:
-        op = rng.choice(answers)
+            invoked[client] = (put, rng.randrange(values)) if rng.random() < 0.5 else (take, None)
+            events.append(Op(len(events), len(events), process, INVOKE, *invoked[client]))
+    takes = [op for op in events if op.type == OK and op.f == take]
+    if corrupt and takes:
+        op = rng.choice(takes)
         wrong: Any = rng.choice([None, *range(values)])
         if take == "read":
-            at = rng.randrange(len(op.value) + 1)
-            wrong = op.value[:at] if rng.random() < 0.5 else [*op.value, rng.randrange(values)]
-        lines[op.index] = replace(op, value=wrong)
-    return History(lines)
+            cut = rng.randrange(len(op.value) + 1)
+            wrong = op.value[:cut] if rng.random() < 0.5 else [*op.value, rng.randrange(values)]
+        events[op.index] = replace(op, value=wrong)
+    return History(events)
 
 
-def _do(inside: list[int], f: str, value: Any) -> Any:
+def _apply(elements: list[int], f: str, value: Any) -> Any:
     if value is not None:
-        inside.append(value)
+        elements.append(value)
         return value
     if f == "read":
-        return list(inside)
-    if not inside:
+        return list(elements)
+    if not elements:
         return None
-    return inside.pop({"dequeue": 0, "pop": -1, "extract-min": inside.index(min(inside))}[f])
+    return elements.pop({"dequeue": 0, "pop": -1, "extract-min": elements.index(min(elements))}[f])
 
 
-def plain(model: Any, tasks: Sequence[Task]) -> Iterator[bool | None]:
+def wing_gong_search(model: Any, ops: Sequence[Operation]) -> Iterator[bool | None]:
     """The search of Wing and Gong, with Lowe's set of what was seen. Yields None after each step,
     and at last whether there is an order."""
-    must = sum(1 << i for i, task in enumerate(tasks) if task.must)
-    rows = [(1 << i, t.call, t.ret, t.f, t.value, t.result) for i, t in enumerate(tasks)]
-    seen = set()
+    required_mask = sum(1 << i for i, op in enumerate(ops) if op.is_certain)
+    rows = [(1 << i, op.call, op.ret, op.f, op.value, op.result) for i, op in enumerate(ops)]
+    visited = set()
     stack = [(0, model.initial(), rows)]
     while stack:
-        done, state, left = stack.pop()
-        if done & must == must:
+        linearized, state, remaining = stack.pop()
+        if linearized & required_mask == required_mask:
             yield True
             return
-        first, moves = 1 << 62, []
-        for i, (bit, call, ret, f, value, result) in enumerate(left):
-            if call > first:
+        earliest_return, successors = 1 << 62, []
+        for i, (bit, call, ret, f, value, result) in enumerate(remaining):
+            if call > earliest_return:
                 break
-            first = min(first, ret)
-            after = model.step(state, f, value, result)
-            if after is not None and (done | bit, after) not in seen:
-                seen.add((done | bit, after))
-                moves.append((done | bit, after, left[:i] + left[i + 1 :]))
-        stack += reversed(moves)
+            earliest_return = min(earliest_return, ret)
+            next_state = model.step(state, f, value, result)
+            if next_state is not None and (linearized | bit, next_state) not in visited:
+                visited.add((linearized | bit, next_state))
+                successors.append(
+                    (linearized | bit, next_state, remaining[:i] + remaining[i + 1 :])
+                )
+        stack += reversed(successors)
         yield None
     yield False

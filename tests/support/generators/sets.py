@@ -5,53 +5,68 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from tests.support.generators.unique_collections import NEVER, Told, spans
-from weaklink import UNKNOWN, Set
+from tests.support.generators.unique_collections import NO_RETURN, TimedOp, random_intervals
+from weaklink import UNKNOWN, SetModel
 
-MODEL = Set()
+MODEL = SetModel()
 
 
-def history(
+def generate_set_ops(
     rng: random.Random,
     count: int,
     *,
     clients: int = 4,
-    fs: tuple[str, ...] = ("add", "read", "contains"),
+    operations: tuple[str, ...] = ("add", "read", "contains"),
     elements: int = 0,
-    unknown: float = 0.0,
-    wrong: float = 0.0,
-    length: float = 1.0,
-) -> list[Told]:
+    loss_probability: float = 0.0,
+    corruption_probability: float = 0.0,
+    mean_latency: float = 1.0,
+) -> list[TimedOp]:
     """Operations with a moment each inside its time; a share of the adds and removes has no answer,
     and a share of the answers is wrong. Removes and questions are of the last `elements` added."""
     state: frozenset[Any] = frozenset()
-    told: list[Told] = []
-    number = 0
-    for _, call, ret in spans(rng, count, clients, length):
-        f = rng.choice(fs)
+    ops: list[TimedOp] = []
+    last_added = 0
+    for _, call, ret in random_intervals(rng, count, clients, mean_latency):
+        f = rng.choice(operations)
         if f == "add":
-            number += 1
-        value = number if f == "add" else rng.randint(max(0, number - (elements or 99)), number + 1)
+            last_added += 1
+        value = (
+            last_added
+            if f == "add"
+            else rng.randint(max(0, last_added - (elements or 99)), last_added + 1)
+        )
         if f in ("add", "remove"):
-            is_lost = rng.random() < unknown
+            is_lost = rng.random() < loss_probability
             if not is_lost or rng.random() < 0.5:
                 state = MODEL.step(state, f, value, value)
-            told.append((call, NEVER if is_lost else ret, f, value, UNKNOWN if is_lost else value))
+            ops.append(
+                (call, NO_RETURN if is_lost else ret, f, value, UNKNOWN if is_lost else value)
+            )
         elif f == "contains":
-            told.append((call, ret, f, value, (value in state) != (rng.random() < wrong)))
+            ops.append(
+                (call, ret, f, value, (value in state) != (rng.random() < corruption_probability))
+            )
         else:
-            seen = sorted(state)
-            if rng.random() < wrong:
-                seen = rng.choice([seen[:-1], seen[1:], [*seen, number + 1], [*seen, number]])
-            told.append((call, ret, f, None, tuple(rng.sample(seen, len(seen)))))
-    return told
+            observed = sorted(state)
+            if rng.random() < corruption_probability:
+                observed = rng.choice(
+                    [
+                        observed[:-1],
+                        observed[1:],
+                        [*observed, last_added + 1],
+                        [*observed, last_added],
+                    ]
+                )
+            ops.append((call, ret, f, None, tuple(rng.sample(observed, len(observed)))))
+    return ops
 
 
-def spoiled(rng: random.Random, told: list[Told]) -> list[Told]:
+def jitter_times(rng: random.Random, ops: list[TimedOp]) -> list[TimedOp]:
     """The same a little out of time."""
-    shift = rng.choice((0.2, 0.6, 1.5))
-    moved = []
-    for call, ret, *rest in told:
-        by = rng.uniform(-shift, shift)
-        moved.append((call + by, ret + by, rest[0], rest[1], rest[2]))
-    return moved
+    max_shift = rng.choice((0.2, 0.6, 1.5))
+    shifted = []
+    for call, ret, *rest in ops:
+        offset = rng.uniform(-max_shift, max_shift)
+        shifted.append((call + offset, ret + offset, rest[0], rest[1], rest[2]))
+    return shifted

@@ -9,56 +9,58 @@ from weaklink.checker.models.base import freeze
 from weaklink.harness.history.op import FAIL, OK, Op
 
 
-class CollectionDice(linearizability.Dice):
+class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):
     """As oracle.Dice. Values are put in again and again, or each once."""
 
-    def _pick(self) -> tuple[str, Any]:
+    def _random_op(self) -> tuple[str, Any]:
         rng = self.rng
-        if self.name == "set":
+        if self.model_name == "set":
             f = rng.choice(("add", "add", "remove", "read", "contains"))
             if f == "read":
                 return f, None
-            return f, self._value() if f == "add" else rng.randint(0, max(3, self.fresh))
+            return f, self._next_value() if f == "add" else rng.randint(0, max(3, self.last_value))
         if rng.random() < 0.4:
-            return self.model.take, None
-        value = self._value()
-        return self.model.put, [
+            return self.model.take_op, None
+        value = self._next_value()
+        return self.model.put_op, [
             rng.randint(0, 2),
             value,
-        ] if self.name == "priority-queue" else value
+        ] if self.model_name == "priority-queue" else value
 
-    def _answer(
-        self, state: Any, invoke: Op, ret: int, is_wrong: bool
+    def _complete_op(
+        self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        f, value, process = invoke.f, invoke.value, invoke.process
-        if self.name == "set":
-            return self._told(state, invoke, ret, is_wrong)
-        if f == self.model.put:
-            after = self.model.step(state, f, freeze(value), value)
-            return after, (invoke, Op(-1, ret, process, OK, f, value))
-        return self._taken(state, invoke, ret, is_wrong)
+        f, value, process = invocation.f, invocation.value, invocation.process
+        if self.model_name == "set":
+            return self._complete_set_op(state, invocation, ret, is_wrong)
+        if f == self.model.put_op:
+            next_state = self.model.step(state, f, freeze(value), value)
+            return next_state, (invocation, Op(-1, ret, process, OK, f, value))
+        return self._complete_take(state, invocation, ret, is_wrong)
 
-    def _taken(
+    def _complete_take(
         self, state: Any, invoke: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         """A take; a wrong one says another value, or empty, and may have taken nothing."""
         rng, f = self.rng, invoke.f
-        held = sorted(state, key=repr) if isinstance(state, frozenset) else [state]
-        inside = [value for one in held for value in one]
-        ways = [v for v in (None, *inside) if self.model.step(state, f, None, v) is not None]
-        seen = rng.choice(ways)
-        after = self.model.step(state, f, None, seen)
+        states = sorted(state, key=repr) if isinstance(state, frozenset) else [state]
+        elements = [value for candidate in states for value in candidate]
+        legal_results = [
+            v for v in (None, *elements) if self.model.step(state, f, None, v) is not None
+        ]
+        observed = rng.choice(legal_results)
+        next_state = self.model.step(state, f, None, observed)
         if is_wrong:
-            wrong = [v for v in (None, *inside) if v not in ways]
-            seen = rng.choice(wrong) if wrong else seen
-            after = rng.choice((after, state))
-        if seen is None and rng.random() < 0.5:
+            wrong = [v for v in (None, *elements) if v not in legal_results]
+            observed = rng.choice(wrong) if wrong else observed
+            next_state = rng.choice((next_state, state))
+        if observed is None and rng.random() < 0.5:
             error = rng.choice(("empty", "empty", "busy"))
-            return after, (invoke, Op(-1, ret, invoke.process, FAIL, f, None, error))
-        answer = list(seen) if isinstance(seen, tuple) else seen
-        return after, (invoke, Op(-1, ret, invoke.process, OK, f, answer))
+            return next_state, (invoke, Op(-1, ret, invoke.process, FAIL, f, None, error))
+        result = list(observed) if isinstance(observed, tuple) else observed
+        return next_state, (invoke, Op(-1, ret, invoke.process, OK, f, result))
 
-    def _told(
+    def _complete_set_op(
         self, state: Any, invoke: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         """An operation on a set; a wrong read has one element more or less."""
@@ -67,13 +69,15 @@ class CollectionDice(linearizability.Dice):
             error = "present" if f == "add" else "absent"
             if (value in state) == (f == "add") and rng.random() < 0.5:
                 return state, (invoke, Op(-1, ret, invoke.process, FAIL, f, value, error))
-            after = self.model.step(state, f, value, value)
-            return after, (invoke, Op(-1, ret, invoke.process, OK, f, value))
+            next_state = self.model.step(state, f, value, value)
+            return next_state, (invoke, Op(-1, ret, invoke.process, OK, f, value))
         if f == "contains":
-            answer: Any = (value in state) != is_wrong
+            result: Any = (value in state) != is_wrong
         else:
-            seen = sorted(state)
+            observed = sorted(state)
             if is_wrong:
-                seen = rng.choice([seen[:-1], seen[1:], [*seen, self.fresh], [*seen, 1]])
-            answer = rng.sample(seen, len(seen)) or rng.choice((None, []))
-        return state, (invoke, Op(-1, ret, invoke.process, OK, f, answer))
+                observed = rng.choice(
+                    [observed[:-1], observed[1:], [*observed, self.last_value], [*observed, 1]]
+                )
+            result = rng.sample(observed, len(observed)) or rng.choice((None, []))
+        return state, (invoke, Op(-1, ret, invoke.process, OK, f, result))

@@ -5,121 +5,121 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from weaklink import UNKNOWN, FifoQueue, PriorityQueue, Stack
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task
+from weaklink import UNKNOWN, FifoQueueModel, PriorityQueueModel, StackModel
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 
-MODELS: dict[str, Any] = {m.name: m() for m in (FifoQueue, Stack, PriorityQueue)}
+MODELS: dict[str, Any] = {m.name: m() for m in (FifoQueueModel, StackModel, PriorityQueueModel)}
 
-Told = tuple[float, float, str, Any, Any]  # call, return, f, argument, result
-NEVER = float("inf")
+TimedOp = tuple[float, float, str, Any, Any]  # call, return, f, argument, result
+NO_RETURN = float("inf")
 
 
-def spans(
-    rng: random.Random, count: int, clients: int, length: float
+def random_intervals(
+    rng: random.Random, count: int, clients: int, mean_latency: float
 ) -> list[tuple[float, float, float]]:
     """Operations of so many clients as (moment of effect, call, return), by moment."""
-    free = [0.0] * clients
-    operations = []
+    free_at = [0.0] * clients
+    intervals = []
     for _ in range(count):
         client = rng.randrange(clients)
-        call = free[client] + rng.random()
-        free[client] = call + rng.expovariate(1 / length)
-        operations.append((rng.uniform(call, free[client]), call, free[client]))
-    return sorted(operations)
+        call = free_at[client] + rng.random()
+        free_at[client] = call + rng.expovariate(1 / mean_latency)
+        intervals.append((rng.uniform(call, free_at[client]), call, free_at[client]))
+    return sorted(intervals)
 
 
-def history(
+def generate_collection_ops(
     rng: random.Random,
     model: Any,
     count: int,
     *,
     clients: int = 4,
-    unknown: float = 0.0,
-    wild: float = 0.0,
-    wrong: float = 0.0,
-    puts: float = 0.5,
-    length: float = 1.0,
-) -> list[Told]:
+    lost_put_probability: float = 0.0,
+    lost_take_probability: float = 0.0,
+    corruption_probability: float = 0.0,
+    put_ratio: float = 0.5,
+    mean_latency: float = 1.0,
+) -> list[TimedOp]:
     """Operations with a moment each inside its time; shares of puts and takes have no answer, and a
     share of the takes a wrong one."""
     state = model.initial()
-    told: list[Told] = []
-    number = 0
-    for _, call, ret in spans(rng, count, clients, length):
-        if rng.random() < puts:
-            number += 1
-            value = (rng.randint(1, 3), number) if model.put == "insert" else number
-            is_lost = rng.random() < unknown
+    ops: list[TimedOp] = []
+    last_value = 0
+    for _, call, ret in random_intervals(rng, count, clients, mean_latency):
+        if rng.random() < put_ratio:
+            last_value += 1
+            value = (rng.randint(1, 3), last_value) if model.put_op == "insert" else last_value
+            is_lost = rng.random() < lost_put_probability
             if not is_lost or rng.random() < 0.5:
-                state = model.step(state, model.put, value, value)
-            told.append(
-                (call, NEVER, model.put, value, UNKNOWN)
+                state = model.step(state, model.put_op, value, value)
+            ops.append(
+                (call, NO_RETURN, model.put_op, value, UNKNOWN)
                 if is_lost
-                else (call, ret, model.put, value, value)
+                else (call, ret, model.put_op, value, value)
             )
             continue
-        seen = _next(rng, model, state)
-        if rng.random() < wild:
+        taken = _peek(rng, model, state)
+        if rng.random() < lost_take_probability:
             if rng.random() < 0.6:
-                state = model.step(state, model.take, None, seen)
-            told.append((call, NEVER, model.take, None, UNKNOWN))
+                state = model.step(state, model.take_op, None, taken)
+            ops.append((call, NO_RETURN, model.take_op, None, UNKNOWN))
             continue
-        state = model.step(state, model.take, None, seen)
-        if rng.random() < wrong:
-            seen = rng.choice([None, *[t[3] for t in told if t[2] == model.put]])
-        told.append((call, ret, model.take, None, seen))
-    return told
+        state = model.step(state, model.take_op, None, taken)
+        if rng.random() < corruption_probability:
+            taken = rng.choice([None, *[op[3] for op in ops if op[2] == model.put_op]])
+        ops.append((call, ret, model.take_op, None, taken))
+    return ops
 
 
-def _next(rng: random.Random, model: Any, state: Any) -> Any:
+def _peek(rng: random.Random, model: Any, state: Any) -> Any:
     """What a take returns."""
     if not state:
         return None
-    if model.take == "dequeue":
+    if model.take_op == "dequeue":
         return state[0]
-    if model.take == "pop":
+    if model.take_op == "pop":
         return state[-1]
     return rng.choice([value for value in state if value[0] == state[0][0]])
 
 
-def spoiled(rng: random.Random, model: Any, told: list[Told]) -> list[Told]:
+def perturb_ops(rng: random.Random, model: Any, ops: list[TimedOp]) -> list[TimedOp]:
     """The same a little wrong: some answers change places, or puts come earlier and takes later."""
-    told = list(told)
+    ops = list(ops)
     for _ in range(rng.choice((0, 1, 1, 2))):
-        takes = [i for i, t in enumerate(told) if t[2] == model.take and t[4] is not UNKNOWN]
+        takes = [i for i, op in enumerate(ops) if op[2] == model.take_op and op[4] is not UNKNOWN]
         if len(takes) > 1:
             i, j = rng.sample(takes, 2)
-            told[i], told[j] = (*told[i][:4], told[j][4]), (*told[j][:4], told[i][4])
-    shift = rng.choice((0.0, 0.2, 0.6, 1.5))
-    moved = []
-    for call, ret, f, value, result in told:
-        by = rng.uniform(0, shift) * (-1 if f == model.put else 1)
-        moved.append((call + by, ret + by, f, value, result))
-    return moved
+            ops[i], ops[j] = (*ops[i][:4], ops[j][4]), (*ops[j][:4], ops[i][4])
+    max_shift = rng.choice((0.0, 0.2, 0.6, 1.5))
+    shifted = []
+    for call, ret, f, value, result in ops:
+        offset = rng.uniform(0, max_shift) * (-1 if f == model.put_op else 1)
+        shifted.append((call + offset, ret + offset, f, value, result))
+    return shifted
 
 
-def nearly(rng: random.Random, model: Any, told: list[Told]) -> list[Told]:
+def perturb_one_op(rng: random.Random, model: Any, ops: list[TimedOp]) -> list[TimedOp]:
     """The same with one thing changed: two takes that change places, or one that is late."""
-    takes = [i for i, t in enumerate(told) if t[2] == model.take and t[4] is not UNKNOWN]
+    takes = [i for i, op in enumerate(ops) if op[2] == model.take_op and op[4] is not UNKNOWN]
     if len(takes) < 4 or rng.random() < 0.2:
-        return spoiled(rng, model, told)
-    told = list(told)
-    near = rng.randrange(len(takes) - 3)
-    i, j = takes[near], takes[near + rng.randint(1, 3)]
+        return perturb_ops(rng, model, ops)
+    ops = list(ops)
+    start = rng.randrange(len(takes) - 3)
+    i, j = takes[start], takes[start + rng.randint(1, 3)]
     if rng.random() < 0.5:
-        told[i], told[j] = (*told[i][:4], told[j][4]), (*told[j][:4], told[i][4])
+        ops[i], ops[j] = (*ops[i][:4], ops[j][4]), (*ops[j][:4], ops[i][4])
     else:
-        call, ret, *rest = told[i]
-        told[i] = (call + 1.5, ret + 1.5, rest[0], rest[1], rest[2])
-    return told
+        call, ret, *rest = ops[i]
+        ops[i] = (call + 1.5, ret + 1.5, rest[0], rest[1], rest[2])
+    return ops
 
 
-def ranked(told: list[Told]) -> list[Task]:
+def to_ranked_ops(ops: list[TimedOp]) -> list[Operation]:
     """Tasks by call."""
-    told = sorted(told, key=lambda t: t[0])
-    times = sorted(time for t in told for time in t[:2] if time != NEVER)
-    rank = {time: place for place, time in enumerate(times)}
+    ops = sorted(ops, key=lambda op: op[0])
+    times = sorted(time for op in ops for time in op[:2] if time != NO_RETURN)
+    rank = {time: i for i, time in enumerate(times)}
     return [
-        Task(f, value, result, rank[call], rank.get(ret, FOREVER), at)
-        for at, (call, ret, f, value, result) in enumerate(told)
+        Operation(f, value, result, rank[call], rank.get(ret, FOREVER), index)
+        for index, (call, ret, f, value, result) in enumerate(ops)
     ]

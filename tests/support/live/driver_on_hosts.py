@@ -7,11 +7,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.driver import Ending, Setup, Status, Steps
+from weaklink.harness.contracts.driver import (
+    DriverConfig,
+    DriverResult,
+    DriverStatus,
+    InterpreterPort,
+)
 from weaklink.harness.drivers.live.driver import LiveDriver
 
 
-class Over:
+class LiveDriverOnHosts:
     """Drives every test on these hosts, with these options besides its own."""
 
     name = "live"
@@ -23,8 +28,10 @@ class Over:
         self._hosts = hosts
         self._options = options or {}
 
-    def drive(self, setup: Setup, steps: Steps, on_status: Callable[[Status], None]) -> Ending:
+    def drive(
+        self, setup: DriverConfig, steps: InterpreterPort, on_status: Callable[[DriverStatus], None]
+    ) -> DriverResult:
         """Run one test there."""
         options = {**setup.options, **self._options}
-        made = replace(setup, hosts=self._hosts, options=options)
-        return LiveDriver().drive(made, steps, on_status)
+        host_config = replace(setup, hosts=self._hosts, options=options)
+        return LiveDriver().drive(host_config, steps, on_status)

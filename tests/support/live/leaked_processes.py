@@ -7,19 +7,19 @@ from contextlib import suppress
 from pathlib import Path
 
 
-def processes(token: str) -> list[int]:
+def find_processes(token: str) -> list[int]:
     """All processes that have this token in their environment."""
-    found = []
+    pids = []
     for entry in Path("/proc").iterdir():
         with suppress(OSError):
             if entry.name.isdigit() and token.encode() in (entry / "environ").read_bytes():
-                found.append(int(entry.name))
-    return found
+                pids.append(int(entry.name))
+    return pids
 
 
-def left_after(token: str, limit: float) -> list[int]:
+def wait_for_leaked_processes(token: str, timeout_s: float) -> list[int]:
     """What is left of a run when all has ended, or the time is over."""
-    end = time.monotonic() + limit
-    while (left := processes(token)) and time.monotonic() < end:
+    deadline = time.monotonic() + timeout_s
+    while (leaked := find_processes(token)) and time.monotonic() < deadline:
         time.sleep(0.02)
-    return left
+    return leaked

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-COUNT = 3
-CONFIG = """\
+SERVER_COUNT = 3
+SSHD_CONFIG = """\
 Port 22
 HostKey {folder}/host{i}
 AuthorizedKeysFile {folder}/authorized_keys
@@ -31,179 +31,200 @@ PasswordAuthentication no
 KbdInteractiveAuthentication no
 SetEnv XDG_CACHE_HOME={cache}
 """
-SFTP = "Subsystem sftp internal-sftp\n"
+SFTP_CONFIG = "Subsystem sftp internal-sftp\n"
 
 
-class Sshds:
+class SshTestServers:
     """The servers; `hosts` are their addresses as plans write them."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.home = folder / "home"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.home = directory / "home"
         self.token = f"wls{uuid.uuid4().hex[:4]}"
         self._bridge = f"{self.token}br"
-        self._net = _free_net()
-        self.spaces = [f"{self.token}-{i}" for i in range(1, COUNT + 1)]
-        self.addresses = [f"{self._net}.{i}" for i in range(1, COUNT + 1)]
+        self._subnet = _find_free_subnet()
+        self.namespaces = [f"{self.token}-{i}" for i in range(1, SERVER_COUNT + 1)]
+        self.addresses = [f"{self._subnet}.{i}" for i in range(1, SERVER_COUNT + 1)]
         self.hosts = [f"ssh://root@{address}" for address in self.addresses]
         self._servers: list[subprocess.Popen[bytes]] = []
 
     def open(self) -> None:
         """Make keys, namespaces and servers; returns when all of them answer."""
         (self.home / ".ssh").mkdir(parents=True)
-        keys = [self.home / ".ssh/id_ed25519", *(self.folder / f"host{i}" for i in self._numbers())]
+        keys = [
+            self.home / ".ssh/id_ed25519",
+            *(self.directory / f"host{i}" for i in self._host_numbers()),
+        ]
         for key in keys:
-            run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key))
-        shutil.copy(self.home / ".ssh/id_ed25519.pub", self.folder / "authorized_keys")
-        run("ip", "link", "add", self._bridge, "type", "bridge")
-        run("ip", "addr", "add", f"{self._net}.254/24", "dev", self._bridge)
-        run("ip", "link", "set", self._bridge, "up")
-        for space, address in zip(self.spaces, self.addresses, strict=True):
-            self._lay(space, address)
-        known = self.home / ".ssh/known_hosts"
-        known.write_text("".join(f"{a} {self.public(i)}\n" for i, a in self._places()))
-        for i in self._numbers():
-            self.serve(i)
+            run_checked("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key))
+        shutil.copy(self.home / ".ssh/id_ed25519.pub", self.directory / "authorized_keys")
+        run_checked("ip", "link", "add", self._bridge, "type", "bridge")
+        run_checked("ip", "addr", "add", f"{self._subnet}.254/24", "dev", self._bridge)
+        run_checked("ip", "link", "set", self._bridge, "up")
+        for namespace, address in zip(self.namespaces, self.addresses, strict=True):
+            self._create_namespace(namespace, address)
+        known_hosts = self.home / ".ssh/known_hosts"
+        known_hosts.write_text(
+            "".join(f"{a} {self.public_host_key(i)}\n" for i, a in self._numbered_addresses())
+        )
+        for i in self._host_numbers():
+            self.start_server(i)
 
-    def public(self, i: int) -> str:
+    def public_host_key(self, i: int) -> str:
         """The host key of a server, as known_hosts has it."""
-        return " ".join((self.folder / f"host{i}.pub").read_text().split()[:2])
+        return " ".join((self.directory / f"host{i}.pub").read_text().split()[:2])
 
-    def serve(self, i: int, *, config: str = SFTP, cache: str = "") -> None:
+    def start_server(self, i: int, *, config: str = SFTP_CONFIG, cache: str = "") -> None:
         """Start a server (again), perhaps configured otherwise, with another cache."""
         Path("/run/sshd").mkdir(exist_ok=True)
-        file = self.folder / f"sshd{i}.conf"
-        file.write_text(
-            CONFIG.format(folder=self.folder, i=i, cache=cache or f"{self.folder}/cache{i}")
+        config_path = self.directory / f"sshd{i}.conf"
+        config_path.write_text(
+            SSHD_CONFIG.format(
+                folder=self.directory, i=i, cache=cache or f"{self.directory}/cache{i}"
+            )
             + config
         )
-        program = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
-        assert program is not None
-        with (self.folder / f"sshd{i}.log").open("ab") as log:
-            command = ["ip", "netns", "exec", self.spaces[i - 1], program, "-D", "-e", "-f", file]
+        sshd_path = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
+        assert sshd_path is not None
+        with (self.directory / f"sshd{i}.log").open("ab") as log:
+            command = [
+                "ip",
+                "netns",
+                "exec",
+                self.namespaces[i - 1],
+                sshd_path,
+                "-D",
+                "-e",
+                "-f",
+                config_path,
+            ]
             self._servers.append(
-                subprocess.Popen(command, stderr=log, stdin=subprocess.DEVNULL, env=environment())
+                subprocess.Popen(
+                    command, stderr=log, stdin=subprocess.DEVNULL, env=server_environment()
+                )
             )
         address = self.addresses[i - 1]
-        end = time.monotonic() + 30
+        deadline = time.monotonic() + 30
         probe = ["bash", "-c", f"exec 3<>/dev/tcp/{address}/22"]
         while subprocess.run(probe, stderr=subprocess.DEVNULL).returncode:
-            assert time.monotonic() < end, (self.folder / f"sshd{i}.log").read_text()
+            assert time.monotonic() < deadline, (self.directory / f"sshd{i}.log").read_text()
             time.sleep(0.02)
 
-    def stop(self, i: int) -> None:
+    def stop_host(self, i: int) -> None:
         """End all that runs on a host, servers and sessions."""
-        for pid in self.processes(i):
+        for pid in self.list_pids(i):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         for server in self._servers:
-            if server.poll() is None and server.args[3] == self.spaces[i - 1]:  # type: ignore[index]
+            if server.poll() is None and server.args[3] == self.namespaces[i - 1]:  # type: ignore[index]
                 server.kill()
                 server.wait()
 
-    def die(self, i: int, *, server: bool, agent: bool) -> None:
+    def kill_processes(self, i: int, *, server: bool, agent: bool) -> None:
         """End at once the SSH server with its sessions, the agent, or both, on a host."""
-        for pid, words in self._running(i).items():
-            if (server and is_sshd(words)) or (
-                agent and b"weaklink.harness.drivers.live.hosts.agent" in words
+        for pid, argv in self._list_processes(i).items():
+            if (server and is_sshd(argv)) or (
+                agent and b"weaklink.harness.drivers.live.hosts.remote_agent" in argv
             ):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
 
-    def processes(self, i: int) -> list[int]:
+    def list_pids(self, i: int) -> list[int]:
         """All that runs on a host."""
-        return list(self._running(i))
+        return list(self._list_processes(i))
 
-    def left(self, token: str, limit: float = 20.0) -> dict[str, list[object]]:
+    def wait_for_leftovers(self, token: str, timeout_s: float = 20.0) -> dict[str, list[object]]:
         """What the run of this token has left on the hosts, when nothing is left or the time is
         over: processes and rules there, and folders (the hosts share this machine's /tmp)."""
-        end = time.monotonic() + limit
-        while (found := self._left(token)) and time.monotonic() < end:
+        deadline = time.monotonic() + timeout_s
+        while (leftovers := self._find_leftovers(token)) and time.monotonic() < deadline:
             time.sleep(0.05)
-        return found
+        return leftovers
 
     def close(self) -> None:
         """Take everything away."""
-        for i in self._numbers():
-            self.stop(i)
-        for space in self.spaces:
-            subprocess.run(["ip", "netns", "del", space], check=False, capture_output=True)
+        for i in self._host_numbers():
+            self.stop_host(i)
+        for namespace in self.namespaces:
+            subprocess.run(["ip", "netns", "del", namespace], check=False, capture_output=True)
         subprocess.run(["ip", "link", "del", self._bridge], check=False, capture_output=True)
 
-    def _left(self, token: str) -> dict[str, list[object]]:
-        found: dict[str, list[object]] = {}
-        for i, space in enumerate(self.spaces, 1):
-            running = [words for words in self._running(i).values() if not is_sshd(words)]
+    def _find_leftovers(self, token: str) -> dict[str, list[object]]:
+        leftovers: dict[str, list[object]] = {}
+        for i, namespace in enumerate(self.namespaces, 1):
+            running = [argv for argv in self._list_processes(i).values() if not is_sshd(argv)]
             if running:
-                found[f"processes on {i}"] = list(running)
+                leftovers[f"processes on {i}"] = list(running)
             if shutil.which("nft"):
-                rules = run("ip", "netns", "exec", space, "nft", "list", "tables")
+                rules = run_checked("ip", "netns", "exec", namespace, "nft", "list", "tables")
                 if rules.strip():
-                    found[f"rules on {i}"] = [rules]
-        folders = [str(path) for path in Path("/tmp").glob(f"weaklink-{token[:12]}-*")]
-        if folders:
-            found["folders"] = list(folders)
-        return found
+                    leftovers[f"rules on {i}"] = [rules]
+        directories = [str(path) for path in Path("/tmp").glob(f"weaklink-{token[:12]}-*")]
+        if directories:
+            leftovers["folders"] = list(directories)
+        return leftovers
 
-    def _running(self, i: int) -> dict[int, list[bytes]]:
+    def _list_processes(self, i: int) -> dict[int, list[bytes]]:
         """The processes of a host, with the words of their commands."""
-        out = subprocess.run(
-            ["ip", "netns", "pids", self.spaces[i - 1]], capture_output=True, check=False
+        output = subprocess.run(
+            ["ip", "netns", "pids", self.namespaces[i - 1]], capture_output=True, check=False
         ).stdout
-        found = {}
-        for pid in map(int, out.split()):
+        argv_by_pid = {}
+        for pid in map(int, output.split()):
             with suppress(OSError):
-                words = Path(f"/proc/{pid}/cmdline").read_bytes()
-                if words:
-                    found[pid] = words.split(b"\0")
-        return found
+                cmdline = Path(f"/proc/{pid}/cmdline").read_bytes()
+                if cmdline:
+                    argv_by_pid[pid] = cmdline.split(b"\0")
+        return argv_by_pid
 
-    def _lay(self, space: str, address: str) -> None:
+    def _create_namespace(self, namespace: str, address: str) -> None:
         """A namespace with one interface on the bridge."""
-        ours = f"{self.token}v{address.rpartition('.')[2]}"
-        run("ip", "netns", "add", space)
-        run("ip", "link", "add", ours, "type", "veth", "peer", "name", "eth0", "netns", space)
-        run("ip", "link", "set", ours, "master", self._bridge, "up")
-        run("ip", "-n", space, "addr", "add", f"{address}/24", "dev", "eth0")
-        run("ip", "-n", space, "link", "set", "eth0", "up")
-        run("ip", "-n", space, "link", "set", "lo", "up")
+        veth = f"{self.token}v{address.rpartition('.')[2]}"
+        run_checked("ip", "netns", "add", namespace)
+        run_checked(
+            "ip", "link", "add", veth, "type", "veth", "peer", "name", "eth0", "netns", namespace
+        )
+        run_checked("ip", "link", "set", veth, "master", self._bridge, "up")
+        run_checked("ip", "-n", namespace, "addr", "add", f"{address}/24", "dev", "eth0")
+        run_checked("ip", "-n", namespace, "link", "set", "eth0", "up")
+        run_checked("ip", "-n", namespace, "link", "set", "lo", "up")
 
-    def _numbers(self) -> range:
-        return range(1, COUNT + 1)
+    def _host_numbers(self) -> range:
+        return range(1, SERVER_COUNT + 1)
 
-    def _places(self) -> list[tuple[int, str]]:
+    def _numbered_addresses(self) -> list[tuple[int, str]]:
         return list(enumerate(self.addresses, 1))
 
 
 @contextmanager
-def sshds(folder: Path) -> Iterator[Sshds]:
+def start_ssh_servers(directory: Path) -> Iterator[SshTestServers]:
     """Three servers, of which nothing is left afterwards."""
-    made = Sshds(folder)
+    servers = SshTestServers(directory)
     try:
-        made.open()
-        yield made
+        servers.open()
+        yield servers
     finally:
-        made.close()
+        servers.close()
 
 
-def is_sshd(words: list[bytes]) -> bool:
+def is_sshd(argv: list[bytes]) -> bool:
     """Whether a command is an SSH server or a session of one."""
-    return words[0].startswith(b"sshd: ") or words[0].endswith(b"/sshd")
+    return argv[0].startswith(b"sshd: ") or argv[0].endswith(b"/sshd")
 
 
-def run(*command: str) -> str:
+def run_checked(*command: str) -> str:
     """What a command says; it must succeed."""
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{command}: {done.stderr}"
-    return done.stdout
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, f"{command}: {result.stderr}"
+    return result.stdout
 
 
-def environment() -> dict[str, str]:
+def server_environment() -> dict[str, str]:
     """A server's: not what a test has set for its own run."""
     return {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
 
-def _free_net() -> str:
-    used = run("ip", "-4", "addr", "show")
+def _find_free_subnet() -> str:
+    used = run_checked("ip", "-4", "addr", "show")
     start = os.getpid() % 200
     return next(n for i in range(200) if (n := f"10.78.{(start + i) % 200}") not in used)

@@ -10,170 +10,188 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from weaklink.checker.models.base import UNKNOWN, freeze
-from weaklink.checker.models.kv import Kv
+from weaklink.checker.models.kv import KvModel
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
-LAST = 9  # the last moment at which anything happens
+MAX_TIME = 9  # the last moment at which anything happens
 
 
-def is_right(history: History, bound: int | None, versions: int | None) -> bool:
+def is_within_staleness_bounds(
+    history: History, max_staleness: int | None, max_versions: int | None
+) -> bool:
     """Whether some moments of the changes make every read right within both bounds, each by
     itself. Times are whole numbers."""
     calls = history.calls
-    model = Kv().of([call.invoke.f for call in calls])
-    changes = []
+    model = KvModel().specialize([call.invoke.f for call in calls])
+    updates = []
     for call in calls:
-        op, done = call.invoke, call.completion
-        if op.f == "read" or (done is not None and done.type == FAIL):
+        op, completion = call.invoke, call.completion
+        if op.f == "read" or (completion is not None and completion.type == FAIL):
             continue
-        sure = done is not None and done.type == OK
-        end = done.time if done is not None and sure else LAST
-        result = freeze(done.value) if done is not None and sure else UNKNOWN
-        changes.append((op.f, freeze(op.value), result, op.time, end, sure))
+        is_definite = completion is not None and completion.type == OK
+        end = completion.time if completion is not None and is_definite else MAX_TIME
+        result = freeze(completion.value) if completion is not None and is_definite else UNKNOWN
+        updates.append((op.f, freeze(op.value), result, op.time, end, is_definite))
     reads = [c for c in calls if c.invoke.f == "read" and c.completion and c.completion.type == OK]
-    refused = [c for c in calls if c.completion is not None and c.completion.observed is not UNSET]
-    right = [_in_time(bound), _of_versions(versions or 0)][: 1 + (versions is not None)]
-    for rule in right:
+    failed_cas = [
+        c for c in calls if c.completion is not None and c.completion.observed is not UNSET
+    ]
+    rules = [_time_bound_rule(max_staleness), _version_bound_rule(max_versions or 0)][
+        : 1 + (max_versions is not None)
+    ]
+    for rule in rules:
         if not any(
-            all(_exact(moments, states, model, c) for c in refused)
-            and all(rule(moments, states, model, c) for c in reads)
-            for moments, states in _ways(model, (model.initial(),), (), changes)
+            all(_is_failed_cas_valid(effect_times, states, model, c) for c in failed_cas)
+            and all(rule(effect_times, states, model, c) for c in reads)
+            for effect_times, states in _enumerate_schedules(model, (model.initial(),), (), updates)
         ):
             return False
     return True
 
 
-def _ways(
-    model: Any, states: tuple[Any, ...], moments: tuple[int, ...], left: list[Any]
+def _enumerate_schedules(
+    model: Any, states: tuple[Any, ...], effect_times: tuple[int, ...], remaining: list[Any]
 ) -> Iterator[tuple[tuple[int, ...], tuple[Any, ...]]]:
     """All ways in which the changes that are left can follow: their moments, and the states."""
-    if not any(change[5] for change in left):
-        yield moments, states
-    for i, (f, value, result, call, end, _) in enumerate(left):
-        after = model.step(states[-1], f, value, result)
-        if after is None:
+    if not any(update[5] for update in remaining):
+        yield effect_times, states
+    for i, (f, value, result, call, end, _) in enumerate(remaining):
+        next_state = model.step(states[-1], f, value, result)
+        if next_state is None:
             continue
-        for moment in range(max(call, moments[-1] if moments else 0), end + 1):
-            rest = left[:i] + left[i + 1 :]
-            if all(not sure or last >= moment for *_, last, sure in rest):
-                yield from _ways(model, (*states, after), (*moments, moment), rest)
+        for time in range(max(call, effect_times[-1] if effect_times else 0), end + 1):
+            rest = remaining[:i] + remaining[i + 1 :]
+            if all(not is_definite or last >= time for *_, last, is_definite in rest):
+                yield from _enumerate_schedules(
+                    model, (*states, next_state), (*effect_times, time), rest
+                )
 
 
-def _newest(moments: tuple[int, ...], t: int) -> range:
+def _latest_versions(effect_times: tuple[int, ...], t: int) -> range:
     """The versions that are the newest at a moment: several, where changes share it."""
-    return range(sum(m < t for m in moments), sum(m <= t for m in moments) + 1)
+    return range(sum(m < t for m in effect_times), sum(m <= t for m in effect_times) + 1)
 
 
-def _shows(model: Any, state: Any, call: Any) -> bool:
+def _read_matches(model: Any, state: Any, call: Any) -> bool:
     return model.step(state, "read", None, freeze(call.completion.value)) is not None
 
 
-def _in_time(bound: int | None) -> Any:
-    def rule(moments: Any, states: Any, model: Any, call: Any) -> bool:
-        start = -1 if bound is None else call.invoke.time - bound
+def _time_bound_rule(max_staleness: int | None) -> Any:
+    def rule(effect_times: Any, states: Any, model: Any, call: Any) -> bool:
+        start = -1 if max_staleness is None else call.invoke.time - max_staleness
         return any(
-            _shows(model, states[i], call)
+            _read_matches(model, states[i], call)
             for t in range(start, call.completion.time + 1)
-            for i in _newest(moments, t)
+            for i in _latest_versions(effect_times, t)
         )
 
     return rule
 
 
-def _of_versions(versions: int) -> Any:
-    def rule(moments: Any, states: Any, model: Any, call: Any) -> bool:
+def _version_bound_rule(max_versions: int) -> Any:
+    def rule(effect_times: Any, states: Any, model: Any, call: Any) -> bool:
         return any(
-            _shows(model, states[i], call)
+            _read_matches(model, states[i], call)
             for t in range(call.invoke.time, call.completion.time + 1)
-            for j in _newest(moments, t)
-            for i in range(max(0, j - versions), j + 1)
+            for j in _latest_versions(effect_times, t)
+            for i in range(max(0, j - max_versions), j + 1)
         )
 
     return rule
 
 
-def _exact(moments: Any, states: Any, model: Any, call: Any) -> bool:
+def _is_failed_cas_valid(effect_times: Any, states: Any, model: Any, call: Any) -> bool:
     """What a refused compare-and-set saw was the newest at some moment, and not what it wanted."""
-    saw = freeze(call.completion.observed)
-    return saw != call.invoke.value[0] and any(
-        states[i] == (saw,)
+    observed = freeze(call.completion.observed)
+    return observed != call.invoke.value[0] and any(
+        states[i] == (observed,)
         for t in range(call.invoke.time, call.completion.time + 1)
-        for i in _newest(moments, t)
+        for i in _latest_versions(effect_times, t)
     )
 
 
-class Dice:
+class StaleHistoryGenerator:
     """Small random histories of one key, with reads that are behind, or wrong."""
 
     def __init__(self, rng: random.Random, kind: str) -> None:
         self.rng = rng
         self.kind = kind
-        self.fresh = 0
+        self.last_value = 0
 
-    def history(self) -> History:
+    def generate(self) -> History:
         """Up to four changes and four reads, each by a process of its own; with positions in the
         answers now and then."""
         rng = self.rng
-        changes, reads = rng.randint(1, 4), rng.randint(1, 4)
-        spans = []
-        for i in range(changes + reads):
-            call = rng.randint(0, LAST - 1)
-            spans.append((call, min(LAST, call + rng.choice((0, 1, 2, 4))), i < changes))
-        points = sorted((rng.uniform(a, b), i) for i, (a, b, _) in enumerate(spans))
-        model: Any = Kv()
+        updates, reads = rng.randint(1, 4), rng.randint(1, 4)
+        intervals = []
+        for i in range(updates + reads):
+            call = rng.randint(0, MAX_TIME - 1)
+            intervals.append((call, min(MAX_TIME, call + rng.choice((0, 1, 2, 4))), i < updates))
+        linearization_points = sorted(
+            (rng.uniform(a, b), i) for i, (a, b, _) in enumerate(intervals)
+        )
+        model: Any = KvModel()
         states = [model.initial()]
         ops: list[tuple[int, int, Op]] = []
-        told = rng.random() < 0.7
-        for _, i in points:
-            call, ret, is_change = spans[i]
-            asked, done = self._change(model, states, i) if is_change else self._read(states, i)
-            if done is not None and told and done.type != INFO:
-                done = replace(done, position=self._position(states, done))
-            ops.append((call, 0, replace(asked, time=call)))
-            if done is not None:
-                ops.append((ret, 1, replace(done, time=ret)))
+        has_positions = rng.random() < 0.7
+        for _, i in linearization_points:
+            call, ret, is_update = intervals[i]
+            invocation, completion = (
+                self._generate_update(model, states, i)
+                if is_update
+                else self._generate_read(states, i)
+            )
+            if completion is not None and has_positions and completion.type != INFO:
+                completion = replace(completion, position=self._find_position(states, completion))
+            ops.append((call, 0, replace(invocation, time=call)))
+            if completion is not None:
+                ops.append((ret, 1, replace(completion, time=ret)))
         ops.sort(key=lambda op: op[:2])
         return History([replace(op, index=i) for i, (_, _, op) in enumerate(ops)])
 
-    def _position(self, states: list[Any], done: Op) -> int:
-        value = done.value[1] if done.f == "cas" and done.type == OK else done.value
-        value = done.observed if done.observed is not UNSET else value
-        found = [i for i, state in enumerate(states) if state == (freeze(value),)]
-        return found[0] if found else len(states) - 1
+    def _find_position(self, states: list[Any], completion: Op) -> int:
+        value = (
+            completion.value[1]
+            if completion.f == "cas" and completion.type == OK
+            else completion.value
+        )
+        value = completion.observed if completion.observed is not UNSET else value
+        matches = [i for i, state in enumerate(states) if state == (freeze(value),)]
+        return matches[0] if matches else len(states) - 1
 
-    def _change(self, model: Any, states: list[Any], process: int) -> tuple[Op, Op | None]:
+    def _generate_update(self, model: Any, states: list[Any], process: int) -> tuple[Op, Op | None]:
         rng = self.rng
-        self.fresh += 1
+        self.last_value += 1
         f, value = {
-            "register": ("write", self.fresh),
-            "cas-register": ("cas", [states[-1][0], self.fresh]),
-            "list": ("append", self.fresh),
+            "register": ("write", self.last_value),
+            "cas-register": ("cas", [states[-1][0], self.last_value]),
+            "list": ("append", self.last_value),
             "counter": ("increment", 1),
         }[self.kind]
         if f == "cas":
-            f, value = rng.choice((("write", self.fresh), (f, value), (f, value)))
+            f, value = rng.choice((("write", self.last_value), (f, value), (f, value)))
             if f == "cas" and rng.random() < 0.3:
-                value = [rng.choice(states)[0], self.fresh]
-        asked = Op(-1, -1, process, INVOKE, f, value)
-        after = model.step(states[-1], f, freeze(value), UNKNOWN)
-        if after is None:
-            saw = states[-1][0] if rng.random() < 0.8 else rng.choice(states)[0]
+                value = [rng.choice(states)[0], self.last_value]
+        invocation = Op(-1, -1, process, INVOKE, f, value)
+        next_state = model.step(states[-1], f, freeze(value), UNKNOWN)
+        if next_state is None:
+            observed = states[-1][0] if rng.random() < 0.8 else rng.choice(states)[0]
             code = "precondition-failed"
-            return asked, Op(-1, -1, process, FAIL, f, value, code, observed=saw)
-        lost = rng.random() < 0.3
-        if not lost or rng.random() < 0.6:
-            states.append(after)
-        answer = after[0] if f == "increment" else value
+            return invocation, Op(-1, -1, process, FAIL, f, value, code, observed=observed)
+        is_lost = rng.random() < 0.3
+        if not is_lost or rng.random() < 0.6:
+            states.append(next_state)
+        result = next_state[0] if f == "increment" else value
         if f == "increment" and rng.random() < 0.05:
-            answer += 1
-        done = Op(-1, -1, process, INFO if lost else OK, f, answer)
-        return asked, None if lost and rng.random() < 0.5 else done
+            result += 1
+        completion = Op(-1, -1, process, INFO if is_lost else OK, f, result)
+        return invocation, None if is_lost and rng.random() < 0.5 else completion
 
-    def _read(self, states: list[Any], process: int) -> tuple[Op, Op | None]:
+    def _generate_read(self, states: list[Any], process: int) -> tuple[Op, Op | None]:
         rng = self.rng
-        back = rng.choice((1, 1, 2, 2, 3, 4))
-        value = states[max(0, len(states) - back)][0]
+        lag = rng.choice((1, 1, 2, 2, 3, 4))
+        value = states[max(0, len(states) - lag)][0]
         if rng.random() < 0.05:
             value = [*value, 77] if isinstance(value, tuple) else 77
         value = list(value) if isinstance(value, tuple) else value

@@ -18,136 +18,146 @@ from msgspec import Struct
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions.isolation_levels import (
     CAUSAL,
-    COMMITTED,
-    PARALLEL,
-    PLAIN,
+    MONOTONIC_ATOMIC_VIEW,
+    NO_ORDER,
+    PARALLEL_SNAPSHOT,
     PREFIX,
-    REPEATABLE,
+    READ_COMMITTED,
+    READ_UNCOMMITTED,
+    REAL_TIME_ORDER,
+    REPEATABLE_READ,
     SERIALIZABLE,
     SNAPSHOT,
-    STRONG,
-    UNCOMMITTED,
-    VIEW,
-    Level,
+    IsolationLevel,
 )
-from weaklink.checker.transactions.micro_ops import parts
-from weaklink.checker.transactions.reads_from import Observed, observed
+from weaklink.checker.transactions.micro_ops import parse_transactions
+from weaklink.checker.transactions.reads_from import ReadsFrom, build_reads_from
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
-Order = tuple[int, ...]
+CommitOrder = tuple[int, ...]
 
 
-class Transaction(Struct, frozen=True):
-    """What a client asked of registers and was told: `parts` are ("r", key, value) and ("w", key,
+class OracleTransaction(Struct, frozen=True):
+    """What a client asked of registers and was told: `micro_ops` are ("r", key, value) and ("w", key,
     value), a key's first value being None. One without an answer returns FOREVER."""
 
     process: int
     call: int
     ret: int
     outcome: str
-    parts: Sequence[tuple[str, Any, Any]]
+    micro_ops: Sequence[tuple[str, Any, Any]]
 
 
-def history(txns: Sequence[Transaction]) -> History:
+def to_history(txns: Sequence[OracleTransaction]) -> History:
     """The history of these transactions."""
     rows = []
-    for each in txns:
-        asked = [[f, key, None if f == "r" else value] for f, key, value in each.parts]
-        told = [list(part) for part in each.parts] if each.outcome == "ok" else asked
-        rows.append((each.call, each.process, "invoke", "txn", asked))
-        if each.ret != FOREVER:
-            rows.append((each.ret, each.process, each.outcome, "txn", told))
+    for txn in txns:
+        invoked = [[f, key, None if f == "r" else value] for f, key, value in txn.micro_ops]
+        completed = (
+            [list(micro_op) for micro_op in txn.micro_ops] if txn.outcome == "ok" else invoked
+        )
+        rows.append((txn.call, txn.process, "invoke", "txn", invoked))
+        if txn.ret != FOREVER:
+            rows.append((txn.ret, txn.process, txn.outcome, "txn", completed))
     return History([Op(i, *row) for i, row in enumerate(sorted(rows, key=lambda row: row[0]))])
 
 
-def transactions(history: History) -> list[Transaction]:
+def from_history(history: History) -> list[OracleTransaction]:
     """The transactions of a history, with its lines as times."""
     txns = []
     for i, op in enumerate(history.ops):
         if op.type == "invoke":
-            done = history.ops[history.partner[i]] if history.partner[i] >= 0 else None
-            outcome = done.type if done else "info"
-            parts = done.value if done and outcome == "ok" else op.value
+            completion = history.ops[history.partner[i]] if history.partner[i] >= 0 else None
+            outcome = completion.type if completion else "info"
+            micro_ops = completion.value if completion and outcome == "ok" else op.value
             ret = FOREVER if outcome == "info" else history.partner[i]
-            txns.append(Transaction(op.process, i, ret, outcome, [(f, k, v) for f, k, v in parts]))
+            txns.append(
+                OracleTransaction(op.process, i, ret, outcome, [(f, k, v) for f, k, v in micro_ops])
+            )
     return txns
 
 
-def seen(txns: Sequence[Transaction]) -> Observed:
+def to_reads_from(txns: Sequence[OracleTransaction]) -> ReadsFrom:
     """What came of these transactions."""
-    return observed(parts(history(txns)))
+    return build_reads_from(parse_transactions(to_history(txns)))
 
 
-class Store:
+class VisibilityOracle:
     """Transactions that happened, and whether each may come next."""
 
-    def __init__(self, txns: Sequence[Transaction], happened: frozenset[int], level: Level) -> None:
-        self.txns, self.happened, self.level = txns, happened, level
-        self.writes = {t: {k: v for f, k, v in txns[t].parts if f == "w"} for t in happened}
-        self.writer = {(k, v): t for t in happened for f, k, v in txns[t].parts if f == "w"}
-        self.before = {t: {u for u in happened if self._is_before(u, t)} for t in happened}
+    def __init__(
+        self, txns: Sequence[OracleTransaction], committed: frozenset[int], level: IsolationLevel
+    ) -> None:
+        self.txns, self.committed, self.level = txns, committed, level
+        self.writes = {t: {k: v for f, k, v in txns[t].micro_ops if f == "w"} for t in committed}
+        self.writer = {(k, v): t for t in committed for f, k, v in txns[t].micro_ops if f == "w"}
+        self.predecessors = {
+            t: {u for u in committed if self._must_precede(u, t)} for t in committed
+        }
 
-    def _is_before(self, a: int, b: int) -> bool:
-        one, other = self.txns[a], self.txns[b]
-        if self.level.order == PLAIN or one.ret == FOREVER:
+    def _must_precede(self, a: int, b: int) -> bool:
+        first, second = self.txns[a], self.txns[b]
+        if self.level.order == NO_ORDER or first.ret == FOREVER:
             return False
-        is_next = one.process == other.process and one.call < other.call
-        return is_next or (self.level.order == STRONG and one.ret < other.call)
+        is_session_order = first.process == second.process and first.call < second.call
+        return is_session_order or (self.level.order == REAL_TIME_ORDER and first.ret < second.call)
 
-    def explains(self, t: int, newest: dict[Any, int]) -> bool:
+    def reads_match(self, t: int, latest_writer: dict[Any, int]) -> bool:
         """Whether the reads of t, and those of its own writes, are of these versions."""
         if self.txns[t].outcome != "ok":
             return True
-        now = {key: self.writes[writer][key] for key, writer in newest.items()}
-        for f, key, value in self.txns[t].parts:
+        values = {key: self.writes[writer][key] for key, writer in latest_writer.items()}
+        for f, key, value in self.txns[t].micro_ops:
             if f == "w":
-                now[key] = value
-            elif now.get(key) != value:
+                values[key] = value
+            elif values.get(key) != value:
                 return False
         return True
 
-    def sees(self, t: int, order: Order, seen: dict[int, set[int]]) -> set[int] | None:
+    def visible_set(
+        self, t: int, order: CommitOrder, visible_sets: dict[int, set[int]]
+    ) -> set[int] | None:
         """What t sees if it comes after all of `order`, the least that is allowed; None where its
         reads cannot be explained."""
         isolation = self.level.isolation
-        if not self.before[t] <= set(order):
+        if not self.predecessors[t] <= set(order):
             return None
-        if isolation == UNCOMMITTED or self.txns[t].outcome != "ok":
-            by = set()
-        elif isolation in (COMMITTED, VIEW):
-            by = self._one_by_one(t, order)
+        if isolation == READ_UNCOMMITTED or self.txns[t].outcome != "ok":
+            visible = set()
+        elif isolation in (READ_COMMITTED, MONOTONIC_ATOMIC_VIEW):
+            visible = self._visible_set_per_read(t, order)
         else:
-            pairs = [(key, value) for f, key, value in self.txns[t].parts if f == "r"]
-            by = {self.writer[pair] for pair in pairs if pair in self.writer} - {t}
-        if by is None or not by <= set(order):
+            pairs = [(key, value) for f, key, value in self.txns[t].micro_ops if f == "r"]
+            visible = {self.writer[pair] for pair in pairs if pair in self.writer} - {t}
+        if visible is None or not visible <= set(order):
             return None
-        if isolation in (UNCOMMITTED, COMMITTED, VIEW):
-            return by
-        by = by | self.before[t]
-        if isolation == PARALLEL:
-            by |= {u for u in order if self.writes[u].keys() & self.writes[t].keys()}
-        if isolation in (CAUSAL, PARALLEL):
-            by = by.union(*(seen[u] for u in by))
-        if isolation in (REPEATABLE, SERIALIZABLE):
-            by = set(order)
-        newest = {key: u for u in order if u in by for key in self.writes[u]}
-        return by if self.explains(t, newest) else None
+        if isolation in (READ_UNCOMMITTED, READ_COMMITTED, MONOTONIC_ATOMIC_VIEW):
+            return visible
+        visible = visible | self.predecessors[t]
+        if isolation == PARALLEL_SNAPSHOT:
+            visible |= {u for u in order if self.writes[u].keys() & self.writes[t].keys()}
+        if isolation in (CAUSAL, PARALLEL_SNAPSHOT):
+            visible = visible.union(*(visible_sets[u] for u in visible))
+        if isolation in (REPEATABLE_READ, SERIALIZABLE):
+            visible = set(order)
+        latest_writer = {key: u for u in order if u in visible for key in self.writes[u]}
+        return visible if self.reads_match(t, latest_writer) else None
 
-    def _one_by_one(self, t: int, order: Order) -> set[int] | None:
+    def _visible_set_per_read(self, t: int, order: CommitOrder) -> set[int] | None:
         """Whom t read if each read may see more than the one before; for monotonic atomic view
         never less."""
-        by: set[int] = set()
-        own: dict[Any, list[Any]] = {}
-        for f, key, value in self.txns[t].parts:
+        visible: set[int] = set()
+        own_writes: dict[Any, list[Any]] = {}
+        for f, key, value in self.txns[t].micro_ops:
             if f == "w":
-                own.setdefault(key, []).append(value)
+                own_writes.setdefault(key, []).append(value)
                 continue
-            if self.level.isolation == VIEW and key in own:
-                if own[key][-1] != value:
+            if self.level.isolation == MONOTONIC_ATOMIC_VIEW and key in own_writes:
+                if own_writes[key][-1] != value:
                     return None
                 continue
-            if value in own.get(key, ()):
+            if value in own_writes.get(key, ()):
                 continue
             writer = self.writer.get((key, value))
             if writer is None and value is not None:
@@ -155,117 +165,143 @@ class Store:
             if writer is not None and (writer not in order or self.writes[writer][key] != value):
                 return None
             newer = order[order.index(writer) + 1 :] if writer is not None else order
-            if self.level.isolation == VIEW and any(
-                key in self.writes[u] and u in by for u in newer
+            if self.level.isolation == MONOTONIC_ATOMIC_VIEW and any(
+                key in self.writes[u] and u in visible for u in newer
             ):
                 return None
-            by |= {writer} - {None}  # type: ignore[arg-type]
-        return by
+            visible |= {writer} - {None}  # type: ignore[arg-type]
+        return visible
 
 
-def is_from_nowhere(txns: Sequence[Transaction]) -> bool:
+def has_garbage_read(txns: Sequence[OracleTransaction]) -> bool:
     """Whether a read gives what nobody had asked to be written yet."""
     for t, txn in enumerate(txns):
-        later = {
-            (k, v) for u, other in enumerate(txns) if u != t for f, k, v in other.parts if f == "w"
+        written = {
+            (k, v)
+            for u, other in enumerate(txns)
+            if u != t
+            for f, k, v in other.micro_ops
+            if f == "w"
         }
-        for f, key, value in txn.parts if txn.outcome == "ok" else ():
+        for f, key, value in txn.micro_ops if txn.outcome == "ok" else ():
             if f == "w":
-                later.add((key, value))
-            elif value is not None and (key, value) not in later:
+                written.add((key, value))
+            elif value is not None and (key, value) not in written:
                 return True
     return False
 
 
-def holds(txns: Sequence[Transaction], level: Level) -> bool:
+def satisfies_level(txns: Sequence[OracleTransaction], level: IsolationLevel) -> bool:
     """Whether some order explains all that is ok, with some of what is not known."""
-    if level.isolation == UNCOMMITTED:
-        return not is_from_nowhere(txns)
-    must = [t for t, txn in enumerate(txns) if txn.outcome == "ok"]
-    may = [t for t, txn in enumerate(txns) if txn.outcome == "info"]
-    search = _snapshots if level.isolation in (PREFIX, SNAPSHOT) else _orders
+    if level.isolation == READ_UNCOMMITTED:
+        return not has_garbage_read(txns)
+    definite = [t for t, txn in enumerate(txns) if txn.outcome == "ok"]
+    indeterminate = [t for t, txn in enumerate(txns) if txn.outcome == "info"]
+    search = (
+        _search_snapshot_schedules
+        if level.isolation in (PREFIX, SNAPSHOT)
+        else _search_commit_orders
+    )
     return any(
-        search(Store(txns, frozenset([*must, *some]), level))
-        for count in range(len(may) + 1)
-        for some in combinations(may, count)
+        search(VisibilityOracle(txns, frozenset([*definite, *subset]), level))
+        for count in range(len(indeterminate) + 1)
+        for subset in combinations(indeterminate, count)
     )
 
 
-def _orders(store: Store) -> bool:
-    tried = set()
+def _search_commit_orders(oracle: VisibilityOracle) -> bool:
+    visited = set()
 
-    def go(order: Order, seen: dict[int, set[int]]) -> bool:
-        if len(order) == len(store.happened):
+    def search(order: CommitOrder, visible_sets: dict[int, set[int]]) -> bool:
+        if len(order) == len(oracle.committed):
             return True
-        keys = {key for writes in store.writes.values() for key in writes}
-        lines = tuple(tuple(u for u in order if key in store.writes[u]) for key in sorted(keys))
-        mark = frozenset(order), lines
-        if mark in tried:
+        keys = {key for writes in oracle.writes.values() for key in writes}
+        version_orders = tuple(
+            tuple(u for u in order if key in oracle.writes[u]) for key in sorted(keys)
+        )
+        search_state = frozenset(order), version_orders
+        if search_state in visited:
             return False
-        tried.add(mark)
-        for t in store.happened - set(order):
-            by = store.sees(t, order, seen)
-            if by is not None and go((*order, t), {**seen, t: by}):
+        visited.add(search_state)
+        for t in oracle.committed - set(order):
+            visible = oracle.visible_set(t, order, visible_sets)
+            if visible is not None and search((*order, t), {**visible_sets, t: visible}):
                 return True
         return False
 
-    return go((), {})
+    return search((), {})
 
 
-def _snapshots(store: Store) -> bool:
-    tried = set()
+def _search_snapshot_schedules(oracle: VisibilityOracle) -> bool:
+    visited = set()
 
-    def go(open_: frozenset[int], newest: dict[Any, int], ended: frozenset[int]) -> bool:
-        if len(ended) == len(store.happened):
+    def search(
+        running: frozenset[int], latest_writer: dict[Any, int], finished: frozenset[int]
+    ) -> bool:
+        if len(finished) == len(oracle.committed):
             return True
-        mark = open_, frozenset(newest.items()), ended
-        if mark in tried:
+        search_state = running, frozenset(latest_writer.items()), finished
+        if search_state in visited:
             return False
-        tried.add(mark)
-        for t in store.happened - ended:
-            if t in open_:
-                if go(open_ - {t}, newest | dict.fromkeys(store.writes[t], t), ended | {t}):
+        visited.add(search_state)
+        for t in oracle.committed - finished:
+            if t in running:
+                if search(
+                    running - {t},
+                    latest_writer | dict.fromkeys(oracle.writes[t], t),
+                    finished | {t},
+                ):
                     return True
-            elif may_start(store, t, open_, newest, ended) and go(open_ | {t}, newest, ended):
+            elif can_start(oracle, t, running, latest_writer, finished) and search(
+                running | {t}, latest_writer, finished
+            ):
                 return True
         return False
 
-    return go(frozenset(), {}, frozenset())
+    return search(frozenset(), {}, frozenset())
 
 
-def may_start(
-    store: Store, t: int, open_: frozenset[int], newest: dict[Any, int], ended: frozenset[int]
+def can_start(
+    oracle: VisibilityOracle,
+    t: int,
+    running: frozenset[int],
+    latest_writer: dict[Any, int],
+    finished: frozenset[int],
 ) -> bool:
     """Whether t may start now: with snapshot isolation nobody is writing its keys."""
-    is_alone = not any(store.writes[t].keys() & store.writes[u].keys() for u in open_)
-    is_free = is_alone or store.level.isolation == PREFIX
-    return is_free and store.before[t] <= ended and store.explains(t, newest)
+    has_no_conflict = not any(oracle.writes[t].keys() & oracle.writes[u].keys() for u in running)
+    is_allowed = has_no_conflict or oracle.level.isolation == PREFIX
+    return (
+        is_allowed and oracle.predecessors[t] <= finished and oracle.reads_match(t, latest_writer)
+    )
 
 
-def replays(txns: Sequence[Transaction], level: Level, order: Sequence[int]) -> bool:
+def is_valid_schedule(
+    txns: Sequence[OracleTransaction], level: IsolationLevel, order: Sequence[int]
+) -> bool:
     """Whether an order of starts (2t) and ends (2t + 1) explains all reads."""
-    store = Store(txns, frozenset(event // 2 for event in order), level)
-    if sorted(order) != sorted(2 * t + half for t in store.happened for half in (0, 1)):
+    oracle = VisibilityOracle(txns, frozenset(event // 2 for event in order), level)
+    if sorted(order) != sorted(2 * t + half for t in oracle.committed for half in (0, 1)):
         return False
-    if not {t for t, txn in enumerate(txns) if txn.outcome == "ok"} <= store.happened:
+    if not {t for t, txn in enumerate(txns) if txn.outcome == "ok"} <= oracle.committed:
         return False
     if level.isolation not in (PREFIX, SNAPSHOT):
-        seen: dict[int, set[int]] = {}
-        line = tuple(event // 2 for event in order if event % 2)
-        for i, t in enumerate(line):
-            by = store.sees(t, line[:i], seen)
-            if by is None:
+        visible_sets: dict[int, set[int]] = {}
+        commit_order = tuple(event // 2 for event in order if event % 2)
+        for i, t in enumerate(commit_order):
+            visible = oracle.visible_set(t, commit_order[:i], visible_sets)
+            if visible is None:
                 return False
-            seen[t] = by
+            visible_sets[t] = visible
         return True
-    open_, newest, ended = frozenset[int](), dict[Any, int](), frozenset[int]()
+    running, latest_writer, finished = frozenset[int](), dict[Any, int](), frozenset[int]()
     for event in order:
         t = event // 2
         if event % 2:
-            open_, ended = open_ - {t}, ended | {t}
-            newest |= dict.fromkeys(store.writes[t], t)
-        elif may_start(store, t, open_, newest, ended):
-            open_ |= {t}
+            running, finished = running - {t}, finished | {t}
+            latest_writer |= dict.fromkeys(oracle.writes[t], t)
+        elif can_start(oracle, t, running, latest_writer, finished):
+            running |= {t}
         else:
             return False
     return True
@@ -274,123 +310,135 @@ def replays(txns: Sequence[Transaction], level: Level, order: Sequence[int]) -> 
 # Random histories: transactions run under snapshots that may overlap, then some reads are changed.
 
 
-def drawn(seed: int, most: int = 6) -> list[Transaction]:
+def generate_txns(seed: int, max_txns: int = 6) -> list[OracleTransaction]:
     """2 to 6 transactions on up to 3 keys, of up to 4 sessions."""
     rng = Random(seed)
-    count, keys = rng.randint(2, most), rng.randint(1, 3)
-    change = rng.choice([0, 0.1, 0.3, 1])
-    writes = rng.choice([0.3, 0.5, 0.7])
+    count, keys = rng.randint(2, max_txns), rng.randint(1, 3)
+    corruption_probability = rng.choice([0, 0.1, 0.3, 1])
+    write_ratio = rng.choice([0.3, 0.5, 0.7])
     processes = list(range(rng.randint(1, 4)))
-    txns: list[Transaction] = []
-    running: dict[int, Iterator[Transaction]] = {}
-    store: dict[str, int] = {}
+    txns: list[OracleTransaction] = []
+    running: dict[int, Iterator[OracleTransaction]] = {}
+    store_values: dict[str, int] = {}
     now = 0
 
     def run(process: int, number: int) -> Iterator[Any]:
         call = now
         yield None
-        own, parts = dict(store), []
+        snapshot, micro_ops = dict(store_values), []
         for i in range(rng.randint(1, 4)):
             key = "xyz"[rng.randrange(keys)]
-            if rng.random() < writes:
-                own[key] = 10 * number + i + 1
-                parts.append(("w", key, own[key]))
+            if rng.random() < write_ratio:
+                snapshot[key] = 10 * number + i + 1
+                micro_ops.append(("w", key, snapshot[key]))
             else:
-                parts.append(("r", key, own.get(key)))
+                micro_ops.append(("r", key, snapshot.get(key)))
         yield None
         outcome = rng.choices(["ok", "info", "fail"], [16, 1, 1])[0]
         if outcome == "ok" or rng.random() < 0.4:
-            store.update({key: value for f, key, value in parts if f == "w"})
+            store_values.update({key: value for f, key, value in micro_ops if f == "w"})
         yield None
-        yield Transaction(process, call, FOREVER if outcome == "info" else now, outcome, parts)
+        yield OracleTransaction(
+            process, call, FOREVER if outcome == "info" else now, outcome, micro_ops
+        )
 
-    begun = 0
-    while begun < count or running:
+    started = 0
+    while started < count or running:
         now += 1
-        place = rng.randrange(len(processes))
-        process = processes[place]
+        slot = rng.randrange(len(processes))
+        process = processes[slot]
         if process not in running:
-            if begun < count:
-                running[process] = run(process, begun)
-                begun += 1
+            if started < count:
+                running[process] = run(process, started)
+                started += 1
                 next(running[process])
             continue
-        done = next(running[process])
-        if done is not None:
-            txns.append(done)
+        finished = next(running[process])
+        if finished is not None:
+            txns.append(finished)
             del running[process]
-            if done.outcome == "info":
-                processes[place] += 4
+            if finished.outcome == "info":
+                processes[slot] += 4
     txns.sort(key=lambda txn: txn.call)
-    return [_changed(rng, txn, txns, change) for txn in txns]
+    return [_corrupt_reads(rng, txn, txns, corruption_probability) for txn in txns]
 
 
-def _changed(
-    rng: Random, txn: Transaction, txns: Sequence[Transaction], change: float
-) -> Transaction:
-    parts: list[Any] = []
-    seen: dict[Any, Any] = {}
-    for f, key, value in txn.parts:
-        own = [v for g, k, v in parts if (g, k) == ("w", key)]
-        if f == "r" and rng.random() < change and (not own or rng.random() < 0.05):
-            finals = [{k: v for g, k, v in each.parts if g == "w"} for each in txns]
-            value = rng.choice([None, *(each[key] for each in finals if key in each)])
+def _corrupt_reads(
+    rng: Random, txn: OracleTransaction, txns: Sequence[OracleTransaction], probability: float
+) -> OracleTransaction:
+    micro_ops: list[Any] = []
+    read_values: dict[Any, Any] = {}
+    for f, key, value in txn.micro_ops:
+        own_writes = [v for g, k, v in micro_ops if (g, k) == ("w", key)]
+        if f == "r" and rng.random() < probability and (not own_writes or rng.random() < 0.05):
+            final_writes = [{k: v for g, k, v in other.micro_ops if g == "w"} for other in txns]
+            value = rng.choice([None, *(other[key] for other in final_writes if key in other)])
             if rng.random() < 0.05:
                 value = rng.randint(1, 70)
             elif rng.random() < 0.9:
-                value = seen.setdefault(key, value)
-        parts.append((f, key, value))
-    return Transaction(txn.process, txn.call, txn.ret, txn.outcome, parts)
+                value = read_values.setdefault(key, value)
+        micro_ops.append((f, key, value))
+    return OracleTransaction(txn.process, txn.call, txn.ret, txn.outcome, micro_ops)
 
 
-def crossed(seed: int) -> list[Transaction]:
+def generate_unconstrained_txns(seed: int) -> list[OracleTransaction]:
     """8 writers of several keys, and readers of any of their versions, each a session of its own:
     little is forced, so that orders have to be tried."""
     rng = Random(seed)
     writers = rng.randint(3, 5)
     versions: dict[str, list[int]] = {key: [] for key in "wxyz"[: rng.randint(2, 4)]}
-    parts = [_write(rng, versions, min(3, len(versions))) for _ in range(writers)]
+    txn_ops = [_random_writes(rng, versions, min(3, len(versions))) for _ in range(writers)]
     for _ in range(8 - writers):
-        seen = [key for key in rng.sample(list(versions), 2) if versions[key]]
-        parts.append([("r", key, rng.choice(versions[key])) for key in seen])
+        read_keys = [key for key in rng.sample(list(versions), 2) if versions[key]]
+        txn_ops.append([("r", key, rng.choice(versions[key])) for key in read_keys])
         if rng.random() < 0.3:
-            parts[-1].append(("w", rng.choice(list(versions)), 100 + len(parts)))
-    return _alone(rng, parts)
+            txn_ops[-1].append(("w", rng.choice(list(versions)), 100 + len(txn_ops)))
+    return _shuffle_into_sessions(rng, txn_ops)
 
 
-def nearly_serial(seed: int) -> list[Transaction]:
+def generate_nearly_serial_txns(seed: int) -> list[OracleTransaction]:
     """Up to 26 transactions one after the other, of which up to three read something else, and
     whose times say nothing."""
     rng = Random(seed)
     versions: dict[str, list[int]] = {key: [] for key in "uvwxyz"[: rng.randint(3, 6)]}
-    jobs = ["w"] * rng.randint(4, 12) + ["r"] * rng.randint(4, 14)
-    others = rng.randint(1, 3)
-    rng.shuffle(jobs)
-    parts: list[list[Any]] = []
-    for f in jobs:
+    kinds = ["w"] * rng.randint(4, 12) + ["r"] * rng.randint(4, 14)
+    corrupted_count = rng.randint(1, 3)
+    rng.shuffle(kinds)
+    txn_ops: list[list[Any]] = []
+    for f in kinds:
         if f == "w":
-            parts.append(_write(rng, versions, 2))
+            txn_ops.append(_random_writes(rng, versions, 2))
             continue
-        seen = rng.sample(list(versions), 2)
-        parts.append([("r", key, (versions[key] or [None])[-1]) for key in seen])
-    for i in rng.sample(range(len(parts)), others):
-        parts[i] = [
+        read_keys = rng.sample(list(versions), 2)
+        txn_ops.append([("r", key, (versions[key] or [None])[-1]) for key in read_keys])
+    for i in rng.sample(range(len(txn_ops)), corrupted_count):
+        txn_ops[i] = [
             (f, key, value if f == "w" or not versions[key] else rng.choice(versions[key]))
-            for f, key, value in parts[i]
+            for f, key, value in txn_ops[i]
         ]
-    return _alone(rng, parts)
+    return _shuffle_into_sessions(rng, txn_ops)
 
 
-def _write(rng: Random, versions: dict[str, list[int]], most: int) -> list[Any]:
-    keys = rng.sample(list(versions), most if most == 2 else rng.randint(1, most))
+def _random_writes(rng: Random, versions: dict[str, list[int]], max_keys: int) -> list[Any]:
+    keys = rng.sample(list(versions), max_keys if max_keys == 2 else rng.randint(1, max_keys))
     for key in keys:
         versions[key].append(len(versions[key]) + 1)
     return [("w", key, versions[key][-1]) for key in keys]
 
 
-def _alone(rng: Random, parts: list[list[Any]]) -> list[Transaction]:
-    rng.shuffle(parts)
-    return [Transaction(i, 2 * i, 2 * i + 1, "ok", each) for i, each in enumerate(parts)]
+def _shuffle_into_sessions(rng: Random, txn_ops: list[list[Any]]) -> list[OracleTransaction]:
+    rng.shuffle(txn_ops)
+    return [
+        OracleTransaction(i, 2 * i, 2 * i + 1, "ok", micro_ops)
+        for i, micro_ops in enumerate(txn_ops)
+    ]
 
 
-__all__ = ["Transaction", "crossed", "drawn", "holds", "nearly_serial", "replays"]
+__all__ = [
+    "OracleTransaction",
+    "generate_nearly_serial_txns",
+    "generate_txns",
+    "generate_unconstrained_txns",
+    "is_valid_schedule",
+    "satisfies_level",
+]

@@ -12,297 +12,339 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink import UNKNOWN
-from weaklink.checker.linearizability.encode.operations import Task, in_turn
-from weaklink.checker.models.base import freeze, tag
+from weaklink.checker.linearizability.encode.operations import Operation, find_sequential_ties
+from weaklink.checker.models.base import freeze, strict_key
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
-DICE = ("register", "cas-register", "kv-append", "mutex", "append-list", "counter", "kv")
-GROWING = {"append-list": "append", "counter": "increment"}
+GENERATED_MODELS = (
+    "register",
+    "cas-register",
+    "kv-append",
+    "mutex",
+    "append-list",
+    "counter",
+    "kv",
+)
+GROWING_MODEL_OPS = {"append-list": "append", "counter": "increment"}
 
-Item = tuple[str, Any, Any, float, float, bool]  # f, argument, result, call, return, must
+OracleOp = tuple[str, Any, Any, float, float, bool]  # f, argument, result, call, return, must
 
 
-def items(history: History, model: Any = None) -> list[Item]:
+def to_oracle_ops(history: History, model: Any = None) -> list[OracleOp]:
     """What has to be put in order, by the rules of histories and what the model asks for."""
-    operations: list[Item] = []
-    keyed, owned = getattr(model, "keyed", False), getattr(model, "owned", False)
+    operations: list[OracleOp] = []
+    multi_key, takes_process = (
+        getattr(model, "multi_key", False),
+        getattr(model, "takes_process", False),
+    )
     aliases = getattr(model, "aliases", {})
-    tell = getattr(model, "refused", _compared)
-    refusals = getattr(model, "refusals", ("precondition-failed",))
-    times = _times(history)
+    interpret_failure = getattr(model, "interpret_failure", _interpret_failed_cas)
+    informative_errors = getattr(model, "informative_errors", ("precondition-failed",))
+    ranks = _rank_events(history)
     for call in history.calls:
-        op, done = call.invoke, call.completion
+        op, completion = call.invoke, call.completion
         f, value = aliases.get(op.f, op.f), freeze(op.value)
-        value = (op.process, value) if owned else value
+        value = (op.process, value) if takes_process else value
         key = None if op.key is UNSET else freeze(op.key)
-        must = done is not None and done.type != INFO
-        if done is None or done.type == INFO:
-            head: Any = (f, value, UNKNOWN) if f not in ("read", "get") else None
-        elif done.type == OK:
-            head = f, value, freeze(done.value)
+        is_definite = completion is not None and completion.type != INFO
+        if completion is None or completion.type == INFO:
+            model_op: Any = (f, value, UNKNOWN) if f not in ("read", "get") else None
+        elif completion.type == OK:
+            model_op = f, value, freeze(completion.value)
         else:
-            saw = UNKNOWN if done.observed is UNSET else freeze(done.observed)
-            head = tell(f, value, saw) if done.error in refusals else None
-        if head is not None:
-            f, value, result = head
-            if keyed:
+            observed = UNKNOWN if completion.observed is UNSET else freeze(completion.observed)
+            model_op = (
+                interpret_failure(f, value, observed)
+                if completion.error in informative_errors
+                else None
+            )
+        if model_op is not None:
+            f, value, result = model_op
+            if multi_key:
                 value, result = (key, value), result if result is UNKNOWN else (key, result)
-            end = times[id(done)] if must else float("inf")
-            operations.append((f, value, result, times[id(op)], end, must))
+            end = ranks[id(completion)] if is_definite else float("inf")
+            operations.append((f, value, result, ranks[id(op)], end, is_definite))
     return operations
 
 
-def _times(history: History) -> dict[int, int]:
+def _rank_events(history: History) -> dict[int, int]:
     """The place of each op among all, by its identity: of one time first the calls, then what is in
     turn, then the other returns."""
-    turns = in_turn(
+    sequential_ties = find_sequential_ties(
         (i, op.time, None, op.process, op.type == INVOKE)
         for i, op in enumerate(history.ops)
         if op.is_client and op.type != INFO
     )
-    lines = [
-        (op.time, 1 if i in turns else 0 if op.type == INVOKE else 2, i)
+    events = [
+        (op.time, 1 if i in sequential_ties else 0 if op.type == INVOKE else 2, i)
         for i, op in enumerate(history.ops)
     ]
-    return {id(history.ops[i]): place for place, (_, _, i) in enumerate(sorted(lines))}
+    return {id(history.ops[i]): rank for rank, (_, _, i) in enumerate(sorted(events))}
 
 
-def _compared(f: str, value: Any, saw: Any) -> Any:
+def _interpret_failed_cas(f: str, value: Any, observed: Any) -> Any:
     """What a compare-and-set that was refused says."""
-    return ("refused", value, saw) if f == "cas" else None
+    return ("refused", value, observed) if f == "cas" else None
 
 
 def is_linearizable(model: Any, history: History, last: Op | None = None) -> bool:
     """Whether some order of the history's operations is legal; of those until `last` returned, if
     it is given: what returned later may have happened or not."""
-    left = items(history, model)
+    ops = to_oracle_ops(history, model)
     if last is not None:
-        end = _times(history)[id(last)]
-        known = [item for item in left if item[3] <= end]
-        left = [item if item[4] <= end else (*item[:4], float("inf"), False) for item in known]
-    model = model.of([item[0] for item in left])
-    return has_order(model, model.initial(), left)
+        end = _rank_events(history)[id(last)]
+        invoked = [op for op in ops if op[3] <= end]
+        ops = [op if op[4] <= end else (*op[:4], float("inf"), False) for op in invoked]
+    model = model.specialize([op[0] for op in ops])
+    return has_linearization(model, model.initial(), ops)
 
 
-def is_legal(model: Any, tasks: Iterable[Task], state: Any = UNSET) -> bool:
+def are_ops_linearizable(model: Any, ops: Iterable[Operation], state: Any = UNSET) -> bool:
     """Whether some order of the tasks is legal from this state; none given: from the first one."""
-    left: list[Item] = [(t.f, t.value, t.result, t.call, t.ret, t.must) for t in tasks]
-    return has_order(model, model.initial() if state is UNSET else state, left)
+    oracle_ops: list[OracleOp] = [
+        (op.f, op.value, op.result, op.call, op.ret, op.is_certain) for op in ops
+    ]
+    return has_linearization(model, model.initial() if state is UNSET else state, oracle_ops)
 
 
-def has_order(model: Any, state: Any, left: list[Item]) -> bool:
+def has_linearization(model: Any, state: Any, ops: list[OracleOp]) -> bool:
     """Whether what is left can be done from here; what is not `must` may stay undone."""
-    return _has_order(model, state, tuple(range(len(left))), left, set())
+    return _search(model, state, tuple(range(len(ops))), ops, set())
 
 
-def _has_order(
-    model: Any, state: Any, places: tuple[int, ...], left: list[Item], dead: set[Any]
+def _search(
+    model: Any, state: Any, remaining: tuple[int, ...], ops: list[OracleOp], dead_ends: set[Any]
 ) -> bool:
-    """The same of the items at some places. `dead` are those places and states from which it has
+    """The same of the items at some places. `dead_ends` are those places and states from which it has
     been tried: what can be done depends on nothing else."""
-    if not any(left[i][5] for i in places):
+    if not any(ops[i][5] for i in remaining):
         return True
-    name = places, tag(state)
-    if name in dead:
+    configuration = remaining, strict_key(state)
+    if configuration in dead_ends:
         return False
-    first = min(left[i][4] for i in places if left[i][5])
-    for i in places:
-        f, value, result, call, _, _ = left[i]
-        if call > first:
+    earliest_return = min(ops[i][4] for i in remaining if ops[i][5])
+    for i in remaining:
+        f, value, result, call, _, _ = ops[i]
+        if call > earliest_return:
             continue  # something that must be done had returned before this was called
-        after = model.step(state, f, value, result)
-        if after is not None:
-            rest = tuple(j for j in places if j != i)
-            if _has_order(model, after, rest, left, dead):
+        next_state = model.step(state, f, value, result)
+        if next_state is not None:
+            rest = tuple(j for j in remaining if j != i)
+            if _search(model, next_state, rest, ops, dead_ends):
                 return True
-    dead.add(name)
+    dead_ends.add(configuration)
     return False
 
 
-class Dice:
+class SmallHistoryGenerator:
     """Random small histories of one object, valid and invalid, with many equal times."""
 
-    def __init__(self, rng: random.Random, model: Any, name: str) -> None:
+    def __init__(self, rng: random.Random, model: Any, model_name: str) -> None:
         self.rng = rng
         self.model = model
-        self.name = name
-        self.values = rng.randint(1, 4)
-        self.fresh = 0
-        self.unique = rng.random() < 0.4
+        self.model_name = model_name
+        self.value_count = rng.randint(1, 4)
+        self.last_value = 0
+        self.has_unique_values = rng.random() < 0.4
 
-    def history(self, most: int = 8) -> History:
-        """One history of up to `most` operations."""
+    def generate(self, max_ops: int = 8) -> History:
+        """One history of up to `max_ops` operations."""
         rng = self.rng
-        count = rng.randint(1, most)
-        span = rng.choice((3, 6, 12, 25))
-        spans = self._spans(count, rng.randint(1, 4), span)
-        points = sorted((rng.uniform(call, ret), i) for i, (_, call, ret) in enumerate(spans))
+        count = rng.randint(1, max_ops)
+        time_range = rng.choice((3, 6, 12, 25))
+        intervals = self._random_intervals(count, rng.randint(1, 4), time_range)
+        linearization_points = sorted(
+            (rng.uniform(call, ret), i) for i, (_, call, ret) in enumerate(intervals)
+        )
         state = self.model.initial()
-        told: dict[int, tuple[Op, Op | None]] = {}
-        unsure = rng.choice((0.0, 0.1, 0.4))
-        wrong = rng.choice((0.0, 0.5, 1.0) if self.name == "mutex" else (0.0, 0.3, 0.6))
-        for _, i in points:
-            process, call, ret = spans[i]
-            state, told[i] = self._do(state, process, call, ret, unsure, rng.random() < wrong)
-        return self._recorded(spans, told)
+        op_pairs: dict[int, tuple[Op, Op | None]] = {}
+        loss_probability = rng.choice((0.0, 0.1, 0.4))
+        corruption_probability = rng.choice(
+            (0.0, 0.5, 1.0) if self.model_name == "mutex" else (0.0, 0.3, 0.6)
+        )
+        for _, i in linearization_points:
+            process, call, ret = intervals[i]
+            state, op_pairs[i] = self._generate_op(
+                state, process, call, ret, loss_probability, rng.random() < corruption_probability
+            )
+        return self._interleave(intervals, op_pairs)
 
-    def _spans(self, count: int, processes: int, span: int) -> list[tuple[int, int, int]]:
+    def _random_intervals(
+        self, count: int, processes: int, time_range: int
+    ) -> list[tuple[int, int, int]]:
         """(process, call, return) with each process's operations one after the other, and ties."""
         rng = self.rng
-        free = {p: rng.randint(0, span // 2) for p in range(processes)}
-        spans = []
+        free_at = {p: rng.randint(0, time_range // 2) for p in range(processes)}
+        intervals = []
         for _ in range(count):
             p = rng.randrange(processes)
-            call = free[p] + rng.choice((0, 0, 1, 2))
-            ret = call + rng.choice((0, 1, 2, span // 2))
-            free[p] = ret
-            spans.append((p, call, ret))
-        return spans
+            call = free_at[p] + rng.choice((0, 0, 1, 2))
+            ret = call + rng.choice((0, 1, 2, time_range // 2))
+            free_at[p] = ret
+            intervals.append((p, call, ret))
+        return intervals
 
-    def _recorded(
-        self, spans: list[tuple[int, int, int]], told: dict[int, tuple[Op, Op | None]]
+    def _interleave(
+        self, intervals: list[tuple[int, int, int]], op_pairs: dict[int, tuple[Op, Op | None]]
     ) -> History:
         """In the file by time; at equal times in a random order that keeps each process's own."""
         rng = self.rng
         queues: dict[int, list[Op]] = {}
-        for i in range(len(spans)):
-            p = spans[i][0]
-            invoke, done = told[i]
-            shift = 100 * sum(1 for op in queues.get(p, []) if op.type == INFO)
-            late = [op for op in (invoke, done) if op is not None]
-            queues.setdefault(p, []).extend(_renamed(op, op.process + shift) for op in late)
-            if done is None:
+        for i in range(len(intervals)):
+            p = intervals[i][0]
+            invocation, completion = op_pairs[i]
+            process_offset = 100 * sum(1 for op in queues.get(p, []) if op.type == INFO)
+            events = [op for op in (invocation, completion) if op is not None]
+            queues.setdefault(p, []).extend(
+                _with_process(op, op.process + process_offset) for op in events
+            )
+            if completion is None:
                 queues[p].append(Op(-1, -1, "skip", INFO, ""))
         ops: list[Op] = []
         while any(queues.values()):
-            heads = [p for p in sorted(queues) if queues[p]]
-            for p in heads:
+            candidates = [p for p in sorted(queues) if queues[p]]
+            for p in candidates:
                 while queues[p] and queues[p][0].process == "skip":
                     queues[p].pop(0)
                     queues[p] = [
-                        op if op.process == "skip" else _renamed(op, op.process + 1000)
+                        op if op.process == "skip" else _with_process(op, op.process + 1000)
                         for op in queues[p]
                     ]
-            heads = [p for p in heads if queues[p]]
-            if not heads:
+            candidates = [p for p in candidates if queues[p]]
+            if not candidates:
                 break
-            first = min(queues[p][0].time for p in heads)
-            p = rng.choice([p for p in heads if queues[p][0].time == first])
+            earliest = min(queues[p][0].time for p in candidates)
+            p = rng.choice([p for p in candidates if queues[p][0].time == earliest])
             ops.append(queues[p].pop(0))
-        return History([_numbered(op, i) for i, op in enumerate(ops)])
+        return History([_with_index(op, i) for i, op in enumerate(ops)])
 
-    def _value(self) -> Any:
-        if self.unique:
-            self.fresh += 1
-            return self.fresh
-        return self.rng.randrange(self.values)
+    def _next_value(self) -> Any:
+        if self.has_unique_values:
+            self.last_value += 1
+            return self.last_value
+        return self.rng.randrange(self.value_count)
 
-    def _any_value(self) -> Any:
-        top = max(self.values, self.fresh + 1)
+    def _random_value(self) -> Any:
+        top = max(self.value_count, self.last_value + 1)
         return self.rng.choice([None, *range(top)])
 
-    def _pick(self) -> tuple[str, Any]:
+    def _random_op(self) -> tuple[str, Any]:
         rng = self.rng
-        if self.name == "mutex":
+        if self.model_name == "mutex":
             return rng.choice(("acquire", "release")), None
-        if self.name == "kv-append":
+        if self.model_name == "kv-append":
             f = rng.choice(("get", "get", "put", "append", "append"))
-            return f, None if f == "get" else rng.choice("abc"[: self.values] + "a")
-        if self.name in GROWING:
-            f = rng.choice(("read", GROWING[self.name]))
-            self.fresh += f == "append"
-            twice = self.name == "append-list" and rng.random() < 0.02
-            appended = self.fresh if self.unique and not twice else self._value()
-            amount = 1 if self.unique else rng.choice((1, 1, 2, -1, 0))
+            return f, None if f == "get" else rng.choice("abc"[: self.value_count] + "a")
+        if self.model_name in GROWING_MODEL_OPS:
+            f = rng.choice(("read", GROWING_MODEL_OPS[self.model_name]))
+            self.last_value += f == "append"
+            is_duplicate = self.model_name == "append-list" and rng.random() < 0.02
+            appended = (
+                self.last_value
+                if self.has_unique_values and not is_duplicate
+                else self._next_value()
+            )
+            amount = 1 if self.has_unique_values else rng.choice((1, 1, 2, -1, 0))
             return f, None if f == "read" else amount if f == "increment" else appended
-        if self.name == "kv":
+        if self.model_name == "kv":
             f = rng.choice(("read", "write", "cas", "increment", "increment"))
-            old = self._any_value()
-            value = [old, self._value()] if f == "cas" else rng.choice((1, 2))
+            old = self._random_value()
+            value = [old, self._next_value()] if f == "cas" else rng.choice((1, 2))
             return f, None if f == "read" else value
-        fs = ("read", "write") if self.name == "register" else ("read", "write", "cas")
-        f = rng.choice(fs)
+        operations = (
+            ("read", "write") if self.model_name == "register" else ("read", "write", "cas")
+        )
+        f = rng.choice(operations)
         if f == "cas":
-            return f, [self._any_value(), self._value()]
-        return f, None if f == "read" else self._value()
+            return f, [self._random_value(), self._next_value()]
+        return f, None if f == "read" else self._next_value()
 
-    def _do(
-        self, state: Any, process: int, call: int, ret: int, unsure: float, is_wrong: bool
+    def _generate_op(
+        self, state: Any, process: int, call: int, ret: int, loss_probability: float, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         rng = self.rng
-        f, value = self._pick()
-        invoke = Op(-1, call, process, INVOKE, f, value)
-        if rng.random() < unsure and f not in ("read", "get"):
-            after = self.model.step(state, f, freeze(value), UNKNOWN)
-            happened = after is not None and rng.random() < 0.6
-            done = Op(-1, ret, process, INFO, f, value, "timeout") if rng.random() < 0.7 else None
-            return (after if happened else state), (invoke, done)
+        f, value = self._random_op()
+        invocation = Op(-1, call, process, INVOKE, f, value)
+        if rng.random() < loss_probability and f not in ("read", "get"):
+            next_state = self.model.step(state, f, freeze(value), UNKNOWN)
+            happened = next_state is not None and rng.random() < 0.6
+            completion = (
+                Op(-1, ret, process, INFO, f, value, "timeout") if rng.random() < 0.7 else None
+            )
+            return (next_state if happened else state), (invocation, completion)
         if rng.random() < 0.05:
-            return state, (invoke, Op(-1, ret, process, FAIL, f, value, "busy"))
-        return self._answer(state, invoke, ret, is_wrong)
+            return state, (invocation, Op(-1, ret, process, FAIL, f, value, "busy"))
+        return self._complete_op(state, invocation, ret, is_wrong)
 
-    def _answer(
-        self, state: Any, invoke: Op, ret: int, is_wrong: bool
+    def _complete_op(
+        self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        rng, f, value, process = self.rng, invoke.f, invoke.value, invoke.process
+        rng, f, value, process = self.rng, invocation.f, invocation.value, invocation.process
         if f in ("read", "get"):
-            plain = state[0] if isinstance(state, tuple) and state else state
-            if self.name in GROWING:
-                return self._grown(state, invoke, ret, is_wrong)
+            result = state[0] if isinstance(state, tuple) and state else state
+            if self.model_name in GROWING_MODEL_OPS:
+                return self._complete_growing_read(state, invocation, ret, is_wrong)
             if is_wrong:
-                plain = rng.choice(("", "a", "ab", "b", "aa")) if f == "get" else self._any_value()
-            return state, (invoke, Op(-1, ret, process, OK, f, plain))
+                result = (
+                    rng.choice(("", "a", "ab", "b", "aa")) if f == "get" else self._random_value()
+                )
+            return state, (invocation, Op(-1, ret, process, OK, f, result))
         if f == "increment":
-            return self._counted(state, invoke, ret, is_wrong)
-        after = self.model.step(state, f, freeze(value), None)
-        if is_wrong and after is None and (self.name == "mutex" or rng.random() < 0.5):
-            after = state  # answered ok though it could not be done
-        if after is not None:
-            return after, (invoke, Op(-1, ret, process, OK, f, value))
+            return self._complete_increment(state, invocation, ret, is_wrong)
+        next_state = self.model.step(state, f, freeze(value), None)
+        if is_wrong and next_state is None and (self.model_name == "mutex" or rng.random() < 0.5):
+            next_state = state  # answered ok though it could not be done
+        if next_state is not None:
+            return next_state, (invocation, Op(-1, ret, process, OK, f, value))
         if f != "cas":
-            return state, (invoke, Op(-1, ret, process, FAIL, f, value, "refused"))
-        saw: Any = UNSET
+            return state, (invocation, Op(-1, ret, process, FAIL, f, value, "refused"))
+        observed: Any = UNSET
         if rng.random() < 0.6:
-            saw = state[0] if not is_wrong else self._any_value()
-        done = Op(-1, ret, process, FAIL, f, value, "precondition-failed", observed=saw)
-        return state, (invoke, done)
+            observed = state[0] if not is_wrong else self._random_value()
+        completion = Op(-1, ret, process, FAIL, f, value, "precondition-failed", observed=observed)
+        return state, (invocation, completion)
 
-    def _grown(
-        self, state: Any, invoke: Op, ret: int, is_wrong: bool
+    def _complete_growing_read(
+        self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         """A read of a list or a counter; a wrong one is older, or has what nobody did."""
         rng = self.rng
-        seen = list(state) if isinstance(state, tuple) else state
-        if is_wrong and isinstance(seen, list):
-            ways = [seen[:-1], [*seen, self.fresh + 1], [*seen, self.fresh], seen[::-1]]
-            seen = rng.choice(ways)
+        observed = list(state) if isinstance(state, tuple) else state
+        if is_wrong and isinstance(observed, list):
+            corruptions = [
+                observed[:-1],
+                [*observed, self.last_value + 1],
+                [*observed, self.last_value],
+                observed[::-1],
+            ]
+            observed = rng.choice(corruptions)
         elif is_wrong:
-            seen += rng.choice((-1, 1, 1, 2))
-        told = seen if seen or rng.random() < 0.5 else None
-        return state, (invoke, Op(-1, ret, invoke.process, OK, "read", told))
+            observed += rng.choice((-1, 1, 1, 2))
+        result = observed if observed or rng.random() < 0.5 else None
+        return state, (invocation, Op(-1, ret, invocation.process, OK, "read", result))
 
-    def _counted(
-        self, state: Any, invoke: Op, ret: int, is_wrong: bool
+    def _complete_increment(
+        self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
         """An increment; a wrong one is answered another number, or done twice."""
-        rng, value, process = self.rng, invoke.value, invoke.process
-        after = self.model.step(state, "increment", value, UNKNOWN)
-        number = after[0] if isinstance(after, tuple) else after
+        rng, value, process = self.rng, invocation.value, invocation.process
+        next_state = self.model.step(state, "increment", value, UNKNOWN)
+        number = next_state[0] if isinstance(next_state, tuple) else next_state
         if is_wrong and rng.random() < 0.5:
-            after = self.model.step(after, "increment", value, UNKNOWN)
+            next_state = self.model.step(next_state, "increment", value, UNKNOWN)
         elif is_wrong:
             number += rng.choice((-1, 1))
-        return after, (invoke, Op(-1, ret, process, OK, "increment", number))
+        return next_state, (invocation, Op(-1, ret, process, OK, "increment", number))
 
 
-def _renamed(op: Op, process: Any) -> Op:
+def _with_process(op: Op, process: Any) -> Op:
     from msgspec.structs import replace
 
     return replace(op, process=process)
 
 
-def _numbered(op: Op, index: int) -> Op:
+def _with_index(op: Op, index: int) -> Op:
     from msgspec.structs import replace
 
     return replace(op, index=index)

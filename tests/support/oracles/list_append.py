@@ -10,121 +10,140 @@ from msgspec import Struct
 from weaklink.harness.history.history import Call, History
 
 
-class Job(Struct, frozen=True):
+class AppendTransaction(Struct, frozen=True):
     """A transaction: its parts (a read with None where nobody knows), and when it was."""
 
-    parts: Sequence[Any]
+    micro_ops: Sequence[Any]
     call: tuple[int, int]
     ret: tuple[int, int] | None
-    must: bool
+    is_definite: bool
     process: int
 
 
-def jobs(history: History) -> list[Job]:
+def extract_txns(history: History) -> list[AppendTransaction]:
     """What happened or may have."""
-    place = {op.index: i for i, op in enumerate(history.ops)}
-    return [job for call in history.calls if (job := _job(call, place)) is not None]
+    position_by_index = {op.index: i for i, op in enumerate(history.ops)}
+    return [txn for call in history.calls if (txn := _to_txn(call, position_by_index)) is not None]
 
 
-def _job(call: Call, place: dict[int, int]) -> Job | None:
-    op, done = call.invoke, call.completion
-    start = (op.time, place[op.index])
-    if done is None or done.type == "info":
-        return Job(op.value, start, None, False, op.process)  # type: ignore[arg-type]
-    if done.type == "fail":
+def _to_txn(call: Call, position_by_index: dict[int, int]) -> AppendTransaction | None:
+    op, completion = call.invoke, call.completion
+    start = (op.time, position_by_index[op.index])
+    if completion is None or completion.type == "info":
+        return AppendTransaction(op.value, start, None, False, op.process)  # type: ignore[arg-type]
+    if completion.type == "fail":
         return None
-    return Job(done.value, start, (done.time, place[done.index]), True, op.process)  # type: ignore[arg-type]
+    return AppendTransaction(
+        completion.value,
+        start,
+        (completion.time, position_by_index[completion.index]),
+        True,
+        op.process,
+    )  # type: ignore[arg-type]
 
 
-def holds(history: History, *, real_time: bool = False, process: bool = False) -> bool:
+def is_serializable(history: History, *, real_time: bool = False, process: bool = False) -> bool:
     """Whether one order of all that is ok, and of some of what is not known, explains every read,
     each on the state that those before it left. With `process` each process's own order is kept;
     with `real_time` that, and what returned before another was called comes first."""
-    todo = jobs(history)
-    before = {
+    txns = extract_txns(history)
+    precedence = {
         (i, j)
-        for i, a in enumerate(todo)
-        for j, b in enumerate(todo)
+        for i, a in enumerate(txns)
+        for j, b in enumerate(txns)
         if a.ret is not None
-        and ((real_time and a.ret[0] < b.call[0]) or ((process or real_time) and _is_next(a, b)))
+        and (
+            (real_time and a.ret[0] < b.call[0])
+            or ((process or real_time) and _is_session_order(a, b))
+        )
     }
-    return _search(todo, frozenset(range(len(todo))), {}, before, set())
+    return _search(txns, frozenset(range(len(txns))), {}, precedence, set())
 
 
-def _is_next(a: Job, b: Job) -> bool:
+def _is_session_order(a: AppendTransaction, b: AppendTransaction) -> bool:
     return a.process == b.process and a.call < b.call
 
 
 def _search(
-    todo: Sequence[Job],
-    left: frozenset[int],
+    txns: Sequence[AppendTransaction],
+    remaining: frozenset[int],
     lists: dict[Any, tuple[Any, ...]],
-    before: set[tuple[int, int]],
-    seen: set[Any],
+    precedence: set[tuple[int, int]],
+    visited: set[Any],
 ) -> bool:
-    if not any(todo[i].must for i in left):
+    if not any(txns[i].is_definite for i in remaining):
         return True
-    mark = (left, tuple(sorted(lists.items())))
-    if mark in seen:
+    search_state = (remaining, tuple(sorted(lists.items())))
+    if search_state in visited:
         return False
-    seen.add(mark)
-    for i in sorted(left):
-        if any((j, i) in before for j in left if todo[j].must):
+    visited.add(search_state)
+    for i in sorted(remaining):
+        if any((j, i) in precedence for j in remaining if txns[j].is_definite):
             continue
-        after = _run(todo[i], lists)
-        if after is not None and _search(todo, left - {i}, after, before, seen):
+        next_lists = _apply_txn(txns[i], lists)
+        if next_lists is not None and _search(
+            txns, remaining - {i}, next_lists, precedence, visited
+        ):
             return True
     return False
 
 
-def _run(job: Job, lists: dict[Any, tuple[Any, ...]]) -> dict[Any, tuple[Any, ...]] | None:
-    after = dict(lists)
-    for f, key, value in job.parts:
+def _apply_txn(
+    txn: AppendTransaction, lists: dict[Any, tuple[Any, ...]]
+) -> dict[Any, tuple[Any, ...]] | None:
+    next_lists = dict(lists)
+    for f, key, value in txn.micro_ops:
         if f == "append":
-            after[key] = (*after.get(key, ()), value)
-        elif job.must and tuple(value or ()) != after.get(key, ()):
+            next_lists[key] = (*next_lists.get(key, ()), value)
+        elif txn.is_definite and tuple(value or ()) != next_lists.get(key, ()):
             return None
-    return after
+    return next_lists
 
 
-def snapshots(history: History) -> bool:
+def is_snapshot_isolated(history: History) -> bool:
     """Whether some choice of what happened and some order of all starts and ends explains every
     read under snapshot isolation: reads are of the start, and of two that append to one key one
     ends before the other starts."""
-    todo = jobs(history)
-    return any(_snapshots(todo, chosen) for chosen in _choices(todo))
+    txns = extract_txns(history)
+    return any(
+        _search_snapshot_schedules(txns, committed) for committed in _possible_commit_sets(txns)
+    )
 
 
-def _choices(todo: Sequence[Job]) -> Iterator[frozenset[int]]:
-    unsure = [i for i, job in enumerate(todo) if not job.must]
-    must = frozenset(i for i, job in enumerate(todo) if job.must)
-    for bits in range(1 << len(unsure)):
-        yield must | {i for n, i in enumerate(unsure) if bits >> n & 1}
+def _possible_commit_sets(txns: Sequence[AppendTransaction]) -> Iterator[frozenset[int]]:
+    indeterminate = [i for i, txn in enumerate(txns) if not txn.is_definite]
+    definite = frozenset(i for i, txn in enumerate(txns) if txn.is_definite)
+    for bits in range(1 << len(indeterminate)):
+        yield definite | {i for n, i in enumerate(indeterminate) if bits >> n & 1}
 
 
-def _snapshots(todo: Sequence[Job], chosen: frozenset[int]) -> bool:
-    writes = {i: {key for f, key, _ in todo[i].parts if f == "append"} for i in chosen}
-    seen: set[Any] = set()
+def _search_snapshot_schedules(
+    txns: Sequence[AppendTransaction], committed: frozenset[int]
+) -> bool:
+    writes = {i: {key for f, key, _ in txns[i].micro_ops if f == "append"} for i in committed}
+    visited: set[Any] = set()
 
-    def search(waiting: frozenset[int], open_: frozenset[int], lists: dict[Any, Any]) -> bool:
-        if not waiting and not open_:
+    def search(waiting: frozenset[int], running: frozenset[int], lists: dict[Any, Any]) -> bool:
+        if not waiting and not running:
             return True
-        mark = (waiting, open_, tuple(sorted(lists.items())))
-        if mark in seen:
+        search_state = (waiting, running, tuple(sorted(lists.items())))
+        if search_state in visited:
             return False
-        seen.add(mark)
-        for i in sorted(open_):
-            after = dict(lists)
-            for f, key, value in todo[i].parts:
+        visited.add(search_state)
+        for i in sorted(running):
+            next_lists = dict(lists)
+            for f, key, value in txns[i].micro_ops:
                 if f == "append":
-                    after[key] = (*after.get(key, ()), value)
-            if search(waiting, open_ - {i}, after):
+                    next_lists[key] = (*next_lists.get(key, ()), value)
+            if search(waiting, running - {i}, next_lists):
                 return True
         for i in sorted(waiting):
-            if any(writes[i] & writes[j] for j in open_):
+            if any(writes[i] & writes[j] for j in running):
                 continue
-            if _run(todo[i], lists) is not None and search(waiting - {i}, open_ | {i}, lists):
+            if _apply_txn(txns[i], lists) is not None and search(
+                waiting - {i}, running | {i}, lists
+            ):
                 return True
         return False
 
-    return search(chosen, frozenset(), {})
+    return search(committed, frozenset(), {})

@@ -6,225 +6,248 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from tests.support.oracles.isolation_levels import Transaction, replays
-from weaklink.checker.base.budget import Unlimited
+from tests.support.oracles.isolation_levels import OracleTransaction, is_valid_schedule
+from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.transactions.cycle_proof import Proof, Step
+from weaklink.checker.transactions.cycle_proof import CycleProof, ProofStep
 from weaklink.checker.transactions.isolation_levels import (
-    ATOMIC,
     CAUSAL,
-    COMMITTED,
-    PARALLEL,
-    PLAIN,
+    MONOTONIC_ATOMIC_VIEW,
+    NO_ORDER,
+    PARALLEL_SNAPSHOT,
     PREFIX,
+    READ_ATOMIC,
+    READ_COMMITTED,
+    READ_UNCOMMITTED,
+    REAL_TIME_ORDER,
     SNAPSHOT,
-    STRONG,
-    UNCOMMITTED,
-    VIEW,
-    Level,
+    IsolationLevel,
 )
-from weaklink.checker.transactions.reads_from import BREAKS, Observed
-from weaklink.checker.transactions.solver import LevelResult, judge
+from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, ReadsFrom
+from weaklink.checker.transactions.solver import LevelResult, check_level
 from weaklink.harness.contracts.checker import Verdict
 
-GIVEN = {"wr", "session", "time"}
-Point = tuple[int, int]  # a transaction, 0 for its start or 1 for its end
+OBSERVED_EDGE_KINDS = {"wr", "session", "time"}
+TxnEvent = tuple[int, int]  # a transaction, 0 for its start or 1 for its end
 
 
-def right(
-    txns: Sequence[Transaction], observed: Observed, level: Level, names: Sequence[Any] = ()
+def check_and_verify(
+    txns: Sequence[OracleTransaction],
+    reads_from: ReadsFrom,
+    level: IsolationLevel,
+    keys: Sequence[Any] = (),
 ) -> LevelResult:
     """The engine's verdict, which is shown to be right by itself."""
-    verdict = judge(observed, level, Unlimited())
-    if verdict.verdict == Verdict.VALID:
-        assert replays(txns, level, verdict.order.tolist())
-    elif verdict.flaw is not None:
-        assert verdict.flaw.name in BREAKS
+    result = check_level(reads_from, level, UnlimitedBudget())
+    if result.verdict == Verdict.VALID:
+        assert is_valid_schedule(txns, level, result.order.tolist())
+    elif result.anomaly is not None:
+        assert result.anomaly.name in WEAKEST_VIOLATED_LEVEL
     else:
-        assert verdict.verdict == Verdict.INVALID and verdict.proof is not None
-        Proven(txns, level, names).check(verdict.proof)
-    return verdict
+        assert result.verdict == Verdict.INVALID and result.proof is not None
+        RegisterProofVerifier(txns, level, keys).verify(result.proof)
+    return result
 
 
-class Proven:
+class RegisterProofVerifier:
     """The history of registers that a proof is about."""
 
     def __init__(
-        self, txns: Sequence[Transaction], level: Level, names: Sequence[Any] = ()
+        self, txns: Sequence[OracleTransaction], level: IsolationLevel, keys: Sequence[Any] = ()
     ) -> None:
-        """`names` are those of the keys, if these are not numbered as they come."""
+        """`keys` are those of the keys, if these are not numbered as they come."""
         self.txns, self.level = txns, level
-        self.names = list(names or dict.fromkeys(key for txn in txns for _, key, _ in txn.parts))
-        self.has_halves = level.isolation in (PREFIX, SNAPSHOT)
+        self.keys = list(keys or dict.fromkeys(key for txn in txns for _, key, _ in txn.micro_ops))
+        self.has_start_and_commit = level.isolation in (PREFIX, SNAPSHOT)
 
-    def check(self, proof: Proof) -> None:
+    def verify(self, proof: CycleProof) -> None:
         """Raises AssertionError where a step does not follow, or is only assumed."""
-        assert self.open_guesses(proof) == set()
+        assert self.verify_steps(proof) == set()
 
-    def open_guesses(self, proof: Proof) -> set[tuple[int, int]]:
+    def verify_steps(self, proof: CycleProof) -> set[tuple[int, int]]:
         """Check all steps; what the proof assumes."""
-        guesses = set()
+        assumptions = set()
         for i, step in enumerate(proof.steps):
-            assert {*map(id, step.because)} <= {*map(id, proof.steps[:i])}
+            assert {*map(id, step.premises)} <= {*map(id, proof.steps[:i])}
             if step.rule == "guess":
-                assert self.both_write(step)
-                guesses.add((step.source, step.target))
+                assert self.has_write_conflict(step)
+                assumptions.add((step.source, step.target))
             elif step.rule == "refuted":
-                assert self.both_write(step) and step.refuted is not None
-                guesses |= self.open_guesses(step.refuted) - {(step.target, step.source)}
+                assert self.has_write_conflict(step) and step.refutation is not None
+                assumptions |= self.verify_steps(step.refutation) - {(step.target, step.source)}
             else:
-                getattr(self, step.rule or "given")(step, step.because)
+                getattr(self, step.rule or "given")(step, step.premises)
         assert {*map(id, proof.cycle)} <= {*map(id, proof.steps)}
-        self.cycle(proof.cycle)
-        return guesses
+        self.assert_cycle(proof.cycle)
+        return assumptions
 
     # what the history says
 
-    def written(self, t: int, key: Any) -> Any:
-        values = [v for f, k, v in self.txns[t].parts if (f, k) == ("w", key)]
+    def final_write(self, t: int, key: Any) -> Any:
+        values = [v for f, k, v in self.txns[t].micro_ops if (f, k) == ("w", key)]
         assert values, "it wrote nothing there"
         return values[-1]
 
-    def read(self, t: int, key: Any, value: Any) -> None:
-        assert self.txns[t].outcome == "ok" and ("r", key, value) in self.txns[t].parts
+    def assert_read(self, t: int, key: Any, value: Any) -> None:
+        assert self.txns[t].outcome == "ok" and ("r", key, value) in self.txns[t].micro_ops
 
-    def both_write(self, step: Step) -> bool:
+    def has_write_conflict(self, step: ProofStep) -> bool:
         keys = [
-            {k for f, k, _ in self.txns[t].parts if f == "w"} for t in (step.source, step.target)
+            {k for f, k, _ in self.txns[t].micro_ops if f == "w"}
+            for t in (step.source, step.target)
         ]
         return bool(keys[0] & keys[1])
 
-    def given(self, step: Step, _: Sequence[Step]) -> None:
+    def given(self, step: ProofStep, _: Sequence[ProofStep]) -> None:
         a, b = self.txns[step.source], self.txns[step.target]
         if step.kind == "wr":
-            assert self.level.isolation != UNCOMMITTED and step.source != step.target
-            key = self.names[step.key]
-            self.read(step.target, key, self.written(step.source, key))
+            assert self.level.isolation != READ_UNCOMMITTED and step.source != step.target
+            key = self.keys[step.key]
+            self.assert_read(step.target, key, self.final_write(step.source, key))
         elif step.kind == "session":
-            assert self.level.order != PLAIN
+            assert self.level.order != NO_ORDER
             assert a.process == b.process and a.call < b.call and a.ret != FOREVER
         else:
-            assert step.kind == "time" and self.level.order == STRONG and a.ret < b.call
+            assert step.kind == "time" and self.level.order == REAL_TIME_ORDER and a.ret < b.call
 
     # what follows
 
-    def order(self, step: Step, because: Sequence[Step]) -> None:
-        key = self.names[step.key]
-        self.written(step.source, key)
-        self.read(step.reader, key, self.written(step.target, key))
+    def order(self, step: ProofStep, premises: Sequence[ProofStep]) -> None:
+        key = self.keys[step.key]
+        self.final_write(step.source, key)
+        self.assert_read(step.reader, key, self.final_write(step.target, key))
         assert step.kind == "ww" and len({step.source, step.target, step.reader}) == 3
-        self.leads(because, (step.source, 1), (step.reader, 0))
-        self.premise(step.reader, because, key, self.written(step.target, key))
+        self.assert_path(premises, (step.source, 1), (step.reader, 0))
+        self.assert_visibility_premise(
+            step.reader, premises, key, self.final_write(step.target, key)
+        )
 
-    def overwritten(self, step: Step, because: Sequence[Step]) -> None:
-        key = self.names[step.key]
-        self.written(step.target, key)
+    def overwritten(self, step: ProofStep, premises: Sequence[ProofStep]) -> None:
+        key = self.keys[step.key]
+        self.final_write(step.target, key)
         assert step.kind == "rw" and step.source != step.target
         if step.writer < 0:
-            self.read(step.source, key, None)
-            assert not because
+            self.assert_read(step.source, key, None)
+            assert not premises
             return
-        assert self.level.isolation not in (VIEW, ATOMIC, CAUSAL, PARALLEL)
-        self.read(step.source, key, self.written(step.writer, key))
-        to = 1 if self.level.isolation == PREFIX else 0
-        self.leads(because, (step.writer, 1), (step.target, to))
+        assert self.level.isolation not in (
+            MONOTONIC_ATOMIC_VIEW,
+            READ_ATOMIC,
+            CAUSAL,
+            PARALLEL_SNAPSHOT,
+        )
+        self.assert_read(step.source, key, self.final_write(step.writer, key))
+        target_event = 1 if self.level.isolation == PREFIX else 0
+        self.assert_path(premises, (step.writer, 1), (step.target, target_event))
 
-    def apart(self, step: Step, because: Sequence[Step]) -> None:
-        assert self.level.isolation == SNAPSHOT and self.both_write(step)
-        self.leads(because, (step.source, 0), (step.target, 1))
+    def apart(self, step: ProofStep, premises: Sequence[ProofStep]) -> None:
+        assert self.level.isolation == SNAPSHOT and self.has_write_conflict(step)
+        self.assert_path(premises, (step.source, 0), (step.target, 1))
 
-    def premise(self, reader: int, because: Sequence[Step], key: Any, value: Any) -> None:
+    def assert_visibility_premise(
+        self, reader: int, premises: Sequence[ProofStep], key: Any, value: Any
+    ) -> None:
         """Weak levels see less: what counts for the order of writers."""
-        kinds = {step.kind for step in because}
+        kinds = {step.kind for step in premises}
         isolation = self.level.isolation
-        assert isolation not in (UNCOMMITTED, COMMITTED)
-        if isolation in (VIEW, ATOMIC):
-            assert len(because) == 1 and kinds <= GIVEN
-        if isolation == VIEW:
-            (step,) = because
+        assert isolation not in (READ_UNCOMMITTED, READ_COMMITTED)
+        if isolation in (MONOTONIC_ATOMIC_VIEW, READ_ATOMIC):
+            assert len(premises) == 1 and kinds <= OBSERVED_EDGE_KINDS
+        if isolation == MONOTONIC_ATOMIC_VIEW:
+            (step,) = premises
             assert kinds == {"wr"}
-            seen = self.names[step.key]
-            parts = list(self.txns[reader].parts)
-            first = parts.index(("r", seen, self.written(step.source, seen)))
-            assert ("r", key, value) in parts[first:]
+            read_key = self.keys[step.key]
+            micro_ops = list(self.txns[reader].micro_ops)
+            first = micro_ops.index(("r", read_key, self.final_write(step.source, read_key)))
+            assert ("r", key, value) in micro_ops[first:]
         if isolation == CAUSAL:
-            assert kinds <= GIVEN
-        if isolation == PARALLEL:
+            assert kinds <= OBSERVED_EDGE_KINDS
+        if isolation == PARALLEL_SNAPSHOT:
             assert "rw" not in kinds
 
     # paths and cycles
 
-    def ends(self, step: Step) -> tuple[Point, Point]:
-        leaves, arrives = (0, 1) if step.kind == "rw" else (1, 0)
+    def edge_endpoints(self, step: ProofStep) -> tuple[TxnEvent, TxnEvent]:
+        source, target = (0, 1) if step.kind == "rw" else (1, 0)
         if step.kind == "ww" and self.level.isolation == PREFIX:
-            arrives = 1
-        return (step.source, leaves), (step.target, arrives)
+            target = 1
+        return (step.source, source), (step.target, target)
 
-    def joins(self, a: Point, b: Point) -> bool:
-        return a[0] == b[0] and (a[1] <= b[1] or not self.has_halves)
+    def is_connected(self, a: TxnEvent, b: TxnEvent) -> bool:
+        return a[0] == b[0] and (a[1] <= b[1] or not self.has_start_and_commit)
 
-    def leads(self, steps: Sequence[Step], start: Point, end: Point) -> None:
-        at = start
+    def assert_path(self, steps: Sequence[ProofStep], start: TxnEvent, end: TxnEvent) -> None:
+        current = start
         for step in steps:
-            leaves, arrives = self.ends(step)
-            assert self.joins(at, leaves)
-            at = arrives
-        assert self.joins(at, end)
+            source, target = self.edge_endpoints(step)
+            assert self.is_connected(current, source)
+            current = target
+        assert self.is_connected(current, end)
 
-    def cycle(self, steps: Sequence[Step]) -> None:
+    def assert_cycle(self, steps: Sequence[ProofStep]) -> None:
         assert steps
-        start = self.ends(steps[0])[0]
-        self.leads(steps, start, start)
-        anti = [i for i, step in enumerate(steps) if step.kind == "rw"]
-        if self.level.isolation in (VIEW, ATOMIC, CAUSAL, PARALLEL) and anti:
-            (i,) = anti
-            key = self.names[steps[i].key]
+        start = self.edge_endpoints(steps[0])[0]
+        self.assert_path(steps, start, start)
+        anti_dependencies = [i for i, step in enumerate(steps) if step.kind == "rw"]
+        if (
+            self.level.isolation in (MONOTONIC_ATOMIC_VIEW, READ_ATOMIC, CAUSAL, PARALLEL_SNAPSHOT)
+            and anti_dependencies
+        ):
+            (i,) = anti_dependencies
+            key = self.keys[steps[i].key]
             rest = [*steps[i + 1 :], *steps[:i]]
-            self.premise(steps[i].source, rest, key, None)
+            self.assert_visibility_premise(steps[i].source, rest, key, None)
 
 
-class ProvenLists(Proven):
+class ListProofVerifier(RegisterProofVerifier):
     """The history of lists that a proof is about. Its lists tell the order of writers, too."""
 
-    def appended(self, t: int, key: Any) -> list[Any]:
-        return [value for f, k, value in self.txns[t].parts if (f, k) == ("append", key)]
+    def appended_values(self, t: int, key: Any) -> list[Any]:
+        return [value for f, k, value in self.txns[t].micro_ops if (f, k) == ("append", key)]
 
-    def lists(self, t: int, key: Any) -> list[list[Any]]:
+    def external_reads(self, t: int, key: Any) -> list[list[Any]]:
         """What a transaction read of a key that others had appended."""
-        own: list[Any] = []
-        found = []
-        for f, k, value in self.txns[t].parts:
+        own_appends: list[Any] = []
+        reads = []
+        for f, k, value in self.txns[t].micro_ops:
             if (f, k) == ("append", key):
-                own.append(value)
+                own_appends.append(value)
             elif k == key and self.txns[t].outcome == "ok":
-                found.append(value[: len(value) - len(own)])
-        return found
+                reads.append(value[: len(value) - len(own_appends)])
+        return reads
 
-    def written(self, t: int, key: Any) -> Any:
-        assert self.appended(t, key), "it appended nothing there"
-        return self.appended(t, key)[-1]
+    def final_write(self, t: int, key: Any) -> Any:
+        assert self.appended_values(t, key), "it appended nothing there"
+        return self.appended_values(t, key)[-1]
 
-    def read(self, t: int, key: Any, value: Any) -> None:
-        assert any((seen or [None])[-1] == value for seen in self.lists(t, key))
+    def assert_read(self, t: int, key: Any, value: Any) -> None:
+        assert any((elements or [None])[-1] == value for elements in self.external_reads(t, key))
 
-    def both_write(self, step: Step) -> bool:
+    def has_write_conflict(self, step: ProofStep) -> bool:
         return any(
-            self.appended(step.source, key) and self.appended(step.target, key)
-            for key in self.names
+            self.appended_values(step.source, key) and self.appended_values(step.target, key)
+            for key in self.keys
         )
 
-    def given(self, step: Step, because: Sequence[Step]) -> None:
+    def given(self, step: ProofStep, premises: Sequence[ProofStep]) -> None:
         if step.kind != "ww":
-            super().given(step, because)
+            super().given(step, premises)
             return
-        key = self.names[step.key]
-        every = (seen for t in range(len(self.txns)) for seen in self.lists(t, key))
-        line = max(every, key=len, default=[])
-        a, b = self.appended(step.source, key), self.appended(step.target, key)
-        places = [line.index(element) for element in a if element in line]
+        key = self.keys[step.key]
+        reads = (read for t in range(len(self.txns)) for read in self.external_reads(t, key))
+        longest_read = max(reads, key=len, default=[])
+        a, b = self.appended_values(step.source, key), self.appended_values(step.target, key)
+        source_positions = [longest_read.index(element) for element in a if element in longest_read]
         # what no read shows came after all that one does
-        later = [line.index(element) if element in line else len(line) for element in b]
-        assert places and later and min(places) < max(later), "no list shows this order"
+        target_positions = [
+            longest_read.index(element) if element in longest_read else len(longest_read)
+            for element in b
+        ]
+        assert (
+            source_positions and target_positions and min(source_positions) < max(target_positions)
+        ), "no list shows this order"
 
-    def premise(self, reader: int, because: Sequence[Step], key: Any, value: Any) -> None:
+    def assert_visibility_premise(
+        self, reader: int, premises: Sequence[ProofStep], key: Any, value: Any
+    ) -> None:
         """What a reader saw before is checked on registers."""

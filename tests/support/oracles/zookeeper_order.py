@@ -15,10 +15,10 @@ from msgspec import UNSET, Struct
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
-NEVER = 10**9
+NO_RETURN = 10**9
 
 
-class Did(Struct):
+class ZkOracleOp(Struct):
     """One operation, as the oracle takes it. `outcome`: ok, fail, info or open."""
 
     f: str
@@ -28,15 +28,15 @@ class Did(Struct):
     session: str | None
     seq: int | None
     call: int
-    ret: int = NEVER
+    ret: int = NO_RETURN
     outcome: str = "open"
     result: Any = None
     error: Any = None
-    place: int = 0
-    told: bool = False  # whether the completion named session and seq
+    history_index: int = 0
+    has_session_info: bool = False  # whether the completion named session and seq
 
     @property
-    def whose(self) -> Hashable:
+    def client(self) -> Hashable:
         return self.session if self.session is not None else self.process
 
     @property
@@ -49,64 +49,74 @@ class Did(Struct):
 # --- the brute force
 
 
-def has_order(dids: Sequence[Did], model: Any, real_time: bool) -> bool:
+def has_legal_order(all_ops: Sequence[ZkOracleOp], model: Any, real_time: bool) -> bool:
     """Whether some order of all that was done, and some of what may have been, is legal."""
-    ops = [d for d in dids if _tells(d)] + list(_ends(dids)) * (model is Tree)
-    before = [[_is_before(a, b, real_time) for b in ops] for a in ops]
-    return _extend(ops, before, [], model.initial, model)
+    ops = [op for op in all_ops if _is_informative(op)] + list(_possible_expirations(all_ops)) * (
+        model is TreeOracleModel
+    )
+    precedence = [[_must_precede(a, b, real_time) for b in ops] for a in ops]
+    return _search(ops, precedence, [], model.initial, model)
 
 
-def _tells(d: Did) -> bool:
-    if d.outcome == "fail":
-        return d.error in TELLING or isinstance(d.error, list)
-    return d.outcome == "ok" or not (d.is_read or d.f == "sync")
+def _is_informative(op: ZkOracleOp) -> bool:
+    if op.outcome == "fail":
+        return op.error in INFORMATIVE_ERRORS or isinstance(op.error, list)
+    return op.outcome == "ok" or not (op.is_read or op.f == "sync")
 
 
-TELLING = ("precondition-failed", "no-node", "node-exists", "bad-version", "not-empty",
+INFORMATIVE_ERRORS = ("precondition-failed", "no-node", "node-exists", "bad-version", "not-empty",
            "no-children-for-ephemerals")  # fmt: skip
 
 
-def _ends(dids: Sequence[Did]) -> Iterator[Did]:
+def _possible_expirations(ops: Sequence[ZkOracleOp]) -> Iterator[ZkOracleOp]:
     """A session that may have made an ephemeral may end: after all that it certainly did; at any
     time, and as often as it may have made some, where nobody knows which session it was."""
-    for whose in {d.whose: None for d in dids}:
-        mine = [d for d in dids if d.whose == whose and d.outcome != "fail" and _is_ephemeral(d)]
-        if mine and isinstance(whose, str):
-            yield Did("expire", None, None, -1, whose, NEVER, 0)
-        elif mine:
-            yield from (Did("expire", None, None, mine[0].process, None, None, 0) for _ in mine)
+    for client in {op.client: None for op in ops}:
+        creates = [
+            op
+            for op in ops
+            if op.client == client and op.outcome != "fail" and _creates_ephemeral(op)
+        ]
+        if creates and isinstance(client, str):
+            yield ZkOracleOp("expire", None, None, -1, client, NO_RETURN, 0)
+        elif creates:
+            yield from (
+                ZkOracleOp("expire", None, None, creates[0].process, None, None, 0) for _ in creates
+            )
 
 
-def _is_ephemeral(d: Did) -> bool:
-    if d.f == "multi":
-        return any(part[0] == "create" and "e" in part[3] for part in d.value)
-    return d.f == "create" and len(d.value) > 2 and "e" in d.value[2]
+def _creates_ephemeral(op: ZkOracleOp) -> bool:
+    if op.f == "multi":
+        return any(sub_op[0] == "create" and "e" in sub_op[3] for sub_op in op.value)
+    return op.f == "create" and len(op.value) > 2 and "e" in op.value[2]
 
 
-def _is_before(a: Did, b: Did, real_time: bool) -> bool:
-    if a.whose == b.whose and "expire" not in (a.f, b.f):
+def _must_precede(a: ZkOracleOp, b: ZkOracleOp, real_time: bool) -> bool:
+    if a.client == b.client and "expire" not in (a.f, b.f):
         if a.seq is not None and b.seq is not None:
             return a.seq < b.seq
         if a.seq is None and b.seq is None and a.process == b.process:
-            return a.place < b.place
+            return a.history_index < b.history_index
         return a.ret < b.call
     if b.f == "expire":
-        return a.whose == b.whose and b.seq is not None and a.outcome in ("ok", "fail")
+        return a.client == b.client and b.seq is not None and a.outcome in ("ok", "fail")
     if a.f == "expire":
         return False
     return real_time and not b.is_read and a.ret < b.call
 
 
-def _extend(ops: Sequence[Did], before: Any, order: list[int], state: Any, model: Any) -> bool:
-    rest = [i for i in range(len(ops)) if i not in order]
-    must = [i for i in rest if ops[i].outcome in ("ok", "fail")]
-    if not must:
+def _search(
+    ops: Sequence[ZkOracleOp], precedence: Any, order: list[int], state: Any, model: Any
+) -> bool:
+    remaining = [i for i in range(len(ops)) if i not in order]
+    required = [i for i in remaining if ops[i].outcome in ("ok", "fail")]
+    if not required:
         return True
-    for i in rest:
-        if any(before[j][i] for j in must) or any(before[i][j] for j in order):
+    for i in remaining:
+        if any(precedence[j][i] for j in required) or any(precedence[i][j] for j in order):
             continue
-        after = model.after(state, ops[i])
-        if after is not None and _extend(ops, before, [*order, i], after, model):
+        next_state = model.step(state, ops[i])
+        if next_state is not None and _search(ops, precedence, [*order, i], next_state, model):
             return True
     return False
 
@@ -114,280 +124,293 @@ def _extend(ops: Sequence[Did], before: Any, order: list[int], state: Any, model
 # --- two models
 
 
-class Registers:
+class RegisterOracleModel:
     """Values by key."""
 
     initial: ClassVar[Any] = {}
 
     @staticmethod
-    def do(state: dict[Any, Any], d: Did) -> tuple[Any, Any, dict[Any, Any]]:
+    def apply(state: dict[Any, Any], op: ZkOracleOp) -> tuple[Any, Any, dict[Any, Any]]:
         """(result, error, state after)"""
-        now = state.get(d.key)
-        if d.f == "write":
-            return d.value, None, {**state, d.key: d.value}
-        if d.f == "cas":
-            if now != d.value[0]:
-                return None, ("precondition-failed", now), state
-            return d.value, None, {**state, d.key: d.value[1]}
-        return (now if d.f == "read" else None), None, state
+        current = state.get(op.key)
+        if op.f == "write":
+            return op.value, None, {**state, op.key: op.value}
+        if op.f == "cas":
+            if current != op.value[0]:
+                return None, ("precondition-failed", current), state
+            return op.value, None, {**state, op.key: op.value[1]}
+        return (current if op.f == "read" else None), None, state
 
     @classmethod
-    def after(cls, state: dict[Any, Any], d: Did) -> dict[Any, Any] | None:
-        if d.outcome == "fail":
-            return state if state.get(d.key) == d.result else None
-        result, error, then = cls.do(state, d)
+    def step(cls, state: dict[Any, Any], op: ZkOracleOp) -> dict[Any, Any] | None:
+        if op.outcome == "fail":
+            return state if state.get(op.key) == op.result else None
+        result, error, next_state = cls.apply(state, op)
         if error is not None:
             return None
-        return then if d.outcome != "ok" or d.f != "read" or result == d.result else None
+        return next_state if op.outcome != "ok" or op.f != "read" or result == op.result else None
 
 
-class Tree:
+class TreeOracleModel:
     """Znodes as [data, version, cversion, owner] by path."""
 
     initial: ClassVar[Any] = {"/": [None, 0, 0, None]}
 
     @classmethod
-    def do(cls, state: dict[str, Any], d: Did) -> tuple[Any, Any, dict[str, Any]]:
+    def apply(cls, state: dict[str, Any], op: ZkOracleOp) -> tuple[Any, Any, dict[str, Any]]:
         tree = {path: list(znode) for path, znode in state.items()}
-        owner = d.whose
-        if d.f in ("close", "expire"):
+        owner = op.client
+        if op.f in ("close", "expire"):
             for path in [p for p, z in tree.items() if z[3] == owner and z[3] is not None]:
-                tree[_above(path)][2] += 1
+                tree[_parent_path(path)][2] += 1
                 del tree[path]
             return None, None, tree
-        if d.f == "multi":
+        if op.f == "multi":
             results = []
-            for i, (f, *value) in enumerate(d.value):
-                result = cls._one(tree, f, value, owner)
+            for i, (f, *value) in enumerate(op.value):
+                result = cls._apply_to_tree(tree, f, value, owner)
                 if isinstance(result, str):
                     return None, [result, f"operation {i}"], state
                 results.append(result)
             return results, None, tree
-        value = d.value if isinstance(d.value, list) else [d.value]
-        result = cls._one(tree, d.f, value, owner)
+        value = op.value if isinstance(op.value, list) else [op.value]
+        result = cls._apply_to_tree(tree, op.f, value, owner)
         if isinstance(result, str):
             return None, result, state
         return result, None, tree
 
     @classmethod
-    def _one(cls, tree: dict[str, Any], f: str, value: list[Any], owner: Hashable) -> Any:
+    def _apply_to_tree(cls, tree: dict[str, Any], f: str, value: list[Any], owner: Hashable) -> Any:
         if f == "sync":
             return None
         path = value[0]
         if f == "create":
             flags = value[2] if len(value) > 2 else ""
-            if _above(path) not in tree:
+            if _parent_path(path) not in tree:
                 return "no-node"
-            if tree[_above(path)][3] is not None:
+            if tree[_parent_path(path)][3] is not None:
                 return "no-children-for-ephemerals"
             if "s" in flags:
-                path += f"{tree[_above(path)][2]:010d}"
+                path += f"{tree[_parent_path(path)][2]:010d}"
             if path in tree:
                 return "node-exists"
             tree[path] = [value[1], 0, 0, owner if "e" in flags else None]
-            tree[_above(path)][2] += 1
+            tree[_parent_path(path)][2] += 1
             return [path, cls._stat(tree, path)]
         if path not in tree:
             return None if f == "exists" else "no-node"
-        below = sorted(p.rpartition("/")[2] for p in tree if p != "/" and _above(p) == path)
+        children = sorted(
+            p.rpartition("/")[2] for p in tree if p != "/" and _parent_path(p) == path
+        )
         if f in ("setData", "delete", "check") and value[-1] not in (-1, tree[path][1]):
             return "bad-version"
         if f == "delete":
-            if below:
+            if children:
                 return "not-empty"
             del tree[path]
-            tree[_above(path)][2] += 1
+            tree[_parent_path(path)][2] += 1
             return None
         if f == "setData":
             tree[path][0], tree[path][1] = value[1], tree[path][1] + 1
         if f == "check":
             return None
         stat = cls._stat(tree, path)
-        shown = {"getData": tree[path][0], "getChildren": below}
-        return [shown[f], stat] if f in shown else stat
+        results = {"getData": tree[path][0], "getChildren": children}
+        return [results[f], stat] if f in results else stat
 
     @staticmethod
     def _stat(tree: dict[str, Any], path: str) -> dict[str, Any]:
         _, version, cversion, owner = tree[path]
-        children = sum(p != "/" and _above(p) == path for p in tree)
-        told = owner if owner is None or isinstance(owner, str) else 1
+        children = sum(p != "/" and _parent_path(p) == path for p in tree)
+        reported_owner = owner if owner is None or isinstance(owner, str) else 1
         numbers = {"version": version, "cversion": cversion, "numChildren": children}
-        return {**numbers, "ephemeralOwner": told}
+        return {**numbers, "ephemeralOwner": reported_owner}
 
     @classmethod
-    def after(cls, state: dict[str, Any], d: Did) -> dict[str, Any] | None:
-        result, error, then = cls.do(state, d)
-        if d.outcome == "fail":
-            return state if error == d.error else None
+    def step(cls, state: dict[str, Any], op: ZkOracleOp) -> dict[str, Any] | None:
+        result, error, next_state = cls.apply(state, op)
+        if op.outcome == "fail":
+            return state if error == op.error else None
         if error is not None:
             return None
-        return then if d.outcome != "ok" or _alike(d.result, result) else None
+        return next_state if op.outcome != "ok" or _results_match(op.result, result) else None
 
 
-def _alike(told: Any, result: Any) -> bool:
+def _results_match(actual: Any, expected: Any) -> bool:
     """The same, but that an ephemeral of an unknown session may be anybody's."""
-    if isinstance(told, dict) and isinstance(result, dict) and result["ephemeralOwner"] == 1:
-        return told["ephemeralOwner"] is not None and _alike(
-            {**told, "ephemeralOwner": None}, {**result, "ephemeralOwner": None}
+    if isinstance(actual, dict) and isinstance(expected, dict) and expected["ephemeralOwner"] == 1:
+        return actual["ephemeralOwner"] is not None and _results_match(
+            {**actual, "ephemeralOwner": None}, {**expected, "ephemeralOwner": None}
         )
-    if isinstance(told, list) and isinstance(result, list) and len(told) == len(result):
-        return all(map(_alike, told, result))
-    return bool(told == result)
+    if isinstance(actual, list) and isinstance(expected, list) and len(actual) == len(expected):
+        return all(map(_results_match, actual, expected))
+    return bool(actual == expected)
 
 
-def _above(path: str) -> str:
+def _parent_path(path: str) -> str:
     return path.rpartition("/")[0] or "/"
 
 
 # --- random histories
 
 
-class Service:
-    """Sessions that read at places of one log. `breaks` is the share of steps that go wrong."""
+class OrderedFakeService:
+    """Sessions that read at places of one log. `bug_probability` is the share of steps that go wrong."""
 
-    def __init__(self, model: Any, rng: Random, breaks: float) -> None:
-        self.model, self.rng, self.breaks = model, rng, breaks
+    def __init__(self, model: Any, rng: Random, bug_probability: float) -> None:
+        self.model, self.rng, self.bug_probability = model, rng, bug_probability
         self.states = [model.initial]
-        self.at: dict[Hashable, int] = {}
+        self.read_positions: dict[Hashable, int] = {}
 
-    def do(self, d: Did) -> tuple[Any, Any]:
+    def execute(self, op: ZkOracleOp) -> tuple[Any, Any]:
         """Carry it out: (result, error)."""
-        wrong = self.rng.random() < self.breaks
-        low, high = self.at.get(d.whose, 0), len(self.states) - 1
-        if d.f in ("sync", "expire") or not (d.is_read or d.f == "cas"):
-            result, error, then = self.model.do(self.states[-1], d)
-            if d.f != "sync" and not wrong:
-                self.states.append(then)
-            if d.f != "sync" or not wrong:
-                self.at[d.whose] = len(self.states) - 1
+        is_buggy = self.rng.random() < self.bug_probability
+        low, high = self.read_positions.get(op.client, 0), len(self.states) - 1
+        if op.f in ("sync", "expire") or not (op.is_read or op.f == "cas"):
+            result, error, next_state = self.model.apply(self.states[-1], op)
+            if op.f != "sync" and not is_buggy:
+                self.states.append(next_state)
+            if op.f != "sync" or not is_buggy:
+                self.read_positions[op.client] = len(self.states) - 1
             return result, error
-        if d.f == "cas":
-            result, error, then = self.model.do(self.states[-1], d)
+        if op.f == "cas":
+            result, error, next_state = self.model.apply(self.states[-1], op)
             if error is None:
-                self.states.append(then)
-                self.at[d.whose] = len(self.states) - 1
+                self.states.append(next_state)
+                self.read_positions[op.client] = len(self.states) - 1
             return result, error
-        self.at[d.whose] = self.rng.randint(0 if wrong else low, high)
-        result, error, _ = self.model.do(self.states[self.at[d.whose]], d)
+        self.read_positions[op.client] = self.rng.randint(0 if is_buggy else low, high)
+        result, error, _ = self.model.apply(self.states[self.read_positions[op.client]], op)
         return result, error
 
 
-def random_history(rng: Random, tree: bool) -> tuple[list[Did], History]:
+def random_history(rng: Random, tree: bool) -> tuple[list[ZkOracleOp], History]:
     """At most 8 operations of up to 4 processes, with or without sessions, with equal times."""
-    model = Tree if tree else Registers
-    breaks = rng.choice((0, 0.6, 1, 1) if tree else (0, 0.3, 0.6, 1))
-    service = Service(model, rng, breaks)
-    named = rng.random() < 0.6
-    ask = _tree_ops(rng) if tree else _register_ops(rng)
-    width, count = rng.randint(1, 4), rng.choice((2, 3, 4, 5, 6, 7, 8, 8))
-    lines: list[Op] = []
-    dids: list[Did] = []
-    open_: dict[int, Did] = {}
-    queues: dict[Hashable, list[Did]] = {}
+    model = TreeOracleModel if tree else RegisterOracleModel
+    bug_probability = rng.choice((0, 0.6, 1, 1) if tree else (0, 0.3, 0.6, 1))
+    service = OrderedFakeService(model, rng, bug_probability)
+    has_sessions = rng.random() < 0.6
+    requests = _random_tree_ops(rng) if tree else _random_register_ops(rng)
+    thread_count, count = rng.randint(1, 4), rng.choice((2, 3, 4, 5, 6, 7, 8, 8))
+    events: list[Op] = []
+    ops: list[ZkOracleOp] = []
+    pending: dict[int, ZkOracleOp] = {}
+    queues: dict[Hashable, list[ZkOracleOp]] = {}
     seqs: dict[str, int] = {}
-    names = [f"0x{rng.randint(1, 2)}" for _ in range(width)]
-    shift = 0
+    session_ids = [f"0x{rng.randint(1, 2)}" for _ in range(thread_count)]
+    process_generation = 0
     now = 0
 
-    def run(d: Did) -> None:
+    def execute_through(op: ZkOracleOp) -> None:
         """Carry out what its session asked for, up to this."""
-        queue = queues[d.whose]
-        while d in queue:
-            first = queue.pop(0 if rng.random() >= breaks else -1)
-            first.result, first.error = service.do(first)
+        queue = queues[op.client]
+        while op in queue:
+            next_op = queue.pop(0 if rng.random() >= bug_probability else -1)
+            next_op.result, next_op.error = service.execute(next_op)
 
-    while len(dids) < count or (open_ and rng.random() < 0.9):
+    while len(ops) < count or (pending and rng.random() < 0.9):
         now += rng.choice((0, 0, 1, 2))
-        thread = rng.randrange(width)
-        d = open_.get(thread)
-        if d is None:
-            if len(dids) == count:
+        thread = rng.randrange(thread_count)
+        op = pending.get(thread)
+        if op is None:
+            if len(ops) == count:
                 continue
-            f, value, key = next(ask)
-            if f == "close" and not named:
+            f, value, key = next(requests)
+            if f == "close" and not has_sessions:
                 continue
-            session = names[thread] if named else None
+            session = session_ids[thread] if has_sessions else None
             seq = None
             if session is not None:
                 seq = seqs[session] = seqs.get(session, 0) + 1
-            d = Did(f, value, key, thread + shift * width, session, seq, now, place=len(lines))
-            open_[thread] = d
-            dids.append(d)
-            queues.setdefault(d.whose, []).append(d)
-            where = UNSET if key is None else key
-            lines.append(Op(-1, now, d.process, "invoke", f, value, UNSET, where))
+            op = ZkOracleOp(
+                f,
+                value,
+                key,
+                thread + process_generation * thread_count,
+                session,
+                seq,
+                now,
+                history_index=len(events),
+            )
+            pending[thread] = op
+            ops.append(op)
+            queues.setdefault(op.client, []).append(op)
+            op_key = UNSET if key is None else key
+            events.append(Op(-1, now, op.process, "invoke", f, value, UNSET, op_key))
             continue
-        draw = rng.random()
-        if draw < 0.3:
-            run(d)
+        roll = rng.random()
+        if roll < 0.3:
+            execute_through(op)
             continue
-        _complete(d, now, rng, run, queues, breaks)
+        _complete_op(op, now, rng, execute_through, queues, bug_probability)
         fields: dict[str, Any] = {}
-        if d.session is not None:
-            d.told = True
-            fields["session"] = d.session
+        if op.session is not None:
+            op.has_session_info = True
+            fields["session"] = op.session
             if rng.random() < 0.1:
-                d.seq = None
+                op.seq = None
             else:
-                fields["seq"] = d.seq
-        if d.f == "cas" and d.outcome == "fail":
-            fields["observed"] = d.result
-        error = UNSET if d.outcome == "ok" else d.error
-        value = d.value if d.outcome == "info" else None if d.outcome == "fail" else d.result
-        key = UNSET if d.key is None else d.key
-        lines.append(Op(-1, now, d.process, d.outcome, d.f, value, error, key, **fields))
-        del open_[thread]
-        if d.outcome == "info":
-            shift += 1
-    for d in open_.values():
-        d.session, d.seq = None, None
-    for d in dids:
-        if d.outcome == "info":
-            d.ret = NEVER
-    return dids, History(lines)
+                fields["seq"] = op.seq
+        if op.f == "cas" and op.outcome == "fail":
+            fields["observed"] = op.result
+        error = UNSET if op.outcome == "ok" else op.error
+        value = op.value if op.outcome == "info" else None if op.outcome == "fail" else op.result
+        key = UNSET if op.key is None else op.key
+        events.append(Op(-1, now, op.process, op.outcome, op.f, value, error, key, **fields))
+        del pending[thread]
+        if op.outcome == "info":
+            process_generation += 1
+    for op in pending.values():
+        op.session, op.seq = None, None
+    for op in ops:
+        if op.outcome == "info":
+            op.ret = NO_RETURN
+    return ops, History(events)
 
 
-def _complete(d: Did, now: int, rng: Random, run: Any, queues: Any, breaks: float) -> None:
-    draw = rng.random()
-    if draw < 0.12:
-        d.outcome, d.error = "info", "timeout"
-        if rng.random() < 0.5 and d in queues[d.whose]:
-            queues[d.whose].remove(d)
+def _complete_op(
+    op: ZkOracleOp, now: int, rng: Random, execute_through: Any, queues: Any, bug_probability: float
+) -> None:
+    roll = rng.random()
+    if roll < 0.12:
+        op.outcome, op.error = "info", "timeout"
+        if rng.random() < 0.5 and op in queues[op.client]:
+            queues[op.client].remove(op)
         return
-    d.ret = now
-    if draw < 0.16 and d in queues[d.whose]:
-        queues[d.whose].remove(d)
-        d.outcome, d.error = "fail", "unavailable"
+    op.ret = now
+    if roll < 0.16 and op in queues[op.client]:
+        queues[op.client].remove(op)
+        op.outcome, op.error = "fail", "unavailable"
         return
-    run(d)
-    d.outcome = "ok" if d.error is None else "fail"
-    if isinstance(d.error, tuple):
-        d.error, d.result = d.error
-    if d.outcome == "ok" and d.f == "read" and rng.random() < breaks / 2:
-        d.result = rng.choice((None, 1, 2, 3))
-    elif d.outcome == "ok" and d.f in SPOILT and rng.random() < breaks / 1.5:
-        d.result = _spoilt(d.result, rng)
+    execute_through(op)
+    op.outcome = "ok" if op.error is None else "fail"
+    if isinstance(op.error, tuple):
+        op.error, op.result = op.error
+    if op.outcome == "ok" and op.f == "read" and rng.random() < bug_probability / 2:
+        op.result = rng.choice((None, 1, 2, 3))
+    elif op.outcome == "ok" and op.f in CORRUPTIBLE_OPS and rng.random() < bug_probability / 1.5:
+        op.result = _corrupt_result(op.result, rng)
 
 
-SPOILT = ("exists", "getData", "getChildren", "setData", "create", "multi")
+CORRUPTIBLE_OPS = ("exists", "getData", "getChildren", "setData", "create", "multi")
 
 
-def _spoilt(result: Any, rng: Random) -> Any:
+def _corrupt_result(result: Any, rng: Random) -> Any:
     """Another answer, that might just be right at another moment."""
     if isinstance(result, list):
         first = rng.choice((1, 2, 3)) if isinstance(result[0], int) else result[0]
-        return [first, _spoilt(result[1], rng)]
+        return [first, _corrupt_result(result[1], rng)]
     if isinstance(result, dict):
         name = rng.choice(("version", "cversion", "numChildren"))
         return {**result, name: rng.choice((0, 1, 2))}
     return result
 
 
-def _register_ops(rng: Random) -> Iterator[tuple[str, Any, Any]]:
-    few = rng.random() < 0.5
+def _random_register_ops(rng: Random) -> Iterator[tuple[str, Any, Any]]:
+    repeats_values = rng.random() < 0.5
     value = 0
     while True:
-        value = rng.randint(1, 3) if few else value + 1
+        value = rng.randint(1, 3) if repeats_values else value + 1
         f = rng.choice(("read", "read", "read", "write", "write", "cas", "sync"))
         key = None if f == "sync" else rng.randint(1, 2)
         old = rng.choice((None, *range(1, value + 1)))
@@ -397,26 +420,26 @@ def _register_ops(rng: Random) -> Iterator[tuple[str, Any, Any]]:
 PATHS = ("/a", "/a", "/b", "/a/x")
 
 
-def _tree_ops(rng: Random) -> Iterator[tuple[str, Any, Any]]:
-    kinds = ("create",) * 4 + ("setData", "delete", "multi", "close", "sync")
+def _random_tree_ops(rng: Random) -> Iterator[tuple[str, Any, Any]]:
+    other_ops = ("create",) * 4 + ("setData", "delete", "multi", "close", "sync")
     reads = ("exists", "getData", "getChildren")
-    few = rng.random() < 0.3
+    repeats_values = rng.random() < 0.3
     value = 0
     while True:
-        value = rng.randint(1, 3) if few else value + 1
-        f = rng.choice(reads if rng.random() < 0.45 else kinds)
+        value = rng.randint(1, 3) if repeats_values else value + 1
+        f = rng.choice(reads if rng.random() < 0.45 else other_ops)
         path = rng.choice(PATHS)
         if f in reads:
             yield f, rng.choice((path, "/") if f == "getChildren" else (path,)), None
         elif f == "multi":
-            yield f, [_part(rng, value), _part(rng, value + 100)], None
+            yield f, [_random_update(rng, value), _random_update(rng, value + 100)], None
         elif f in ("close", "sync"):
             yield f, None, None
         else:
-            yield f, _part(rng, value, f)[1:], None
+            yield f, _random_update(rng, value, f)[1:], None
 
 
-def _part(rng: Random, value: int, f: str | None = None) -> list[Any]:
+def _random_update(rng: Random, value: int, f: str | None = None) -> list[Any]:
     f = f or rng.choice(("create", "create", "setData", "delete", "check"))
     path, version = rng.choice(PATHS), rng.choice((-1, -1, 0, 1))
     if f == "create":

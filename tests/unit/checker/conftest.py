@@ -8,6 +8,6 @@ from weaklink.checker.base import jit
 
 
 @pytest.fixture(params=["never", "always"], ids=["plain", "compiled"])
-def speed(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def jit_mode(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Run a test twice: with kernels as plain Python, and as machine code."""
-    monkeypatch.setattr(jit, "MODE", request.param)
+    monkeypatch.setattr(jit, "COMPILE_MODE", request.param)

@@ -12,9 +12,9 @@ import pytest
 
 from tests.support.paths import ROOT
 
-DOC = ROOT / "docs/how-to/library.md"
+LIBRARY_GUIDE = ROOT / "docs/how-to/library.md"
 
-USER = """
+USER_MODULE_SOURCE = """
 from weaklink import UNKNOWN, CasRegister, History, Model, Op, Result, check, load
 
 
@@ -46,57 +46,59 @@ def project(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def python(project: Path, *words: str) -> str:
+def run_python(project: Path, *args: str) -> str:
     """What a Python of that project prints; the packages are found on its path."""
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "src"), "MYPYPATH": ""}
-    done = subprocess.run(
-        [sys.executable, *words],
+    completed = subprocess.run(
+        [sys.executable, *args],
         cwd=project,
         env=environment,
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    assert completed.returncode == 0, completed.stdout + completed.stderr
+    return completed.stdout
 
 
-def example(name: str = "test_store.py") -> str:
-    found = re.findall(rf"<!-- example: {name} -->\n```python\n(.*?)```", DOC.read_text(), re.S)
-    assert len(found) == 1
-    return str(found[0])
+def extract_example(name: str = "test_store.py") -> str:
+    matches = re.findall(
+        rf"<!-- example: {name} -->\n```python\n(.*?)```", LIBRARY_GUIDE.read_text(), re.S
+    )
+    assert len(matches) == 1
+    return str(matches[0])
 
 
-def test_the_examples_of_the_docs_are_tests_that_pass_in_another_project(project: Path) -> None:
+def test_doc_examples_pass_in_another_project(project: Path) -> None:
     for name in ("test_store.py", "test_craq.py"):
-        (project / name).write_text(example(name))
-    assert "3 passed" in python(project, "-m", "pytest", "-q", "-p", "no:cacheprovider")
+        (project / name).write_text(extract_example(name))
+    assert "3 passed" in run_python(project, "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
 
 @pytest.mark.real
 @pytest.mark.ci
-def test_a_user_of_the_library_is_checked_by_mypy_strictly(project: Path) -> None:
+def test_user_code_type_checks_under_strict_mypy(project: Path) -> None:
     """What mypy knows of the checker is kept: to find it out takes ten seconds."""
-    (project / "user.py").write_text(USER)
-    (project / "test_store.py").write_text(example())
+    (project / "user.py").write_text(USER_MODULE_SOURCE)
+    (project / "test_store.py").write_text(extract_example())
     (project / "wrong.py").write_text("import user\n\nit: int = user.judge(user.Light(), [])\n")
-    words = ("--strict", "--cache-dir", str(ROOT / ".mypy_cache" / "library"), ".")
-    with pytest.raises(AssertionError) as told:
-        python(project, "-m", "mypy", *words)
-    assert "wrong.py:3: error: Incompatible types in assignment" in str(told.value)
-    assert "Found 1 error in 1 file (checked 3 source files)" in str(told.value)
+    args = ("--strict", "--cache-dir", str(ROOT / ".mypy_cache" / "library"), ".")
+    with pytest.raises(AssertionError) as raised:
+        run_python(project, "-m", "mypy", *args)
+    assert "wrong.py:3: error: Incompatible types in assignment" in str(raised.value)
+    assert "Found 1 error in 1 file (checked 3 source files)" in str(raised.value)
 
 
-def test_what_the_users_file_does_it_does_right(project: Path) -> None:
-    (project / "user.py").write_text(USER)
+def test_user_code_returns_correct_verdicts(project: Path) -> None:
+    (project / "user.py").write_text(USER_MODULE_SOURCE)
     line = '{"index":0,"time":0,"process":0,"type":"invoke","f":"read","value":null}'
     (project / "h.jsonl").write_text(line + "\n")
-    found = python(project, "-c", "import user; print(*user.verdicts('h.jsonl'))")
-    assert found.strip() == "valid valid valid"
+    output = run_python(project, "-c", "import user; print(*user.verdicts('h.jsonl'))")
+    assert output.strip() == "valid valid valid"
 
 
 def test_a_small_check_imports_no_driver_and_nothing_heavy(project: Path) -> None:
-    (project / "test_store.py").write_text(example())
+    (project / "test_store.py").write_text(extract_example())
     code = """
 import sys, test_store
 for late, verdict in ((False, "valid"), (True, "invalid")):
@@ -108,4 +110,4 @@ print(sorted(heavy), sorted(n for n in sys.modules if n.startswith(
      "weaklink.systems", "weaklink.harness.cli.main"))))
 from weaklink import *
 """
-    assert python(project, "-c", code).split() == ["[]", "[]"]
+    assert run_python(project, "-c", code).split() == ["[]", "[]"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from weaklink import (
     checker,
 )
-from weaklink.harness.base.plugins import own
+from weaklink.harness.base.plugins import import_object
 
 
 def test_the_registry_has_the_checkers_that_need_no_model() -> None:
@@ -19,4 +19,6 @@ def test_the_registry_has_the_checkers_that_need_no_model() -> None:
         "transactions",
         "zookeeper",
     ]
-    assert all(own(where)().name == name for name, where in checker.REGISTRY.items())
+    assert all(
+        import_object(import_path)().name == name for name, import_path in checker.REGISTRY.items()
+    )

@@ -4,123 +4,138 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.builders.histories import fault as told, merged
-from tests.support.fakes.fault_cluster import World, package, run
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.run.faults import Faults
+from tests.support.builders.histories import build_history, fault_op as told
+from tests.support.fakes.nemesis_cluster import (
+    FakeFaultCluster,
+    make_fault_package,
+    run_fault_packages,
+)
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import (
-    Corrupt,
-    Crash,
+    CorruptRecord,
     FillDisk,
-    Kill,
-    MendDisk,
+    HealDisk,
+    KillNode,
+    PowerFailure,
     SlowDisk,
-    Start,
-    Wipe,
+    StartNode,
+    WipeNode,
 )
 from weaklink.nemesis import disk
-from weaklink.nemesis.disk import Corruption
-from weaklink.nemesis.membership import add, remove
-from weaklink.nemesis.process import kill
+from weaklink.nemesis.disk import CorruptionNemesis
+from weaklink.nemesis.membership import make_add_action, make_remove_action
+from weaklink.nemesis.process import make_kill_nemesis
 
 
-def test_slow_disk_is_mended() -> None:
-    world, fault = World(3), disk.slow(20 * MS)
-    begun = world.do(fault, "slow-disk", ["n1"])
-    assert (begun.state, begun.shape) == ("installed", "n1 syncs +20 ms")
-    assert world.do(fault, "mend-disk").targets == ("n1",)
-    assert world.acts == [SlowDisk("n1", 20 * MS), MendDisk("n1", "slow")] and world.is_whole
+def test_slow_disk_is_healed() -> None:
+    cluster, fault = FakeFaultCluster(3), disk.make_slow_disk_nemesis(20 * MS)
+    installed = cluster.inject_fault(fault, "slow-disk", ["n1"])
+    assert (installed.state, installed.shape) == ("installed", "n1 syncs +20 ms")
+    assert cluster.inject_fault(fault, "mend-disk").targets == ("n1",)
+    assert (
+        cluster.actions == [SlowDisk("n1", 20 * MS), HealDisk("n1", "slow")] and cluster.is_healed
+    )
 
 
-def test_node_that_ended_for_want_of_room_is_started_when_there_is_some() -> None:
-    world, fault = World(3), disk.fill()
-    world.do(fault, "fill-disk", ["n1", "n2"])
-    world.write("n1")
-    ended = world.do(fault, "mend-disk")
-    assert ended.proof == {"refused": 1, "ended": 1} and ended.targets == ("n1", "n2")
-    assert world.acts == [
-        FillDisk("n1"), FillDisk("n2"), MendDisk("n1", "full"), MendDisk("n2", "full"), Start("n1")
+def test_node_that_exited_on_full_disk_is_restarted_on_heal() -> None:
+    cluster, fault = FakeFaultCluster(3), disk.make_fill_disk_nemesis()
+    cluster.inject_fault(fault, "fill-disk", ["n1", "n2"])
+    cluster.write("n1")
+    healed = cluster.inject_fault(fault, "mend-disk")
+    assert healed.proof == {"refused": 1, "ended": 1} and healed.targets == ("n1", "n2")
+    assert cluster.actions == [
+        FillDisk("n1"), FillDisk("n2"), HealDisk("n1", "full"), HealDisk("n2", "full"), StartNode("n1")
     ]  # fmt: skip
-    assert world.is_whole
+    assert cluster.is_healed
 
 
-def test_node_that_another_package_killed_is_not_started_with_its_disk() -> None:
-    world, fault, other = World(3), disk.fill(), kill()
-    world.do(fault, "fill-disk", ["n1"])
-    world.do(other, "kill", ["n1"])
-    world.do(fault, "mend-disk")
-    assert "n1" not in world.up
-    world.do(other, "start")
-    assert world.is_whole
+def test_disk_heal_does_not_start_node_killed_by_another_package() -> None:
+    cluster, fault, other = FakeFaultCluster(3), disk.make_fill_disk_nemesis(), make_kill_nemesis()
+    cluster.inject_fault(fault, "fill-disk", ["n1"])
+    cluster.inject_fault(other, "kill", ["n1"])
+    cluster.inject_fault(fault, "mend-disk")
+    assert "n1" not in cluster.up
+    cluster.inject_fault(other, "start")
+    assert cluster.is_healed
 
 
-def test_node_that_did_not_start_is_tried_again() -> None:
-    world, fault = World(3), disk.fill()
-    world.do(fault, "fill-disk", ["n1"])
-    world.write("n1")
-    world.broken.add("n1")
-    world.do(fault, "mend-disk")
-    world.broken.clear()
-    assert world.do(fault, "mend-disk").targets == ("n1",) and world.is_whole
+def test_failed_restart_is_retried() -> None:
+    cluster, fault = FakeFaultCluster(3), disk.make_fill_disk_nemesis()
+    cluster.inject_fault(fault, "fill-disk", ["n1"])
+    cluster.write("n1")
+    cluster.unstartable.add("n1")
+    cluster.inject_fault(fault, "mend-disk")
+    cluster.unstartable.clear()
+    assert cluster.inject_fault(fault, "mend-disk").targets == ("n1",) and cluster.is_healed
 
 
-@pytest.mark.parametrize(("made", "f", "torn"), [
-    (disk.lose, "lose-unsynced", False), (disk.tear, "torn-write", True),
+@pytest.mark.parametrize(("make_fault", "f", "torn"), [
+    (disk.make_lose_unsynced_nemesis, "lose-unsynced", False), (disk.make_torn_write_nemesis, "torn-write", True),
 ])  # fmt: skip
-def test_crashed_nodes_start_when_the_disk_is_mended(made: object, f: str, torn: bool) -> None:
-    world, fault = World(3), made()  # type: ignore[operator]
-    begun = world.do(fault, f, "all")
-    assert begun.fault == "disk" and begun.proof == {"killed": 3, "lost": 6}
-    world.do(fault, "mend-disk")
+def test_crashed_nodes_restart_on_disk_heal(make_fault: object, f: str, torn: bool) -> None:
+    cluster, fault = FakeFaultCluster(3), make_fault()  # type: ignore[operator]
+    installed = cluster.inject_fault(fault, f, "all")
+    assert installed.fault == "disk" and installed.proof == {"killed": 3, "lost": 6}
+    cluster.inject_fault(fault, "mend-disk")
     nodes = ("n1", "n2", "n3")
-    assert world.acts == [*(Crash(n, torn) for n in nodes), *map(Start, nodes)] and world.is_whole
+    assert (
+        cluster.actions == [*(PowerFailure(n, torn) for n in nodes), *map(StartNode, nodes)]
+        and cluster.is_healed
+    )
 
 
-def test_damaged_node_refuses_to_start_and_comes_in_again_as_a_new_one() -> None:
-    world, fault = World(3), Corruption()
-    begun = world.do(fault, "corrupt", ["n1"])
-    assert (begun.state, begun.shape) == ("installed", "n1 record damaged")
-    assert begun.proof == {"killed": 1, "damaged": 1, "refused": 1}
-    ended = world.do(fault, "mend-disk")
-    assert ended.proof == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
-    killed, damaged, *rest = world.acts
-    assert killed == Kill("n1") and isinstance(damaged, Corrupt)
-    assert rest == [Start("n1"), remove("n1"), Wipe("n1"), Start("n1"), add("n1")]
-    assert world.is_whole and not world.forgetful
+def test_corrupted_node_fails_to_start_and_rejoins_as_new_member() -> None:
+    cluster, fault = FakeFaultCluster(3), CorruptionNemesis()
+    installed = cluster.inject_fault(fault, "corrupt", ["n1"])
+    assert (installed.state, installed.shape) == ("installed", "n1 record damaged")
+    assert installed.proof == {"killed": 1, "damaged": 1, "refused": 1}
+    healed = cluster.inject_fault(fault, "mend-disk")
+    assert healed.proof == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
+    killed, damaged, *rest = cluster.actions
+    assert killed == KillNode("n1") and isinstance(damaged, CorruptRecord)
+    assert rest == [
+        StartNode("n1"),
+        make_remove_action("n1"),
+        WipeNode("n1"),
+        StartNode("n1"),
+        make_add_action("n1"),
+    ]
+    assert cluster.is_healed and not cluster.wiped_members
 
 
-def test_damaged_node_that_cannot_be_removed_stays_down_and_is_tried_again() -> None:
-    world, fault = World(3), Corruption()
-    world.do(fault, "corrupt", ["n1"])
-    world.answers = ["fail"] * 3
-    found = world.do(fault, "mend-disk")
-    assert "remove-node n1" in found.why and "n1" not in world.up and not world.forgetful
-    assert world.do(fault, "mend-disk").proof["wiped"] == 1 and world.is_whole
+def test_corrupted_node_stays_down_until_removal_succeeds() -> None:
+    cluster, fault = FakeFaultCluster(3), CorruptionNemesis()
+    cluster.inject_fault(fault, "corrupt", ["n1"])
+    cluster.membership_outcomes = ["fail"] * 3
+    report = cluster.inject_fault(fault, "mend-disk")
+    assert "remove-node n1" in report.why and "n1" not in cluster.up and not cluster.wiped_members
+    assert cluster.inject_fault(fault, "mend-disk").proof["wiped"] == 1 and cluster.is_healed
 
 
-def test_node_whose_last_record_is_damaged_is_started_as_it_is() -> None:
-    world, fault = World(3), Corruption(last=True)
-    begun = world.do(fault, "corrupt", ["n1"])
-    assert begun.shape == "n1 last record damaged" and "n1" not in world.up
-    assert fault.asks == frozenset()
+def test_corrupting_last_record_needs_no_membership_change() -> None:
+    cluster, fault = FakeFaultCluster(3), CorruptionNemesis(last_record=True)
+    installed = cluster.inject_fault(fault, "corrupt", ["n1"])
+    assert installed.shape == "n1 last record damaged" and "n1" not in cluster.up
+    assert fault.required_operations == frozenset()
 
 
-def test_majority_is_left_that_can_take_the_damaged_in_again() -> None:
-    world, fault, other = World(5), Corruption(), kill()
-    world.do(other, "kill", ["n5"])
-    assert world.do(fault, "corrupt", ["n1", "n2", "n3"]).targets == ("n1",)
-    found = world.do(fault, "corrupt", ["n4"])
-    assert found.why == "too few others run, which have to take it in again"
-    world.do(fault, "mend-disk")
-    world.do(other, "start")
-    assert world.is_whole
+def test_corruption_preserves_a_running_majority() -> None:
+    cluster, fault, other = FakeFaultCluster(5), CorruptionNemesis(), make_kill_nemesis()
+    cluster.inject_fault(other, "kill", ["n5"])
+    assert cluster.inject_fault(fault, "corrupt", ["n1", "n2", "n3"]).targets == ("n1",)
+    report = cluster.inject_fault(fault, "corrupt", ["n4"])
+    assert report.why == "too few others run, which have to take it in again"
+    cluster.inject_fault(fault, "mend-disk")
+    cluster.inject_fault(other, "start")
+    assert cluster.is_healed
 
 
-def test_manager_is_not_damaged_since_it_could_not_come_in_again() -> None:
-    world = World(3, managers=1)
-    found = world.do(Corruption(), "corrupt", "manager")
-    assert (found.state, found.why) == (
+def test_corruption_skips_managers() -> None:
+    cluster = FakeFaultCluster(3, managers=1)
+    report = cluster.inject_fault(CorruptionNemesis(), "corrupt", "manager")
+    assert (report.state, report.why) == (
         "skipped", "m1 is no replica: it could not come in again"
     )  # fmt: skip
 
@@ -128,32 +143,34 @@ def test_manager_is_not_damaged_since_it_could_not_come_in_again() -> None:
 @pytest.mark.parametrize("fault", [
     "slow-disk", "fill-disk", "lose-unsynced", "torn-write", "corrupt"
 ])  # fmt: skip
-def test_all_disks_are_mended_at_the_end_of_a_plan(fault: str) -> None:
-    world = World(5)
+def test_all_disks_are_healed_at_end_of_run(fault: str) -> None:
+    cluster = FakeFaultCluster(5)
     packages = [
-        package(fault, targets=["one", "minority"], interval="2s"),
-        package("kill", targets="one", interval="3s"),
+        make_fault_package(fault, targets=["one", "minority"], interval="2s"),
+        make_fault_package("kill", targets="one", interval="3s"),
     ]
-    found = run(world, packages)
-    assert world.is_whole and sum(report.state == "installed" for _, report in found) > 5
+    reports = run_fault_packages(cluster, packages)
+    assert cluster.is_healed and sum(report.state == "installed" for _, report in reports) > 5
 
 
-@pytest.mark.parametrize(("f", "proof", "why"), [
+@pytest.mark.parametrize(("f", "evidence", "expected_message"), [
     ("slow-disk", {}, "slow-disk was installed once but slowed no sync"),
     ("lose-unsynced", {"killed": 3, "lost": 0},
      "lose-unsynced was installed once but lost no record: all was synced at every kill"),
     ("fill-disk", {}, "fill-disk was installed once but refused no write"),
     ("slow-disk", {"slowed": 3}, None),
 ])  # fmt: skip
-def test_fault_of_a_disk_that_did_nothing_proves_nothing(
-    f: str, proof: dict[str, int], why: str | None
+def test_disk_fault_without_effect_is_reported_as_not_applied(
+    f: str, evidence: dict[str, int], expected_message: str | None
 ) -> None:
     report = {"fault": "disk", "package": f}
-    history = merged(
+    history = build_history(
         [],
         [
-            *told(1, f, **report, state="installed", targets=["n1"], proof=proof),
+            *told(1, f, **report, state="installed", targets=["n1"], proof=evidence),
             *told(2, "mend-disk", **report, state="healed", targets=["n1"]),
         ],
     )
-    assert Faults(["disk"]).check(history, Unlimited()).cause == why
+    assert (
+        FaultsAppliedChecker(["disk"]).check(history, UnlimitedBudget()).cause == expected_message
+    )

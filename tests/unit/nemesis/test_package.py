@@ -8,71 +8,83 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from tests.support.fakes.fault_cluster import World, package, run
-from tests.support.fakes.perfect_store import play
+from tests.support.fakes.generator_runner import run_generator
+from tests.support.fakes.nemesis_cluster import (
+    FakeFaultCluster,
+    make_fault_package,
+    run_fault_packages,
+)
 from tests.support.options import option_errors
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.driver import Inject, Wake
-from weaklink.harness.contracts.nemesis import Kill, Mend, Role, Start, kind_of
+from weaklink.harness.contracts.driver import InjectCommand, WakeCommand
+from weaklink.harness.contracts.nemesis import HealLinks, KillNode, Role, StartNode, find_fault_kind
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.op import Op, seen
+from weaklink.harness.history.op import Op, observation
 from weaklink.nemesis import REGISTRY
-from weaklink.nemesis.package import compose
+from weaklink.nemesis.package import compose_packages
 
 TARGETS = ("one", "minority", "majority", "leader", "follower", "primaries", "all", ["n1", "n2"])
 FAULTS = ("partition", "kill", "pause", "packet", "slow", "restart", "upgrade", "restore")
-OUT = ("kill", "partition", "pause")  # what takes a node out
+OUTAGE_FAULTS = ("kill", "partition", "pause")  # what takes a node out
 ROLES = {"n1": Role("leader", 2), "n2": Role("follower", 2), "n3": Role("head", 1)}
 
 
-def times(found) -> dict[str, list[float]]:
+def times_by_f(reports) -> dict[str, list[float]]:
     by_f: dict[str, list[float]] = {}
-    for op, _ in found:
+    for op, _ in reports:
         by_f.setdefault(op.f, []).append(round(op.time / SECOND, 1))
     return by_f
 
 
-def test_at_and_for_fix_the_times():
-    found = run(World(), [package("partition", at="4s", duration="10s")], 20 * SECOND)
-    assert times(found) == {"start-partition": [4.0], "stop-partition": [14.0, 14.0]}
+def test_at_and_duration_fix_the_schedule():
+    reports = run_fault_packages(
+        FakeFaultCluster(), [make_fault_package("partition", at="4s", duration="10s")], 20 * SECOND
+    )
+    assert times_by_f(reports) == {"start-partition": [4.0], "stop-partition": [14.0, 14.0]}
 
 
 def test_every_repeats_the_fixed_times():
-    found = run(World(), [package("kill", at="2s", duration="3s", every="10s")], 25 * SECOND)
-    assert times(found) == {"kill": [2.0, 12.0, 22.0], "start": [5.0, 15.0, 25.0]}
+    reports = run_fault_packages(
+        FakeFaultCluster(),
+        [make_fault_package("kill", at="2s", duration="3s", every="10s")],
+        25 * SECOND,
+    )
+    assert times_by_f(reports) == {"kill": [2.0, 12.0, 22.0], "start": [5.0, 15.0, 25.0]}
 
 
-def test_fault_that_takes_long_to_install_still_lasts_as_long_as_is_asked():
-    part = package("packet", at="2s", duration="3s")
-    history = play(gen.nemesis(part.generator), 1, takes=lambda rng: 4 * SECOND)
+def test_duration_is_measured_from_end_of_installation():
+    fault_package = make_fault_package("packet", at="2s", duration="3s")
+    history = run_generator(gen.nemesis(fault_package.generator), 1, latency=lambda rng: 4 * SECOND)
     assert [op.f for op in history] == ["start-packet"] * 2 + ["stop-packet"] * 2
     assert history[2].time - history[1].time == 3 * SECOND
 
 
-def said(f: str, value: Any, node: str = "n2") -> Op:
-    return seen(f, value, node=node)
+def role_event(f: str, value: Any, node: str = "n2") -> Op:
+    return observation(f, value, node=node)
 
 
-def test_when_begins_as_a_node_says_the_word():
-    part = package("pause", trigger=["leader", "joining"], trigger_delay="10ms", duration="1s")
-    source = gen.time_limit(60 * SECOND, gen.nemesis(part.generator))
-    steps = Interpreter(source, 1, lambda op: None)
-    steps.observed(said("role", ["leader", 1]), 0)  # before the run has begun
-    assert steps.start(0) == [Wake(60 * SECOND)]
-    assert steps.observed(said("role", ["follower", 2]), SECOND) == ()
-    for now, word in (
-        (2 * SECOND, said("state", "joining")),
-        (9 * SECOND, said("role", ["leader", 3])),
+def test_trigger_starts_fault_on_matching_observation():
+    fault_package = make_fault_package(
+        "pause", trigger=["leader", "joining"], trigger_delay="10ms", duration="1s"
+    )
+    source = gen.time_limit(60 * SECOND, gen.nemesis(fault_package.generator))
+    interpreter = Interpreter(source, 1, lambda op: None)
+    interpreter.on_observation(role_event("role", ["leader", 1]), 0)  # before the run has begun
+    assert interpreter.start(0) == [WakeCommand(60 * SECOND)]
+    assert interpreter.on_observation(role_event("role", ["follower", 2]), SECOND) == ()
+    for now, event in (
+        (2 * SECOND, role_event("state", "joining")),
+        (9 * SECOND, role_event("role", ["leader", 3])),
     ):
-        assert steps.observed(word, now) == [Wake(now + 10 * MS)]
-        begin, *_ = steps.woken(now + 10 * MS)
-        assert isinstance(begin, Inject) and begin.op.f == "pause"
-        assert steps.observed(word, now + 20 * MS) == ()
-        steps.completed(begin.op, now + SECOND)
-        end, *_ = steps.woken(now + 2 * SECOND)
-        assert isinstance(end, Inject) and end.op.f == "resume"
-        steps.completed(end.op, now + 2 * SECOND)
+        assert interpreter.on_observation(event, now) == [WakeCommand(now + 10 * MS)]
+        begin, *_ = interpreter.on_wake(now + 10 * MS)
+        assert isinstance(begin, InjectCommand) and begin.op.f == "pause"
+        assert interpreter.on_observation(event, now + 20 * MS) == ()
+        interpreter.on_completion(begin.op, now + SECOND)
+        end, *_ = interpreter.on_wake(now + 2 * SECOND)
+        assert isinstance(end, InjectCommand) and end.op.f == "resume"
+        interpreter.on_completion(end.op, now + 2 * SECOND)
 
 
 @pytest.mark.parametrize(
@@ -109,64 +121,71 @@ def test_when_begins_as_a_node_says_the_word():
     ],
 )
 def test_invalid_trigger_schedule_is_rejected(options, path, code):
-    assert option_errors(package, "kill", **options) == [(path, code)]
+    assert option_errors(make_fault_package, "kill", **options) == [(path, code)]
 
 
 def test_all_invalid_options_of_a_fault_are_reported():
-    errors = option_errors(package, "kill", wipe="yes", at="soon", target="n1")
+    errors = option_errors(make_fault_package, "kill", wipe="yes", at="soon", target="n1")
     assert errors == [("wipe", "wrong-type"), ("at", "invalid-value"), ("target", "unknown-key")]
 
 
 def test_interval_is_the_mean_of_the_gaps():
-    found = run(World(), [package("pause", interval="2s")], 400 * SECOND)
-    gaps = [(b.time - a.time) / SECOND for (a, _), (b, _) in pairwise(found[:-1])]
+    reports = run_fault_packages(
+        FakeFaultCluster(), [make_fault_package("pause", interval="2s")], 400 * SECOND
+    )
+    gaps = [(b.time - a.time) / SECOND for (a, _), (b, _) in pairwise(reports[:-1])]
     assert 1.8 < sum(gaps) / len(gaps) < 2.2
     assert all(0.99 <= gap <= 3.01 for gap in gaps)
 
 
-def test_default_interval_is_the_plans():
-    found = run(World(), [package("pause")], 400 * SECOND)
-    assert 60 < len(found) < 100  # 5 s
+def test_default_interval_comes_from_plan():
+    reports = run_fault_packages(FakeFaultCluster(), [make_fault_package("pause")], 400 * SECOND)
+    assert 60 < len(reports) < 100  # 5 s
 
 
-def test_start_and_stop_alternate_and_every_start_takes_hold():
-    found = run(World(), [package("partition", interval="2s")])
-    main = [op.f for op, _ in found[:-1]]
-    assert set(main[::2]) == {"start-partition"} and set(main[1::2]) == {"stop-partition"}
-    assert all(r.state == "installed" for op, r in found if op.f == "start-partition")
+def test_start_and_stop_alternate_and_every_start_is_applied():
+    reports = run_fault_packages(
+        FakeFaultCluster(), [make_fault_package("partition", interval="2s")]
+    )
+    functions = [op.f for op, _ in reports[:-1]]
+    assert set(functions[::2]) == {"start-partition"} and set(functions[1::2]) == {"stop-partition"}
+    assert all(report.state == "installed" for op, report in reports if op.f == "start-partition")
 
 
-def test_op_carries_its_package_and_the_drawn_target():
-    words = ["one", "majority", "leader"]
-    found = run(World(roles=ROLES), [package("partition", targets=words, interval="2s")])
-    drawn = [op.value["targets"] for op, _ in found if op.f == "start-partition"]
-    assert sorted(drawn[:3]) == sorted(words)
-    assert {op.value["package"] for op, _ in found} == {"partition"}
+def test_op_carries_its_package_and_selected_target():
+    targets = ["one", "majority", "leader"]
+    reports = run_fault_packages(
+        FakeFaultCluster(roles=ROLES),
+        [make_fault_package("partition", targets=targets, interval="2s")],
+    )
+    selected = [op.value["targets"] for op, _ in reports if op.f == "start-partition"]
+    assert sorted(selected[:3]) == sorted(targets)
+    assert {op.value["package"] for op, _ in reports} == {"partition"}
 
 
-def test_packages_of_one_kind_do_not_touch_one_another():
-    world = World()
+def test_packages_of_same_kind_are_independent():
+    cluster = FakeFaultCluster()
     packages = [
-        package("partition", "partition-1", targets=["n1"], at="1s", duration="10s"),
-        package("partition", "partition-2", targets=["n2"], at="3s", duration="2s"),
+        make_fault_package("partition", "partition-1", targets=["n1"], at="1s", duration="10s"),
+        make_fault_package("partition", "partition-2", targets=["n2"], at="3s", duration="2s"),
     ]
-    found = run(world, packages, 20 * SECOND)
-    mends = [act.tag for act in world.acts if isinstance(act, Mend)]
-    assert mends == ["partition-2", "partition-1"]
-    assert {report.package for _, report in found} == {"partition-1", "partition-2"}
+    reports = run_fault_packages(cluster, packages, 20 * SECOND)
+    healed_tags = [action.tag for action in cluster.actions if isinstance(action, HealLinks)]
+    assert healed_tags == ["partition-2", "partition-1"]
+    assert {report.package for _, report in reports} == {"partition-1", "partition-2"}
 
 
 def test_faults_of_several_packages_overlap():
-    found = run(
-        World(),
+    reports = run_fault_packages(
+        FakeFaultCluster(),
         [
-            package("partition", targets=["n3"], at="3s", duration="6s"),
-            package("slow", targets=["n2"], at="7s", duration="6s"),
-            package("kill", targets=["n1"], at="8s", duration="3s"),
+            make_fault_package("partition", targets=["n3"], at="3s", duration="6s"),
+            make_fault_package("slow", targets=["n2"], at="7s", duration="6s"),
+            make_fault_package("kill", targets=["n1"], at="8s", duration="3s"),
         ],
         20 * SECOND,
     )
-    order = [op.f for op, _ in found[:6]]
+    order = [op.f for op, _ in reports[:6]]
     assert order == [
         "start-partition",
         "start-packet",
@@ -175,16 +194,18 @@ def test_faults_of_several_packages_overlap():
         "start",
         "stop-packet",
     ]
-    assert all(report.state in ("installed", "healed") for _, report in found[:6])
+    assert all(report.state in ("installed", "healed") for _, report in reports[:6])
 
 
-def test_fault_in_force_when_time_is_up_is_healed_by_the_final_generator():
-    world = World()
-    run(world, [package("kill", targets=["n1"], at="5s", duration="100s")], 10 * SECOND)
-    assert world.acts == [Kill("n1"), Start("n1")]
+def test_final_generator_heals_fault_active_at_time_limit():
+    cluster = FakeFaultCluster()
+    run_fault_packages(
+        cluster, [make_fault_package("kill", targets=["n1"], at="5s", duration="100s")], 10 * SECOND
+    )
+    assert cluster.actions == [KillNode("n1"), StartNode("n1")]
 
 
-packages = st.lists(
+PACKAGE_ENTRIES = st.lists(
     st.tuples(st.sampled_from(FAULTS), st.sampled_from(TARGETS), st.integers(0, 99)),
     min_size=1,
     max_size=4,
@@ -192,50 +213,58 @@ packages = st.lists(
 
 
 @settings(max_examples=40, deadline=None)
-@given(packages, st.integers(1, 5), st.integers(0, 2), st.integers(0, 99))
-def test_whatever_the_packages_all_is_whole_at_the_end(entries, nodes, managers, seed):
-    world = World(nodes, managers, {n: r for n, r in ROLES.items() if int(n[1:]) <= nodes}, seed)
-    made = [
-        package(fault, f"{fault}-{i}", seed, targets=targets, interval="3s")
+@given(PACKAGE_ENTRIES, st.integers(1, 5), st.integers(0, 2), st.integers(0, 99))
+def test_any_combination_of_packages_is_healed_at_end_of_run(entries, nodes, managers, seed):
+    cluster = FakeFaultCluster(
+        nodes, managers, {n: report for n, report in ROLES.items() if int(n[1:]) <= nodes}, seed
+    )
+    fault_packages = [
+        make_fault_package(fault, f"{fault}-{i}", seed, targets=targets, interval="3s")
         for i, (fault, targets, seed) in enumerate(entries)
     ]
-    found = run(world, made)
-    assert world.is_whole
-    for op, report in found:
-        kind = kind_of(op.f)
+    reports = run_fault_packages(cluster, fault_packages)
+    assert cluster.is_healed
+    for op, report in reports:
+        kind = find_fault_kind(op.f)
         assert kind is not None and report.fault == kind.name
         assert report.state != "skipped" or report.why
 
 
 @settings(max_examples=10, deadline=None)
-@given(packages, st.integers(0, 99))
+@given(PACKAGE_ENTRIES, st.integers(0, 99))
 def test_same_seeds_make_the_same_faults(entries, seed):
-    def once():
-        world = World(5, 1, ROLES, seed)
-        made = [
-            package(fault, f"{fault}-{i}", seed, targets=targets, interval="3s")
+    def run_once():
+        cluster = FakeFaultCluster(5, 1, ROLES, seed)
+        fault_packages = [
+            make_fault_package(fault, f"{fault}-{i}", seed, targets=targets, interval="3s")
             for i, (fault, targets, seed) in enumerate(entries)
         ]
-        return run(world, made), world.acts
+        return run_fault_packages(cluster, fault_packages), cluster.actions
 
-    assert once() == once()
+    assert run_once() == run_once()
 
 
-def test_every_fault_is_of_a_kind_that_pictures_know():
+def test_every_fault_has_a_registered_kind():
     for fault in REGISTRY:
-        made = package(fault)
-        begin = play(gen.nemesis(gen.limit(1, made.generator)), 1)[0]
-        kind = kind_of(begin.f)
-        assert kind and begin.f in kind.starts and made.final_generator.f in kind.ends, fault
+        fault_package = make_fault_package(fault)
+        begin = run_generator(gen.nemesis(gen.limit(1, fault_package.generator)), 1)[0]
+        kind = find_fault_kind(begin.f)
+        assert (
+            kind and begin.f in kind.start_ops and fault_package.final_generator.f in kind.end_ops
+        ), fault
 
 
-def test_composition_needs_what_its_parts_need():
-    whole = compose([package("kill"), package("partition")])
-    assert whole.nemesis.needs == package("kill").nemesis.needs | package("partition").nemesis.needs
+def test_composition_requires_union_of_capabilities():
+    composed = compose_packages([make_fault_package("kill"), make_fault_package("partition")])
+    assert (
+        composed.nemesis.required_actions
+        == make_fault_package("kill").nemesis.required_actions
+        | make_fault_package("partition").nemesis.required_actions
+    )
 
 
-def test_no_package_at_all_is_fine():
-    assert run(World(), []) == []
+def test_empty_package_list_injects_nothing():
+    assert run_fault_packages(FakeFaultCluster(), []) == []
 
 
 @pytest.mark.parametrize("fault", sorted(REGISTRY))
@@ -254,20 +283,20 @@ def test_no_package_at_all_is_fine():
     ],
 )
 def test_every_fault_rejects_an_invalid_schedule(fault, options, path, code):
-    assert option_errors(package, fault, **options) == [(path, code)]
+    assert option_errors(make_fault_package, fault, **options) == [(path, code)]
 
 
 @pytest.mark.parametrize(
     "fault", sorted(REGISTRY.keys() - {"restart", "upgrade", "replace", "exec"})
 )
 def test_fixed_start_requires_a_duration_unless_the_fault_has_its_own(fault):
-    assert option_errors(package, fault, at="5s") == [("at", "missing-key")]
+    assert option_errors(make_fault_package, fault, at="5s") == [("at", "missing-key")]
 
 
 @pytest.mark.parametrize("fault", sorted(REGISTRY))
 def test_every_fault_rejects_an_unknown_target(fault):
     code = "unknown-key" if fault in ("exec", "move-shards") else "unknown-name"
-    assert option_errors(package, fault, targets="heda") == [("targets", code)]
+    assert option_errors(make_fault_package, fault, targets="heda") == [("targets", code)]
 
 
 @pytest.mark.parametrize(
@@ -280,22 +309,33 @@ def test_every_fault_rejects_an_unknown_target(fault):
         ("strobe-clock", "delta", "10us"),
     ],
 )
-def test_fault_that_nobody_could_notice_is_refused(fault: str, option: str, value: str) -> None:
-    assert option_errors(package, fault, **{option: value}) == [(option, "out-of-range")]
+def test_imperceptibly_small_fault_is_rejected(fault: str, option: str, value: str) -> None:
+    assert option_errors(make_fault_package, fault, **{option: value}) == [(option, "out-of-range")]
 
 
-def test_changes_of_members_are_healed_last_and_nodes_before_members() -> None:
-    whole = compose([package("membership"), package("kill", wipe=True), package("partition")])
-    assert [op.f for op in whole.final_generator] == ["stop-partition", "start", "grow"]
-    assert whole.nemesis.asks == {"add-node", "remove-node"}
+def test_heal_order_is_network_then_nodes_then_membership() -> None:
+    composed = compose_packages(
+        [
+            make_fault_package("membership"),
+            make_fault_package("kill", wipe=True),
+            make_fault_package("partition"),
+        ]
+    )
+    assert [op.f for op in composed.final_generator] == ["stop-partition", "start", "grow"]
+    assert composed.nemesis.required_operations == {"add-node", "remove-node"}
 
 
-def test_expendable_nodes_leave_a_majority_up_and_connected_whatever_else_is_hit() -> None:
-    faults = [package(f, seed=i, targets="quorum-safe", interval="1s") for i, f in enumerate(OUT)]
+def test_quorum_safe_targets_leave_a_majority_up_and_connected() -> None:
+    faults = [
+        make_fault_package(f, seed=i, targets="quorum-safe", interval="1s")
+        for i, f in enumerate(OUTAGE_FAULTS)
+    ]
     for n in (3, 5):
-        hit: dict[str, tuple[str, ...]] = {}  # by fault
-        out = []
-        for _, report in run(World(n), faults, 300 * SECOND):
-            hit[report.fault] = report.targets if report.state == "installed" else ()
-            out.append(len({node for nodes in hit.values() for node in nodes}))
-        assert max(out) == (n - 1) // 2
+        targets_by_fault: dict[str, tuple[str, ...]] = {}  # by fault
+        outage_sizes = []
+        for _, report in run_fault_packages(FakeFaultCluster(n), faults, 300 * SECOND):
+            targets_by_fault[report.fault] = report.targets if report.state == "installed" else ()
+            outage_sizes.append(
+                len({node for nodes in targets_by_fault.values() for node in nodes})
+            )
+        assert max(outage_sizes) == (n - 1) // 2

@@ -7,40 +7,42 @@ from collections.abc import Mapping
 import pytest
 from hypothesis import given, strategies as st
 
-from tests.support.fakes.fault_cluster import World
-from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Role
-from weaklink.nemesis.network import Partition
+from tests.support.fakes.nemesis_cluster import FakeFaultCluster
+from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, Role
+from weaklink.nemesis.network import PartitionNemesis
 
 ROLES = {"n1": Role("leader", 3), "n2": Role("follower", 3), "n3": Role("follower", 3)}
 
 
-def cut(
+def start_partition(
     targets, nodes=5, managers=0, seed=1, roles: Mapping[str, Role] = ROLES, clients=False
-) -> tuple[World, set, str]:
+) -> tuple[FakeFaultCluster, set, str]:
     """The links that a partition cuts, and its words."""
-    world = World(nodes, managers, roles, seed)
-    found = world.do(Partition(clients=clients), "start-partition", targets)
-    links = {link for act in world.acts if isinstance(act, Cut) for link in act.links}
-    return world, links, found.shape
+    cluster = FakeFaultCluster(nodes, managers, roles, seed)
+    report = cluster.inject_fault(PartitionNemesis(clients=clients), "start-partition", targets)
+    links = {
+        link for action in cluster.actions if isinstance(action, DropLinks) for link in action.links
+    }
+    return cluster, links, report.shape
 
 
-def hears(world: World, links: set, node: str) -> set[str]:
+def visible_nodes(cluster: FakeFaultCluster, links: set, node: str) -> set[str]:
     """Whom a node hears, itself included."""
-    return {n for n in world.nodes if n == node or (n, node) not in links}
+    return {n for n in cluster.nodes if n == node or (n, node) not in links}
 
 
-def sides(world: World, links: set) -> list[set[str]]:
+def connected_components(cluster: FakeFaultCluster, links: set) -> list[set[str]]:
     """The groups within which everyone hears everyone; no link between them is left."""
     groups: list[set[str]] = []
-    for node in (*world.nodes, *world.managers):
-        mine = {
+    for node in (*cluster.nodes, *cluster.managers):
+        visible = {
             n
-            for n in (*world.nodes, *world.managers)
+            for n in (*cluster.nodes, *cluster.managers)
             if n == node or ((n, node) not in links and (node, n) not in links)
         }
-        if mine not in groups:
-            groups.append(mine)
-    assert sum(map(len, groups)) == len(world.nodes) + len(world.managers)
+        if visible not in groups:
+            groups.append(visible)
+    assert sum(map(len, groups)) == len(cluster.nodes) + len(cluster.managers)
     return sorted(groups, key=lambda group: (len(group), sorted(group)))
 
 
@@ -49,39 +51,43 @@ sizes, seeds = st.integers(2, 9), st.integers(0, 10_000)
 
 @given(sizes, seeds)
 def test_one_isolates_one(n, seed):
-    world, links, _ = cut("one", n, seed=seed)
-    assert len(sides(world, links)) == 2
-    assert {1, n - 1} == {len(side) for side in sides(world, links)}
+    cluster, links, _ = start_partition("one", n, seed=seed)
+    assert len(connected_components(cluster, links)) == 2
+    assert {1, n - 1} == {len(side) for side in connected_components(cluster, links)}
 
 
 @given(sizes, seeds, st.sampled_from(["majority", "minority"]))
-def test_majority_and_minority_are_cut_from_one_another(n, seed, word):
-    world, links, _ = cut(word, n, seed=seed)
-    small, large = sides(world, links)
+def test_majority_and_minority_are_separated(n, seed, target):
+    cluster, links, _ = start_partition(target, n, seed=seed)
+    small, large = connected_components(cluster, links)
     assert len(small) == max(1, (n - 1) // 2) and len(large) == n - len(small)
 
 
 @given(st.integers(4, 12), seeds)
 def test_minority_third_isolates_at_most_a_third(n, seed):
-    world, links, _ = cut("minority-third", n, seed=seed)
-    assert len(sides(world, links)[0]) == (n - 1) // 3
+    cluster, links, _ = start_partition("minority-third", n, seed=seed)
+    assert len(connected_components(cluster, links)[0]) == (n - 1) // 3
 
 
 @given(st.integers(3, 9), seeds)
-def test_majorities_ring_gives_every_node_a_majority_and_no_two_the_same(n, seed):
-    world, links, _ = cut("majorities-ring", n, seed=seed)
-    seen = [hears(world, links, node) for node in world.nodes]
-    assert all(len(mine) == n // 2 + 1 for mine in seen)
-    assert len({frozenset(mine) for mine in seen}) == n
+def test_majorities_ring_gives_each_node_a_distinct_majority(n, seed):
+    cluster, links, _ = start_partition("majorities-ring", n, seed=seed)
+    views = [visible_nodes(cluster, links, node) for node in cluster.nodes]
+    assert all(len(visible) == n // 2 + 1 for visible in views)
+    assert len({frozenset(visible) for visible in views}) == n
 
 
 @given(st.integers(3, 9), seeds)
-def test_bridge_is_one_node_that_alone_hears_both_halves(n, seed):
-    world, links, _ = cut("bridge", n, seed=seed)
-    bridges = [node for node in world.nodes if hears(world, links, node) == set(world.nodes)]
+def test_bridge_is_the_only_node_connected_to_both_halves(n, seed):
+    cluster, links, _ = start_partition("bridge", n, seed=seed)
+    bridges = [
+        node for node in cluster.nodes if visible_nodes(cluster, links, node) == set(cluster.nodes)
+    ]
     (bridge,) = bridges
     halves = {
-        frozenset(hears(world, links, node) - {bridge}) for node in world.nodes if node != bridge
+        frozenset(visible_nodes(cluster, links, node) - {bridge})
+        for node in cluster.nodes
+        if node != bridge
     }
     assert len(halves) == 2 and not frozenset.intersection(*halves)
     assert {len(half) for half in halves} == {(n - 1) // 2, n // 2}
@@ -89,65 +95,67 @@ def test_bridge_is_one_node_that_alone_hears_both_halves(n, seed):
 
 @given(sizes, seeds)
 def test_one_way_cuts_one_direction_of_one_node(n, seed):
-    world, links, _ = cut("one-way", n, managers=1, seed=seed)
-    everyone = {*world.nodes, *world.managers}
-    heard, deaf = {a for a, _ in links}, {b for _, b in links}
-    (node,) = min(heard, deaf, key=len)
-    assert node in world.nodes
-    assert max(heard, deaf, key=len) == everyone - {node}
+    cluster, links, _ = start_partition("one-way", n, managers=1, seed=seed)
+    all_nodes = {*cluster.nodes, *cluster.managers}
+    sources, destinations = {a for a, _ in links}, {b for _, b in links}
+    (node,) = min(sources, destinations, key=len)
+    assert node in cluster.nodes
+    assert max(sources, destinations, key=len) == all_nodes - {node}
 
 
-def test_one_way_comes_in_every_form():
+def test_one_way_covers_every_node_and_direction():
     """Each of three nodes hears nobody, or nobody hears it."""
-    assert len({cut("one-way", 3, seed=seed)[2] for seed in range(60)}) == 6
+    assert len({start_partition("one-way", 3, seed=seed)[2] for seed in range(60)}) == 6
 
 
-def test_role_is_isolated_managers_with_the_others():
-    world, links, shape = cut("leader", 3, managers=1)
-    assert sides(world, links) == [{"n1"}, {"m1", "n2", "n3"}]
+def test_role_is_isolated_from_other_nodes_and_managers():
+    cluster, links, shape = start_partition("leader", 3, managers=1)
+    assert connected_components(cluster, links) == [{"n1"}, {"m1", "n2", "n3"}]
     assert shape == "[n1] | [n2 n3 m1]"
 
 
-def test_list_is_cut_off_together():
-    world, links, shape = cut(["n2", "n3"], 5)
-    assert sides(world, links) == [{"n2", "n3"}, {"n1", "n4", "n5"}]
+def test_listed_nodes_form_one_side():
+    cluster, links, shape = start_partition(["n2", "n3"], 5)
+    assert connected_components(cluster, links) == [{"n2", "n3"}, {"n1", "n4", "n5"}]
     assert shape == "[n2 n3] | [n1 n4 n5]"
 
 
 def test_manager_is_isolated_by_role():
-    world, links, _ = cut("manager", 3, managers=1, roles={"m1": Role("manager", 1)})
-    assert sides(world, links) == [{"m1"}, {"n1", "n2", "n3"}]
+    cluster, links, _ = start_partition("manager", 3, managers=1, roles={"m1": Role("manager", 1)})
+    assert connected_components(cluster, links) == [{"m1"}, {"n1", "n2", "n3"}]
 
 
 def test_primaries_are_cut_from_all_others_and_from_one_another():
     roles = {"n1": Role("leader", 1), "n2": Role("leader", 2), "n3": Role("follower", 2)}
-    world, links, _ = cut("primaries", 4, roles=roles)
-    assert sides(world, links) == [{"n1"}, {"n2"}, {"n3", "n4"}]
+    cluster, links, _ = start_partition("primaries", 4, roles=roles)
+    assert connected_components(cluster, links) == [{"n1"}, {"n2"}, {"n3", "n4"}]
 
 
-def test_grudge_map_is_taken_word_by_word():
-    _, links, shape = cut({"n1": ["n2"], "n3": ["n1", "n2"]}, 3)
+def test_explicit_grudge_is_applied_exactly():
+    _, links, shape = start_partition({"n1": ["n2"], "n3": ["n1", "n2"]}, 3)
     assert links == {("n2", "n1"), ("n1", "n3"), ("n2", "n3")}
     assert shape == "n1 hears no n2, n3 hears no n1 n2"
 
 
 def test_completion_lists_blocked_nodes_unless_there_are_two_sides():
     one_way, two_sides = (
-        World(3, 0, ROLES, 1).do(Partition(), "start-partition", targets).blocked
+        FakeFaultCluster(3, 0, ROLES, 1)
+        .inject_fault(PartitionNemesis(), "start-partition", targets)
+        .blocked
         for targets in ({"n1": ["n2"], "n3": ["n1", "n2"]}, ["n1"])
     )
     assert (one_way, two_sides) == ({"n1": ("n2",), "n3": ("n1", "n2")}, {})
 
 
-def test_clients_keep_their_links_unless_told():
-    assert not any(CLIENTS in link for link in cut("one", 3)[1])
-    _, links, shape = cut(["n2"], 3, clients=True)
+def test_clients_keep_their_links_by_default():
+    assert not any(CLIENTS in link for link in start_partition("one", 3)[1])
+    _, links, shape = start_partition(["n2"], 3, clients=True)
     assert {link for link in links if CLIENTS in link} == {("n2", CLIENTS), (CLIENTS, "n2")}
     assert shape == "[n2] | [n1 n3], clients too"
 
 
 @pytest.mark.parametrize(
-    ("targets", "nodes", "why"),
+    ("targets", "nodes", "reason"),
     [
         ("leader", 3, "no node is leader now"),
         ("majorities-ring", 2, "2 nodes are too few"),
@@ -156,25 +164,25 @@ def test_clients_keep_their_links_unless_told():
         (["n9"], 3, "there is no node n9"),
     ],
 )
-def test_partition_that_cannot_be_made_is_skipped_and_says_why(targets, nodes, why):
-    world = World(nodes)
-    found = world.do(Partition(), "start-partition", targets)
-    assert (found.state, found.targets, found.shape) == ("skipped", (), "")
-    assert why in found.why
-    assert not world.tags
+def test_impossible_partition_is_skipped_with_reason(targets, nodes, reason):
+    cluster = FakeFaultCluster(nodes)
+    report = cluster.inject_fault(PartitionNemesis(), "start-partition", targets)
+    assert (report.state, report.targets, report.shape) == ("skipped", (), "")
+    assert reason in report.why
+    assert not cluster.link_faults
 
 
-def test_partition_ends_with_proof_and_only_once():
-    world, fault = World(3), Partition()
-    assert world.do(fault, "start-partition", "one").state == "installed"
-    healed = world.do(fault, "stop-partition")
+def test_partition_heals_once_and_reports_evidence():
+    cluster, fault = FakeFaultCluster(3), PartitionNemesis()
+    assert cluster.inject_fault(fault, "start-partition", "one").state == "installed"
+    healed = cluster.inject_fault(fault, "stop-partition")
     assert (healed.state, healed.proof) == ("healed", {"dropped": 3}) and healed.targets
-    assert world.do(fault, "stop-partition").state == "skipped"
-    assert world.is_whole
+    assert cluster.inject_fault(fault, "stop-partition").state == "skipped"
+    assert cluster.is_healed
 
 
-def test_partition_begun_twice_is_skipped_the_second_time():
-    world, fault = World(3), Partition()
-    world.do(fault, "start-partition", "one")
-    again = world.do(fault, "start-partition", "one")
-    assert (again.state, again.why) == ("skipped", "the last partition is still in force")
+def test_second_start_is_skipped_while_partition_is_active():
+    cluster, fault = FakeFaultCluster(3), PartitionNemesis()
+    cluster.inject_fault(fault, "start-partition", "one")
+    second = cluster.inject_fault(fault, "start-partition", "one")
+    assert (second.state, second.why) == ("skipped", "the last partition is still in force")

@@ -4,79 +4,93 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from tests.support.fakes.fault_cluster import World, package, run
+from tests.support.fakes.nemesis_cluster import (
+    FakeFaultCluster,
+    make_fault_package,
+    run_fault_packages,
+)
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.nemesis import Kill, Start, Terminate
+from weaklink.harness.contracts.nemesis import KillNode, StartNode, TerminateNode
 
-NEW = {"version": 2}
+NEW_VERSION = {"version": 2}
 
 
-def test_rolling_restart_takes_one_node_at_a_time_and_begins_with_the_next_a_time_later():
-    world = World(3)
-    found = run(
-        world, [package("restart", targets="all", at="2s", node_interval="3s")], 30 * SECOND
+def test_rolling_restart_waits_node_interval_between_nodes():
+    cluster = FakeFaultCluster(3)
+    reports = run_fault_packages(
+        cluster,
+        [make_fault_package("restart", targets="all", at="2s", node_interval="3s")],
+        30 * SECOND,
     )
-    ended = [act.node for act in world.acts if isinstance(act, Terminate)]
-    assert sorted(ended) == ["n1", "n2", "n3"]
-    back = [Start(node, serves=True) for node in ended]
-    assert world.acts == [
-        act
-        for node, start in zip(ended, back, strict=True)
-        for act in (Terminate(node, 10 * SECOND), start)
+    terminated = [action.node for action in cluster.actions if isinstance(action, TerminateNode)]
+    assert sorted(terminated) == ["n1", "n2", "n3"]
+    starts = [StartNode(node, wait_until_ready=True) for node in terminated]
+    assert cluster.actions == [
+        action
+        for node, start in zip(terminated, starts, strict=True)
+        for action in (TerminateNode(node, 10 * SECOND), start)
     ]
-    times = [op.time for op, _ in found]
+    times = [op.time for op, _ in reports]
     gaps = [round((later - earlier) / SECOND, 1) for earlier, later in pairwise(times[:6])]
     assert times[0] == 2 * SECOND and gaps == [0.1, 3, 0.1, 3, 0.1]
 
 
-def test_restart_comes_again_where_it_is_to():
-    world = World(3)
-    run(world, [package("restart", targets="n1", at="1s", every="10s")], 25 * SECOND)
-    assert [type(act) for act in world.acts] == [Terminate, Start] * 3
+def test_every_repeats_the_restart():
+    cluster = FakeFaultCluster(3)
+    run_fault_packages(
+        cluster, [make_fault_package("restart", targets="n1", at="1s", every="10s")], 25 * SECOND
+    )
+    assert [type(action) for action in cluster.actions] == [TerminateNode, StartNode] * 3
 
 
-def test_upgrade_without_an_end_stays():
-    world = World(3)
-    found = run(world, [package("upgrade", targets="all", at="2s")])
-    assert world.up == {*world.nodes} and world.versions == dict.fromkeys(world.nodes, NEW)
-    assert [report.state for _, report in found] == ["installed"] * 3 + ["skipped"]
+def test_upgrade_without_duration_is_permanent():
+    cluster = FakeFaultCluster(3)
+    reports = run_fault_packages(cluster, [make_fault_package("upgrade", targets="all", at="2s")])
+    assert cluster.up == {*cluster.nodes} and cluster.node_options == dict.fromkeys(
+        cluster.nodes, NEW_VERSION
+    )
+    assert [report.state for _, report in reports] == ["installed"] * 3 + ["skipped"]
 
 
-def test_upgrade_for_a_time_begins_the_way_back_when_all_are_upgraded():
-    world = World(3)
-    parts = [package("upgrade", targets="all", at="2s", duration="5s", node_interval="1s")]
-    found = run(world, parts, 30 * SECOND)
-    assert world.is_whole and world.versions == {node: {} for node in world.nodes}
-    when = [(op.f, op.time // SECOND, *report.targets) for op, report in found[:-1]]
-    order = [node for _, _, node in when[:3]]
-    ups = [("upgrade", 2 + i, node) for i, node in enumerate(order)]
-    assert when == ups + [("roll-back", 9 + i, node) for i, node in enumerate(order)]
-
-
-def test_node_that_another_fault_kills_meanwhile_comes_back_upgraded_and_is_rolled_back():
-    world = World(3)
+def test_rollback_starts_a_duration_after_last_upgrade():
+    cluster = FakeFaultCluster(3)
     faults = [
-        package("upgrade", targets="n1", at="2s", duration="20s"),
-        package("kill", targets="n1", at="5s", duration="2s"),
-        package("kill", "late", targets="n1", at="21s", duration="5s"),
+        make_fault_package("upgrade", targets="all", at="2s", duration="5s", node_interval="1s")
     ]
-    run(world, faults, 40 * SECOND)
-    assert world.is_whole and world.versions == {"n1": {}}
-    assert sum(isinstance(act, Kill) for act in world.acts) == 2
+    reports = run_fault_packages(cluster, faults, 30 * SECOND)
+    assert cluster.is_healed and cluster.node_options == {node: {} for node in cluster.nodes}
+    timeline = [(op.f, op.time // SECOND, *report.targets) for op, report in reports[:-1]]
+    order = [node for _, _, node in timeline[:3]]
+    upgrades = [("upgrade", 2 + i, node) for i, node in enumerate(order)]
+    assert timeline == upgrades + [("roll-back", 9 + i, node) for i, node in enumerate(order)]
 
 
-def test_upgrade_stops_at_a_node_that_does_not_come_up_which_goes_back():
-    world = World(3)
-    world.refused.append(NEW)
-    found = run(world, [package("upgrade", targets="all", at="2s")])
-    assert world.is_whole and [*world.versions.values()] == [{}]
-    assert (found[0][1].state, found[0][1].why) == ("skipped", "it does not start")
+def test_node_killed_while_upgraded_is_still_rolled_back():
+    cluster = FakeFaultCluster(3)
+    faults = [
+        make_fault_package("upgrade", targets="n1", at="2s", duration="20s"),
+        make_fault_package("kill", targets="n1", at="5s", duration="2s"),
+        make_fault_package("kill", "late", targets="n1", at="21s", duration="5s"),
+    ]
+    run_fault_packages(cluster, faults, 40 * SECOND)
+    assert cluster.is_healed and cluster.node_options == {"n1": {}}
+    assert sum(isinstance(action, KillNode) for action in cluster.actions) == 2
 
 
-def test_way_back_stops_at_a_node_that_does_not_come_up_and_all_stay_upgraded():
-    world = World(3)
-    world.refused.append({})
-    found = run(world, [package("upgrade", targets="all", at="2s", duration="5s")], 60 * SECOND)
-    assert world.is_whole and world.versions == dict.fromkeys(world.nodes, NEW)
-    assert [op.f for op, _ in found] == ["upgrade"] * 3 + ["roll-back"] * 2
-    assert (found[3][1].targets, found[3][1].why) == ((), "it does not start")
+def test_upgrade_stops_and_reverts_node_that_fails_to_start():
+    cluster = FakeFaultCluster(3)
+    cluster.rejected_options.append(NEW_VERSION)
+    reports = run_fault_packages(cluster, [make_fault_package("upgrade", targets="all", at="2s")])
+    assert cluster.is_healed and [*cluster.node_options.values()] == [{}]
+    assert (reports[0][1].state, reports[0][1].why) == ("skipped", "it does not start")
+
+
+def test_failed_rollback_leaves_all_nodes_upgraded():
+    cluster = FakeFaultCluster(3)
+    cluster.rejected_options.append({})
+    reports = run_fault_packages(
+        cluster, [make_fault_package("upgrade", targets="all", at="2s", duration="5s")], 60 * SECOND
+    )
+    assert cluster.is_healed and cluster.node_options == dict.fromkeys(cluster.nodes, NEW_VERSION)
+    assert [op.f for op, _ in reports] == ["upgrade"] * 3 + ["roll-back"] * 2
+    assert (reports[3][1].targets, reports[3][1].why) == ((), "it does not start")

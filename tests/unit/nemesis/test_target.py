@@ -6,14 +6,14 @@ from random import Random
 
 import pytest
 
-from tests.support.fakes.fault_cluster import World, package
+from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
 from tests.support.options import option_errors
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.nemesis import Role, View
+from weaklink.harness.contracts.nemesis import ClusterView, Role
 from weaklink.harness.runner.build import load_plan
 from weaklink.nemesis import target
 
-CHAIN = {
+CHAIN_ROLES = {
     "n1": Role("head", 4),
     "n2": Role("middle", 4),
     "n3": Role("tail", 4),
@@ -21,13 +21,13 @@ CHAIN = {
 }
 
 
-def named(word, nodes=5, roles=None, managers=0, seed=1, fit=None):
-    view = World(nodes, managers, roles).view()
-    return target.nodes_of(word, view, Random(seed), fit)
+def resolve_target(selector, nodes=5, roles=None, managers=0, seed=1, eligible=None):
+    view = FakeFaultCluster(nodes, managers, roles).view()
+    return target.resolve_nodes(selector, view, Random(seed), eligible)
 
 
 @pytest.mark.parametrize(
-    ("word", "sizes"),
+    ("selector", "sizes"),
     [
         ("one", {1: 1, 2: 1, 3: 1, 5: 1}),
         ("minority", {2: 1, 3: 1, 4: 1, 5: 2, 7: 3}),
@@ -36,58 +36,64 @@ def named(word, nodes=5, roles=None, managers=0, seed=1, fit=None):
         ("all", {1: 1, 3: 3}),
     ],
 )
-def test_counts_are_of_all_replicas(word, sizes):
-    assert {n: len(named(word, n, managers=1)) for n in sizes} == sizes
+def test_count_target_size_is_relative_to_all_replicas(selector, sizes):
+    assert {n: len(resolve_target(selector, n, managers=1)) for n in sizes} == sizes
 
 
-def test_counts_never_name_a_manager():
+def test_count_target_never_selects_a_manager():
     for seed in range(50):
-        assert "m1" not in named("minority", 3, managers=1, seed=seed)
+        assert "m1" not in resolve_target("minority", 3, managers=1, seed=seed)
 
 
-def test_every_node_is_drawn_sometime():
-    assert {named("one", seed=seed)[0] for seed in range(60)} == {"n1", "n2", "n3", "n4", "n5"}
+def test_every_node_is_eventually_selected():
+    assert {resolve_target("one", seed=seed)[0] for seed in range(60)} == {
+        "n1",
+        "n2",
+        "n3",
+        "n4",
+        "n5",
+    }
 
 
-def test_count_is_drawn_from_the_nodes_that_are_fit():
+def test_count_target_selects_only_eligible_nodes():
     for seed in range(20):
-        assert set(named("majority", 5, seed=seed, fit=["n2", "n4"])) == {"n2", "n4"}
+        assert set(resolve_target("majority", 5, seed=seed, eligible=["n2", "n4"])) == {"n2", "n4"}
 
 
 @pytest.mark.parametrize("role", ["head", "middle", "tail", "manager"])
-def test_role_names_who_has_it(role):
-    (node,) = named(role, 3, CHAIN, managers=1)
-    assert CHAIN[node].name == role
+def test_role_target_selects_node_with_that_role(role):
+    (node,) = resolve_target(role, 3, CHAIN_ROLES, managers=1)
+    assert CHAIN_ROLES[node].name == role
 
 
-def test_leader_is_the_one_of_the_highest_epoch():
+def test_leader_target_selects_highest_epoch():
     roles = {"n1": Role("leader", 3), "n2": Role("leader", 5), "n3": Role("follower", 5)}
-    assert named("leader", 3, roles) == ("n2",)
-    assert named("follower", 3, roles, seed=3) in {("n1",), ("n3",)}
-    assert named("primaries", 3, roles) == ("n1", "n2")
+    assert resolve_target("leader", 3, roles) == ("n2",)
+    assert resolve_target("follower", 3, roles, seed=3) in {("n1",), ("n3",)}
+    assert resolve_target("primaries", 3, roles) == ("n1", "n2")
 
 
-def test_role_that_nobody_has_names_nobody():
-    assert named("leader") == named("head") == named("primaries") == ()
+def test_vacant_role_selects_no_node():
+    assert resolve_target("leader") == resolve_target("head") == resolve_target("primaries") == ()
 
 
-def test_role_of_a_node_that_is_down_counts_no_more():
-    world = World(3, roles=CHAIN)
-    world.up.discard("n1")
-    assert target.nodes_of("head", world.view(), Random(1)) == ()
+def test_role_of_down_node_is_ignored():
+    cluster = FakeFaultCluster(3, roles=CHAIN_ROLES)
+    cluster.up.discard("n1")
+    assert target.resolve_nodes("head", cluster.view(), Random(1)) == ()
 
 
-def test_list_of_nodes_is_one_target_and_a_list_of_words_is_drawn_from():
-    assert target.alternatives(["n3", "n1"]) == [["n3", "n1"]]
-    assert target.alternatives(["one", "n3", ["n1", "n2"]]) == ["one", "n3", ["n1", "n2"]]
-    assert named(["n3", "n1"]) == ("n1", "n3")
+def test_node_list_is_one_target_and_selector_list_is_alternatives():
+    assert target.list_alternatives(["n3", "n1"]) == [["n3", "n1"]]
+    assert target.list_alternatives(["one", "n3", ["n1", "n2"]]) == ["one", "n3", ["n1", "n2"]]
+    assert resolve_target(["n3", "n1"]) == ("n1", "n3")
 
 
-def test_draws_go_through_all_alternatives_before_any_comes_again():
-    words = ["one", "majority", "leader", "bridge"]
-    draws = target.draws(words, Random(3))
+def test_all_alternatives_are_used_before_any_repeats():
+    selectors = ["one", "majority", "leader", "bridge"]
+    draws = target.cycle_targets(selectors, Random(3))
     for _ in range(5):
-        assert sorted(next(draws) for _ in words) == sorted(words)
+        assert sorted(next(draws) for _ in selectors) == sorted(selectors)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +110,7 @@ def test_draws_go_through_all_alternatives_before_any_comes_again():
     ],
 )
 def test_invalid_target_is_rejected(targets, path, code):
-    assert option_errors(package, "kill", targets=targets) == [(path, code)]
+    assert option_errors(make_fault_package, "kill", targets=targets) == [(path, code)]
 
 
 @pytest.mark.parametrize(
@@ -117,43 +123,46 @@ def test_invalid_target_is_rejected(targets, path, code):
     ],
 )
 def test_invalid_grudge_is_rejected(grudge, path, code):
-    assert option_errors(package, "partition", targets=grudge) == [(path, code)]
+    assert option_errors(make_fault_package, "partition", targets=grudge) == [(path, code)]
 
 
-def test_role_that_several_groups_have_is_drawn_among_the_newest_of_each() -> None:
+def test_role_in_several_groups_selects_among_newest_of_each() -> None:
     roles = {
         "n1": Role("head", 4, 0),
         "n2": Role("head", 7, 0),
         "n3": Role("head", 2, 1),
         "n4": Role("tail", 7, 0),
     }
-    view = World(4, roles=roles).view()
-    assert view.with_role("head") == ("n2", "n3")
-    drawn = {target.nodes_of("head", view, Random(seed)) for seed in range(20)}
-    assert drawn == {("n2",), ("n3",)}
+    view = FakeFaultCluster(4, roles=roles).view()
+    assert view.nodes_with_role("head") == ("n2", "n3")
+    selected = {target.resolve_nodes("head", view, Random(seed)) for seed in range(20)}
+    assert selected == {("n2",), ("n3",)}
 
 
 def test_target_within_a_service_is_counted_among_its_nodes():
     nodes = {"api": ("api1", "api2"), "db": ("db1", "db2", "db3")}
-    everyone = frozenset(node for some in nodes.values() for node in some)
+    all_nodes = frozenset(node for service_nodes in nodes.values() for node in service_nodes)
     roles = {"db2": Role("leader", 3)}
-    view = View(nodes["api"], nodes["db"], everyone, frozenset(), roles, services=nodes)
-    assert target.in_service("db.majority") == ("db", "majority")
-    within = view.of("db")
-    assert len(target.nodes_of("majority", within, Random(1))) == 2
-    assert target.nodes_of("all", within, Random(1)) == nodes["db"]
-    assert target.nodes_of("leader", within, Random(1)) == ("db2",)
-    assert set(within.managers) == set(nodes["api"])
+    view = ClusterView(nodes["api"], nodes["db"], all_nodes, frozenset(), roles, services=nodes)
+    assert target.split_service("db.majority") == ("db", "majority")
+    service_view = view.for_service("db")
+    assert len(target.resolve_nodes("majority", service_view, Random(1))) == 2
+    assert target.resolve_nodes("all", service_view, Random(1)) == nodes["db"]
+    assert target.resolve_nodes("leader", service_view, Random(1)) == ("db2",)
+    assert set(service_view.managers) == set(nodes["api"])
 
 
-def test_the_leader_of_a_service_is_its_own_where_another_has_one_too() -> None:
+def test_leader_target_is_scoped_to_its_service() -> None:
     nodes = {"api": ("api1",), "db": ("db1",)}
     roles = {"api1": Role("leader", 1), "db1": Role("leader", 7, 1)}
-    view = View(nodes["api"], nodes["db"], frozenset(roles), frozenset(), roles, services=nodes)
-    for name, own in nodes.items():
-        assert {target.nodes_of("leader", view.of(name), Random(seed)) for seed in range(9)} == {
-            own
-        }
+    view = ClusterView(
+        nodes["api"], nodes["db"], frozenset(roles), frozenset(), roles, services=nodes
+    )
+    for name, service_nodes in nodes.items():
+        assert {
+            target.resolve_nodes("leader", view.for_service(name), Random(seed))
+            for seed in range(9)
+        } == {service_nodes}
 
 
 @pytest.mark.parametrize(
@@ -167,23 +176,28 @@ def test_the_leader_of_a_service_is_its_own_where_another_has_one_too() -> None:
         (["leader", "follower"], {0, 1}, {0, 1}),
     ],
 )
-def test_a_word_twice_and_a_list_in_a_list_mean_different_nodes(targets, leaders, others):
+def test_repeated_and_nested_selectors_select_distinct_nodes(targets, leaders, others):
     assert not list(target.find_errors(targets))
     roles = {"n1": Role("leader", 1)}
-    drawn = [one for one in target.alternatives(targets) for _ in range(20)]
-    hits = [named(one, 3, roles, seed=seed) for seed, one in enumerate(drawn)]
-    assert {hit.count("n1") for hit in hits} == leaders
-    assert {len({*hit} - {"n1"}) for hit in hits} == others
+    selected = [selector for selector in target.list_alternatives(targets) for _ in range(20)]
+    resolved = [
+        resolve_target(selector, 3, roles, seed=seed) for seed, selector in enumerate(selected)
+    ]
+    assert {nodes.count("n1") for nodes in resolved} == leaders
+    assert {len({*nodes} - {"n1"}) for nodes in resolved} == others
 
 
-def test_two_followers_are_not_one():
-    two, roles = ["follower", "follower"], {"n1": Role("leader", 1)}
-    assert named(two, 2, roles) == ()
-    assert target.nobody(two) == "there are too few nodes for follower and follower now"
+def test_two_follower_targets_require_two_followers():
+    two_followers, roles = ["follower", "follower"], {"n1": Role("leader", 1)}
+    assert resolve_target(two_followers, 2, roles) == ()
+    assert (
+        target.explain_no_match(two_followers)
+        == "there are too few nodes for follower and follower now"
+    )
 
 
 @pytest.mark.parametrize(
-    ("fault", "targets", "words"),
+    ("fault", "targets", "pattern"),
     [
         ("kill", ["leader", "follower", "follower"], "follower is named twice"),
         ("kill", ["all", "all"], "all is named twice"),
@@ -194,7 +208,7 @@ def test_two_followers_are_not_one():
         ("partition", ["one"] * 3, "cuts nothing"),
     ],
 )
-def test_lists_that_could_be_misread_or_never_be_hit_are_refused(fault, targets, words):
+def test_ambiguous_or_unsatisfiable_target_lists_are_rejected(fault, targets, pattern):
     nemesis = [{"fault": fault, "targets": targets}]
-    with pytest.raises(PlanError, match=words):
+    with pytest.raises(PlanError, match=pattern):
         load_plan({"system": "raft", "workload": "register", "nemesis": nemesis})

@@ -4,92 +4,106 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.builders.histories import fault as told, merged
-from tests.support.fakes.fault_cluster import World, package
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.run.faults import Faults
-from weaklink.harness.contracts.nemesis import Kill, Start, Wipe
-from weaklink.nemesis.membership import KillAndWipe, add, remove
+from tests.support.builders.histories import build_history, fault_op as told
+from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.harness.contracts.nemesis import KillNode, StartNode, WipeNode
+from weaklink.nemesis.membership import KillAndWipeNemesis, make_add_action, make_remove_action
 
 
 def test_killed_node_is_removed_wiped_started_and_added() -> None:
-    world, fault = World(3), KillAndWipe()
-    begun = world.do(fault, "kill", ["n1"])
-    assert (begun.state, begun.proof) == ("installed", {"killed": 1, "to be wiped": 1})
-    ended = world.do(fault, "start")
-    assert (ended.state, ended.targets) == ("healed", ("n1",))
-    assert ended.proof == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
-    assert world.acts == [Kill("n1"), remove("n1"), Wipe("n1"), Start("n1"), add("n1")]
-    assert world.is_whole and not world.forgetful
+    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    installed = cluster.inject_fault(fault, "kill", ["n1"])
+    assert (installed.state, installed.proof) == ("installed", {"killed": 1, "to be wiped": 1})
+    healed = cluster.inject_fault(fault, "start")
+    assert (healed.state, healed.targets) == ("healed", ("n1",))
+    assert healed.proof == {"removed": 1, "wiped": 1, "records": 10, "added": 1}
+    assert cluster.actions == [
+        KillNode("n1"),
+        make_remove_action("n1"),
+        WipeNode("n1"),
+        StartNode("n1"),
+        make_add_action("n1"),
+    ]
+    assert cluster.is_healed and not cluster.wiped_members
 
 
-@pytest.mark.parametrize("answer", ["fail", "lost", "late"])
-def test_node_whose_removal_is_not_certain_keeps_its_disk(answer: str) -> None:
-    world, fault = World(3), KillAndWipe()
-    world.do(fault, "kill", ["n1"])
-    world.answers = [answer]
-    found = world.do(fault, "start")
-    assert "wiped" not in found.proof and "remove-node n1" in found.why
-    assert world.is_whole and not world.forgetful
-    world.do(fault, "kill", ["n1"])
-    assert world.do(fault, "start").proof["wiped"] == 1 and world.is_whole
+@pytest.mark.parametrize("outcome", ["fail", "lost", "late"])
+def test_node_with_unconfirmed_removal_keeps_its_disk(outcome: str) -> None:
+    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster.inject_fault(fault, "kill", ["n1"])
+    cluster.membership_outcomes = [outcome]
+    report = cluster.inject_fault(fault, "start")
+    assert "wiped" not in report.proof and "remove-node n1" in report.why
+    assert cluster.is_healed and not cluster.wiped_members
+    cluster.inject_fault(fault, "kill", ["n1"])
+    assert cluster.inject_fault(fault, "start").proof["wiped"] == 1 and cluster.is_healed
 
 
-def test_majority_is_started_with_what_it_had() -> None:
-    world, fault = World(3), KillAndWipe()
-    world.do(fault, "kill", ["n1", "n2"])
-    found = world.do(fault, "start")
-    assert world.is_whole and not world.forgetful
-    assert found.proof["wiped"] == 1  # the second: with the first up again it could be removed
+def test_killed_majority_is_not_wiped_until_quorum_is_restored() -> None:
+    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster.inject_fault(fault, "kill", ["n1", "n2"])
+    report = cluster.inject_fault(fault, "start")
+    assert cluster.is_healed and not cluster.wiped_members
+    assert report.proof["wiped"] == 1  # the second: with the first up again it could be removed
 
 
-def test_node_that_another_package_has_removed_is_left_to_that() -> None:
-    world, fault = World(5), KillAndWipe()
-    world.carry_out(remove("n1"))
-    world.do(fault, "kill", ["n1"])
-    assert world.do(fault, "start").proof["wiped"] == 1
-    assert "n1" not in world.members and "n1" in world.up
+def test_node_removed_by_another_package_is_not_added_back() -> None:
+    cluster, fault = FakeFaultCluster(5), KillAndWipeNemesis()
+    cluster.apply_action(make_remove_action("n1"))
+    cluster.inject_fault(fault, "kill", ["n1"])
+    assert cluster.inject_fault(fault, "start").proof["wiped"] == 1
+    assert "n1" not in cluster.members and "n1" in cluster.up
 
 
-def test_node_that_could_not_be_added_is_added_at_the_next_end() -> None:
-    world, fault = World(3), KillAndWipe()
-    world.do(fault, "kill", ["n1"])
-    world.answers = ["ok", "lost", "lost", "lost"]
-    world.do(fault, "start")
-    assert "n1" not in world.members
-    assert world.do(fault, "start").proof == {"added": 1} and world.is_whole
+def test_failed_add_is_retried_at_next_heal() -> None:
+    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster.inject_fault(fault, "kill", ["n1"])
+    cluster.membership_outcomes = ["ok", "lost", "lost", "lost"]
+    cluster.inject_fault(fault, "start")
+    assert "n1" not in cluster.members
+    assert cluster.inject_fault(fault, "start").proof == {"added": 1} and cluster.is_healed
 
 
-def test_node_that_does_not_start_is_added_once_it_does() -> None:
-    world, fault = World(3), KillAndWipe()
-    world.do(fault, "kill", ["n1"])
-    world.broken.add("n1")
-    assert world.do(fault, "start").targets == ()
-    world.broken.clear()
-    world.do(fault, "start")
-    assert world.is_whole and not world.forgetful
+def test_node_is_added_only_after_it_starts() -> None:
+    cluster, fault = FakeFaultCluster(3), KillAndWipeNemesis()
+    cluster.inject_fault(fault, "kill", ["n1"])
+    cluster.unstartable.add("n1")
+    assert cluster.inject_fault(fault, "start").targets == ()
+    cluster.unstartable.clear()
+    cluster.inject_fault(fault, "start")
+    assert cluster.is_healed and not cluster.wiped_members
 
 
-def test_disk_that_is_lost_unannounced_is_lost_without_a_change_of_members() -> None:
-    world = World(3)
-    fault = KillAndWipe(announced=False)
-    assert not fault.asks and world.do(fault, "kill", ["n1"]).proof["to be wiped"] == 1
-    ended = world.do(fault, "start")
-    assert ended.proof == {"wiped": 1, "records": 10}
-    assert world.acts == [Kill("n1"), Wipe("n1"), Start("n1")]
+def test_silent_wipe_does_not_change_membership() -> None:
+    cluster = FakeFaultCluster(3)
+    fault = KillAndWipeNemesis(reconfigure=False)
+    assert (
+        not fault.required_operations
+        and cluster.inject_fault(fault, "kill", ["n1"]).proof["to be wiped"] == 1
+    )
+    healed = cluster.inject_fault(fault, "start")
+    assert healed.proof == {"wiped": 1, "records": 10}
+    assert cluster.actions == [KillNode("n1"), WipeNode("n1"), StartNode("n1")]
 
 
 def test_wipe_is_an_option_of_kill() -> None:
-    assert isinstance(package("kill", wipe=True).nemesis, KillAndWipe)
-    assert not isinstance(package("kill", wipe=False).nemesis, KillAndWipe)
+    assert isinstance(make_fault_package("kill", wipe=True).nemesis, KillAndWipeNemesis)
+    assert not isinstance(make_fault_package("kill", wipe=False).nemesis, KillAndWipeNemesis)
     with pytest.raises(ValueError, match="wipe: expected true or false"):
-        package("kill", wipe="yes")
+        make_fault_package("kill", wipe="yes")
 
 
-def test_kill_that_was_to_wipe_and_never_did_proves_nothing() -> None:
-    begun = told(0, "kill", fault="kill", state="installed", proof={"killed": 1, "to be wiped": 1})
-    ended = told(5, "start", fault="kill", state="healed", proof={"removed": 1})
+def test_wipe_that_never_happened_gives_unknown_verdict() -> None:
+    installed = told(
+        0, "kill", fault="kill", state="installed", proof={"killed": 1, "to be wiped": 1}
+    )
+    healed = told(5, "start", fault="kill", state="healed", proof={"removed": 1})
     wiped = told(5, "start", fault="kill", state="healed", proof={"wiped": 1, "records": 3})
-    result = Faults().check(merged(begun, ended), Unlimited())
+    result = FaultsAppliedChecker().check(build_history(installed, healed), UnlimitedBudget())
     assert (result.verdict, result.cause) == ("unknown", "kill was to wipe disks, and wiped none")
-    assert Faults().check(merged(begun, wiped), Unlimited()).verdict == "valid"
+    assert (
+        FaultsAppliedChecker().check(build_history(installed, wiped), UnlimitedBudget()).verdict
+        == "valid"
+    )

@@ -8,14 +8,14 @@ import pytest
 
 from tests.support.options import invalid_paths
 from weaklink.harness.base.options import convert_options, options_type
-from weaklink.harness.base.plugins import own
+from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.stdio_node import Topology
-from weaklink.systems import BUGS, REGISTRY
+from weaklink.systems import REGISTRY, SEEDED_BUG_MODULES
 from weaklink.systems.maelstrom.system import TOPOLOGIES
 
 
-def build(name: str, options: dict[str, Any]) -> object:
-    factory = own(REGISTRY[name])
+def build_bundled_system(name: str, options: dict[str, Any]) -> object:
+    factory = import_object(REGISTRY[name])
     declared = options_type(factory)
     assert declared is not None
     return factory(3, convert_options(declared, options))
@@ -54,12 +54,12 @@ def build(name: str, options: dict[str, Any]) -> object:
 def test_invalid_options_are_reported_at_their_paths(
     name: str, options: dict[str, Any], paths: list[str]
 ) -> None:
-    assert invalid_paths(build, name, options) == paths
+    assert invalid_paths(build_bundled_system, name, options) == paths
 
 
-@pytest.mark.parametrize("name", BUGS)
+@pytest.mark.parametrize("name", SEEDED_BUG_MODULES)
 def test_system_with_seeded_bugs_declares_the_bug_option(name: str) -> None:
-    declared = options_type(own(REGISTRY[name]))
+    declared = options_type(import_object(REGISTRY[name]))
     assert declared is not None and "bug" in declared.__struct_fields__
 
 

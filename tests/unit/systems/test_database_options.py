@@ -9,26 +9,26 @@ import pytest
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanDeprecationWarning
 from weaklink.harness.base.options import OptionCode, OptionErrors, options_type
-from weaklink.harness.base.plugins import own
+from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import ExternalSystem, NodeAddress
-from weaklink.harness.contracts.system import everyone
+from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.runner import build, components, plan_info
-from weaklink.systems import DATABASES
+from weaklink.systems import EXTERNAL_SYSTEMS
 
-BUILT_IN = sorted(DATABASES.keys() - {"program", "services"})
+BUILT_IN_DATABASES = sorted(EXTERNAL_SYSTEMS.keys() - {"program", "services"})
 
 
-def create(name: str, **options: Any) -> ExternalSystem:
+def build_database(name: str, **options: Any) -> ExternalSystem:
     system = components.build_system(SystemSpec(name, 3, options))
     assert isinstance(system, ExternalSystem)
     return system
 
 
-@pytest.mark.parametrize("name", BUILT_IN)
+@pytest.mark.parametrize("name", BUILT_IN_DATABASES)
 def test_every_database_declares_options_with_a_timeout(name: str) -> None:
-    assert options_type(own(DATABASES[name])) is not None
-    assert create(name, timeout="1234ms").client_settings.timeout == 1234 * MS
+    assert options_type(import_object(EXTERNAL_SYSTEMS[name])) is not None
+    assert build_database(name, timeout="1234ms").client_settings.timeout == 1234 * MS
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_invalid_option_is_reported_at_its_key(
     name: str, key: str, value: Any, code: OptionCode
 ) -> None:
     with pytest.raises(OptionErrors) as raised:
-        create(name, **{key: value})
+        build_database(name, **{key: value})
     assert [(error.path, error.code) for error in raised.value.errors] == [((key,), code)]
 
 
@@ -69,9 +69,9 @@ def test_invalid_option_is_reported_at_its_key(
     ],
 )
 def test_option_reaches_the_server(name: str, options: dict[str, Any], expected: str) -> None:
-    system = create(name, **options)
+    system = build_database(name, **options)
     ports = system.node_settings.ports
-    addresses = {node: NodeAddress(node, "127.0.0.1", ports) for node in everyone(system)}
+    addresses = {node: NodeAddress(node, "127.0.0.1", ports) for node in all_node_ids(system)}
     launch = system.launch(addresses["n1"], addresses, "n1")
     texts = (" ".join(launch.argv), *launch.files.values(), *launch.environment.values())
     assert any(expected in text for text in texts)
@@ -81,6 +81,6 @@ def test_old_name_of_the_etcd_lock_timeout_still_works() -> None:
     system = {"name": "etcd", "patience": "15s"}
     with pytest.warns(PlanDeprecationWarning):
         plan = build.load_plan({"system": system, "workload": "register", "driver": "live"})
-    etcd = plan_info.system_of(plan)
+    etcd = plan_info.build_plan_system(plan)
     assert isinstance(etcd, ExternalSystem)
     assert etcd.client_settings.operation_timeouts["lock"] == 15 * SECOND

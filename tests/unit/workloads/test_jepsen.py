@@ -9,18 +9,18 @@ from typing import Any
 
 import pytest
 
-from tests.support.fakes.perfect_store import play
+from tests.support.fakes.generator_runner import run_generator
 from tests.support.options import build_workload
 from tests.support.seeds import Seeds
-from weaklink.checker.base.budget import Unlimited
+from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.checker import Result
-from weaklink.harness.contracts.state_machine import Complete, Effect
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.state_machine import CompleteOp, Effect
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, info, ok
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
@@ -40,76 +40,89 @@ PLANS = {
 }
 
 
-class Store:
+class FakeTxnStore:
     """Lists and registers, and the client of all of them. Of the transactions a share is answered
-    and `forgotten`; now and then one has no answer, be it done or not."""
+    and `loss_probability`; now and then one has no answer, be it done or not."""
 
-    def __init__(self, forgotten: float, rng: Random) -> None:
+    def __init__(self, loss_probability: float, rng: Random) -> None:
         self.values: dict[Any, Any] = {}
-        self.forgotten, self.rng = forgotten, rng
+        self.loss_probability, self.rng = loss_probability, rng
         self.position = 0
 
     def invoke(self, op: Op, now: int) -> Iterable[Effect]:
-        values, told = dict(self.values), []
-        parts = op.value if op.f == "txn" else [[op.f[0], op.key, op.value]]  # read or write
-        for f, key, value in parts:
+        values, results = dict(self.values), []
+        micro_ops = op.value if op.f == "txn" else [[op.f[0], op.key, op.value]]  # read or write
+        for f, key, value in micro_ops:
             if f != "r":
                 values[key] = [*values.get(key, ()), value] if f == "append" else value
-            told.append([f, key, values.get(key) if f == "r" else value])
-        unanswered = self.rng.random() < 0.02
-        if self.rng.random() >= (0.5 if unanswered else self.forgotten):
+            results.append([f, key, values.get(key) if f == "r" else value])
+        is_response_lost = self.rng.random() < 0.02
+        if self.rng.random() >= (0.5 if is_response_lost else self.loss_probability):
             self.values = values
         self.position += 1
-        answer = ok(op, told if op.f == "txn" else told[0][2], position=self.position)
-        return [Complete(info(op, "timeout") if unanswered else answer)]
+        completion = ok(op, results if op.f == "txn" else results[0][2], position=self.position)
+        return [CompleteOp(info(op, "timeout") if is_response_lost else completion)]
 
 
-def judged(name: str, seed: int, length: int, forgotten: float = 0) -> Result:
-    load = build_workload(REGISTRY[name], nodes=("n1",), rng=Random(seed))
-    store, clients = Store(forgotten, Random(seed)), {}
+def run_and_check(name: str, seed: int, duration: int, loss_probability: float = 0) -> CheckResult:
+    workload = build_workload(REGISTRY[name], nodes=("n1",), rng=Random(seed))
+    store, clients = FakeTxnStore(loss_probability, Random(seed)), {}
 
-    def answer(op: Op, rng: Random) -> Op:
+    def respond(op: Op, rng: Random) -> Op:
         if op.process not in clients:
-            clients[op.process] = load.wrap(store, f"c{op.process}", rng) if load.wrap else store
-        (done,) = (e.op for e in clients[op.process].invoke(op, 0) if isinstance(e, Complete))
-        return done
+            clients[op.process] = (
+                workload.wrap_client(store, f"c{op.process}", rng)
+                if workload.wrap_client
+                else store
+            )
+        (completion,) = (
+            e.op for e in clients[op.process].invoke(op, 0) if isinstance(e, CompleteOp)
+        )
+        return completion
 
-    source = gen.phases(gen.time_limit(length, gen.clients(load.generator)), load.final)
-    ops = play(source, 5, takes=lambda rng: rng.randrange(1, 20 * MS), answer=answer, seed=seed)
-    (checker,) = load.checkers.values()
-    return checker.check(History(ops), Unlimited())
+    generator = gen.phases(
+        gen.time_limit(duration, gen.clients(workload.generator)), workload.final_generator
+    )
+    ops = run_generator(
+        generator, 5, latency=lambda rng: rng.randrange(1, 20 * MS), respond=respond, seed=seed
+    )
+    (checker,) = workload.checkers.values()
+    return checker.check(History(ops), UnlimitedBudget())
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_store_that_keeps_all_is_valid(name: str, seeds: Seeds) -> None:
+def test_correct_store_is_valid(name: str, seeds: Seeds) -> None:
     for seed in seeds(3):
-        result = judged(name, seed, SECOND)
+        result = run_and_check(name, seed, SECOND)
         assert result.verdict == "valid", result.cause
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_store_that_forgets_what_it_has_acknowledged_is_found_out(name: str, seeds: Seeds) -> None:
+def test_store_that_loses_acknowledged_writes_is_invalid(name: str, seeds: Seeds) -> None:
     for seed in seeds(3):
-        assert judged(name, seed, SECOND // 5, 0.3).verdict == "invalid"
+        assert run_and_check(name, seed, SECOND // 5, 0.3).verdict == "invalid"
 
 
-def run(name: str, *sets: str) -> Mapping[str, Any]:
+def run_workload_plan(name: str, *overrides: str) -> Mapping[str, Any]:
     """The verdicts on a run of the workload's plan, with these changes."""
-    plan = load_plan(bundled_plan(PLANS[name]), sets)
+    plan = load_plan(find_bundled_plan(PLANS[name]), overrides)
     assert plan.workload.name == name
     return run_plan(plan, RunOptions(started=datetime(2026, 1, 1, tzinfo=UTC))).results
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_few_seconds_on_a_bundled_system_are_enough_to_judge(name: str, seeds: Seeds) -> None:
+def test_short_run_on_bundled_system_reaches_a_verdict(name: str, seeds: Seeds) -> None:
     for seed in seeds(3):
-        results = run(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")
-        assert not {check: judged.cause for check, judged in results.items() if judged.exit}
+        results = run_workload_plan(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")
+        assert not {check: result.cause for check, result in results.items() if result.exit_code}
 
 
 @pytest.mark.parametrize(("name", "seed"), [("set-full", 42210045), ("causal", 1069)])
-def test_node_that_all_its_clients_left_at_the_start_is_still_read(name: str, seed: int) -> None:
-    assert run(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")[name].verdict == "valid"
+def test_node_abandoned_by_its_clients_is_still_read(name: str, seed: int) -> None:
+    assert (
+        run_workload_plan(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")[name].verdict
+        == "valid"
+    )
 
 
 @pytest.mark.parametrize(
@@ -120,12 +133,15 @@ def test_node_that_all_its_clients_left_at_the_start_is_still_read(name: str, se
         ("unordered-queue", "no-dedup"),
     ],
 )
-def test_plan_finds_a_bug_planted_in_its_system(name: str, bug: str) -> None:
-    assert run(name, "time_limit=12s", f"system.bug={bug}")[name].verdict == "invalid"
+def test_plan_detects_seeded_bug(name: str, bug: str) -> None:
+    assert run_workload_plan(name, "time_limit=12s", f"system.bug={bug}")[name].verdict == "invalid"
 
 
-def test_system_that_has_queues_is_asked_without_the_log_that_others_need() -> None:
-    load = build_workload(REGISTRY["total-queue"], nodes=("n1",), rng=Random(0))
-    own = load.for_system(frozenset({"enqueue", "dequeue", "drain", "read"}))
-    assert (own.wrap, own.needs) == (None, {"enqueue", "dequeue", "drain"})
-    assert load.for_system(frozenset({"txn", "enqueue"})) is load
+def test_system_with_native_queues_is_used_without_wrapper() -> None:
+    workload = build_workload(REGISTRY["total-queue"], nodes=("n1",), rng=Random(0))
+    native = workload.for_system(frozenset({"enqueue", "dequeue", "drain", "read"}))
+    assert (native.wrap_client, native.required_operations) == (
+        None,
+        {"enqueue", "dequeue", "drain"},
+    )
+    assert workload.for_system(frozenset({"txn", "enqueue"})) is workload

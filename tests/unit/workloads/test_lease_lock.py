@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from tests.support.options import build_workload
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import Complete, Effect, SetTimer
+from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.workloads import REGISTRY
-from weaklink.workloads.lease_lock import LeaseLock, Rules
+from weaklink.workloads.lease_lock import LeaseLockClient, LeaseLockSettings
 
 
-class Asked:
+class RecordingClient:
     """The system's client, of which only what it was asked is of interest."""
 
     def __init__(self) -> None:
@@ -28,86 +28,90 @@ class Asked:
         return ()
 
     def receive(self, source: str, message: Any, now: int) -> Iterable[Effect]:
-        return (Complete(message),)
+        return (CompleteOp(message),)
 
-    def timer(self, name: str, now: int) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: int) -> Iterable[Effect]:
         return ()
 
 
-class Client:
+class LeaseLockHarness:
     """A client of the recipe, and the system that it asks."""
 
     def __init__(self, *, fenced: bool = False) -> None:
-        self.inner = Asked()
-        self.core = LeaseLock(self.inner, "c1", Random(1), Rules(fenced, 100 * MS))
+        self.inner = RecordingClient()
+        self.recipe = LeaseLockClient(
+            self.inner, "c1", Random(1), LeaseLockSettings(fenced, 100 * MS)
+        )
 
-    def does(self, op: Op, answer: Any) -> Op:
+    def execute(self, op: Op, respond: Any) -> Op:
         """What comes of an operation, where the one that it asks for is answered so."""
-        effects = list(self.core.invoke(op, 0))
+        effects = list(self.recipe.invoke(op, 0))
         if any(isinstance(e, SetTimer) and e.delay == 100 * MS for e in effects):
-            effects = list(self.core.timer("recipe", 100 * MS))
-        if not any(isinstance(e, Complete) for e in effects):
-            effects = list(self.core.receive("n1", answer(self.inner.ops[-1]), 200 * MS))
-        (done,) = [e.op for e in effects if isinstance(e, Complete)]
-        return replace(done, index=-1)
+            effects = list(self.recipe.on_timer("recipe", 100 * MS))
+        if not any(isinstance(e, CompleteOp) for e in effects):
+            effects = list(self.recipe.receive("n1", respond(self.inner.ops[-1]), 200 * MS))
+        (completion,) = [e.op for e in effects if isinstance(e, CompleteOp)]
+        return replace(completion, index=-1)
 
     def acquire(self) -> Op:
-        return self.does(
+        return self.execute(
             invoke("acquire", key=1, process=0), lambda op: ok(op, {"token": 7}, position=8)
         )
 
 
 def test_acquire_is_ok_with_the_token_of_the_lock() -> None:
-    done = Client().acquire()
-    assert done.type == "ok" and done.value["token"] == 7 and done.position == 8
+    completion = LeaseLockHarness().acquire()
+    assert completion.type == "ok" and completion.value["token"] == 7 and completion.position == 8
 
 
 @pytest.mark.parametrize(("fenced", "f"), [(False, "write"), (True, "write-locked")])
-def test_write_takes_its_time_and_carries_the_token(fenced: bool, f: str) -> None:
-    client = Client(fenced=fenced)
+def test_write_waits_hold_time_and_carries_the_token(fenced: bool, f: str) -> None:
+    client = LeaseLockHarness(fenced=fenced)
     client.acquire()
-    done = client.does(invoke("write", 5, key=1, process=0), lambda op: ok(op, op.value))
-    asked = client.inner.ops[-1]
-    assert (asked.f, asked.value, asked.key) == (f, [7, 5], "under-1")
-    assert done.type == "ok" and done.value == [7, 5]
+    completion = client.execute(invoke("write", 5, key=1, process=0), lambda op: ok(op, op.value))
+    request = client.inner.ops[-1]
+    assert (request.f, request.value, request.key) == (f, [7, 5], "under-1")
+    assert completion.type == "ok" and completion.value == [7, 5]
 
 
 def test_write_without_the_lock_is_not_sent() -> None:
-    client = Client()
-    done = client.does(invoke("write", 5, key=1, process=0), lambda op: ok(op, op.value))
-    assert done.type == "fail" and not client.inner.ops
+    client = LeaseLockHarness()
+    completion = client.execute(invoke("write", 5, key=1, process=0), lambda op: ok(op, op.value))
+    assert completion.type == "fail" and not client.inner.ops
 
 
-def test_write_of_unknown_outcome_is_unknown() -> None:
-    client = Client()
+def test_timed_out_write_is_indeterminate() -> None:
+    client = LeaseLockHarness()
     client.acquire()
-    done = client.does(invoke("write", 5, key=1, process=0), lambda op: info(op, "timeout"))
-    assert done.type == "info" and done.error == "timeout"
+    completion = client.execute(
+        invoke("write", 5, key=1, process=0), lambda op: info(op, "timeout")
+    )
+    assert completion.type == "info" and completion.error == "timeout"
 
 
 def test_release_of_a_lock_that_was_lost_fails_and_nothing_is_held() -> None:
-    client = Client()
+    client = LeaseLockHarness()
     client.acquire()
     gone = ["unavailable", "the lock was gone"]
-    done = client.does(invoke("release", key=1, process=0), lambda op: fail(op, gone))
-    assert done.type == "fail" and done.error == gone
-    after = client.does(invoke("write", 5, key=1, process=0), lambda op: ok(op, op.value))
+    completion = client.execute(invoke("release", key=1, process=0), lambda op: fail(op, gone))
+    assert completion.type == "fail" and completion.error == gone
+    after = client.execute(invoke("write", 5, key=1, process=0), lambda op: ok(op, op.value))
     assert after.type == "fail"
 
 
 @pytest.mark.parametrize("options", [{"hold_time": "soon"}, {"keys": 0}, {"fenced": 1}, {"key": 1}])
-def test_wrong_option_is_said(options: dict[str, Any]) -> None:
+def test_invalid_option_is_named_in_error(options: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=next(iter(options))):
         build_workload(REGISTRY["lease-lock"], nodes=("n1",), rng=Random(1), **options)
 
 
 def test_set_adds_each_element_once_and_reads_every_node_at_the_end() -> None:
-    from tests.support.fakes.perfect_store import invocations, play
+    from tests.support.fakes.generator_runner import get_invocations, run_generator
     from weaklink.harness import generator as gen
     from weaklink.harness.base.durations import SECOND
 
-    load = build_workload(REGISTRY["set"], nodes=("n1", "n2"), rng=Random(1), keys=2)
-    ops = gen.clients(gen.time_limit(SECOND, load.generator))
-    asked = invocations(play(ops, 3, takes=lambda rng: 10 * MS))
-    added = [op.value for op in asked if op.f == "add"]
-    assert len(added) == len(set(added)) > 100 and {op.f for op in asked} == {"add", "elements"}
+    workload = build_workload(REGISTRY["set"], nodes=("n1", "n2"), rng=Random(1), keys=2)
+    generator = gen.clients(gen.time_limit(SECOND, workload.generator))
+    invoked = get_invocations(run_generator(generator, 3, latency=lambda rng: 10 * MS))
+    added = [op.value for op in invoked if op.f == "add"]
+    assert len(added) == len(set(added)) > 100 and {op.f for op in invoked} == {"add", "elements"}

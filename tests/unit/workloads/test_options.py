@@ -10,11 +10,11 @@ from tests.support.options import build_workload
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import options_type
 from weaklink.harness.runner.build import load_plan
-from weaklink.workloads import BUGS, OWN, REGISTRY
+from weaklink.workloads import REGISTRY, SEEDED_BUG_MODULES, WORKLOADS_BY_SYSTEM
 
 FACTORIES = {
     f"{system}/{name}": factory
-    for system, workloads in {"any": REGISTRY, **OWN}.items()
+    for system, workloads in {"any": REGISTRY, **WORKLOADS_BY_SYSTEM}.items()
     for name, factory in workloads.items()
     if name != "operations" and (system == "any" or factory is not REGISTRY.get(name))
 }
@@ -27,9 +27,11 @@ def test_workload_builds_with_its_default_options(name: str) -> None:
 
 def test_only_workloads_with_seeded_bugs_declare_the_bug_option() -> None:
     declared = {name: options_type(factory) for name, factory in REGISTRY.items()}
-    assert {name for name, it in declared.items() if it and "bug" in it.__struct_fields__} == {
-        *BUGS
-    }
+    assert {
+        name
+        for name, options_class in declared.items()
+        if options_class and "bug" in options_class.__struct_fields__
+    } == {*SEEDED_BUG_MODULES}
 
 
 def test_service_requires_a_system_with_services() -> None:
@@ -37,7 +39,7 @@ def test_service_requires_a_system_with_services() -> None:
         load_plan({"system": "raft", "workload": {"name": "register", "service": "api"}})
 
 
-def test_bound_that_the_workload_and_the_system_spell_alike_is_no_conflict() -> None:
+def test_same_bound_in_workload_and_system_is_not_a_conflict() -> None:
     reads = {"read_mode": "bounded", "bound": "0.5s"}
     plan = load_plan({"system": {"name": "craq", **reads}, "workload": {"name": "kv", **reads}})
     assert plan.workload.options == reads

@@ -9,26 +9,26 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from tests.support.fakes.perfect_store import invocations, play
+from tests.support.fakes.generator_runner import get_invocations, run_generator
 from tests.support.options import build_workload, invalid_paths
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.op import INVOKE, OK, Op, fail, info, ok, seen
+from weaklink.harness.history.op import INVOKE, OK, Op, fail, info, observation, ok
 from weaklink.workloads import REGISTRY
 
 NODES = ("n1", "n2", "n3")
 
 
-class Store:
+class FakeRegisterStore:
     """Registers that answer as they should, after a while fewer than all the time."""
 
-    def __init__(self, failing: float = 0.0) -> None:
+    def __init__(self, timeout_probability: float = 0.0) -> None:
         self.values: dict[Any, Any] = {}
-        self.failing = failing
+        self.timeout_probability = timeout_probability
 
     def __call__(self, op: Op, rng: Random) -> Op:
-        if rng.random() < self.failing:
+        if rng.random() < self.timeout_probability:
             return fail(op, "timeout") if op.f == "read" else info(op, "timeout")
         value = self.values.get(op.key)
         if op.f == "read":
@@ -42,128 +42,148 @@ class Store:
         return ok(op, op.value)
 
 
-def made(name: str = "register", seed: int = 1, **options: Any):
+def make_workload(name: str = "register", seed: int = 1, **options: Any):
     return build_workload(REGISTRY[name], nodes=NODES, rng=Random(seed), **options)
 
 
-def ran(load, seconds: float = 4, concurrency: int = 6, failing: float = 0.0) -> list[Op]:
-    source = gen.clients(gen.time_limit(round(seconds * SECOND), load.generator))
-    return play(
-        source,
+def run_workload(
+    workload, seconds: float = 4, concurrency: int = 6, timeout_probability: float = 0.0
+) -> list[Op]:
+    generator = gen.clients(gen.time_limit(round(seconds * SECOND), workload.generator))
+    return run_generator(
+        generator,
         concurrency,
-        takes=lambda rng: rng.randrange(1, 20 * MS),
-        answer=Store(failing),
+        latency=lambda rng: rng.randrange(1, 20 * MS),
+        respond=FakeRegisterStore(timeout_probability),
     )
 
 
 def test_values_are_unique():
-    history = invocations(ran(made("cas-register"), failing=0.1))
+    history = get_invocations(run_workload(make_workload("cas-register"), timeout_probability=0.1))
     values = [op.value[1] if op.f == "cas" else op.value for op in history if op.f != "read"]
     assert len(values) == len(set(values)) > 500
 
 
 def test_all_keys_are_used_evenly():
-    counts = Counter(op.key for op in invocations(ran(made(keys=4))))
+    counts = Counter(op.key for op in get_invocations(run_workload(make_workload(keys=4))))
     assert set(counts) == {1, 2, 3, 4}
     assert max(counts.values()) < 1.5 * min(counts.values())
 
 
-@pytest.mark.parametrize("share", [0, 0.5, 0.9, 1])
-def test_read_share_is_kept(share):
-    counts = Counter(op.f for op in invocations(ran(made(read_ratio=share))))
-    assert abs(counts["read"] / counts.total() - share) < 0.05
+@pytest.mark.parametrize("read_ratio", [0, 0.5, 0.9, 1])
+def test_read_ratio_is_respected(read_ratio):
+    counts = Counter(
+        op.f for op in get_invocations(run_workload(make_workload(read_ratio=read_ratio)))
+    )
+    assert abs(counts["read"] / counts.total() - read_ratio) < 0.05
 
 
 def test_half_of_the_writes_of_a_cas_register_are_compare_and_sets():
-    counts = Counter(op.f for op in invocations(ran(made("cas-register", read_ratio=0.4))))
+    counts = Counter(
+        op.f for op in get_invocations(run_workload(make_workload("cas-register", read_ratio=0.4)))
+    )
     assert abs(counts["cas"] - counts["write"]) < 0.2 * counts["cas"]
 
 
-def test_most_compare_and_sets_succeed_and_some_are_refused():
-    history = ran(made("cas-register"), concurrency=3)
-    ends = Counter(op.type for op in history if op.f == "cas" and op.type != INVOKE)
-    assert 0.4 < ends[OK] / ends.total() < 0.98
+def test_most_compare_and_sets_succeed_and_some_fail():
+    history = run_workload(make_workload("cas-register"), concurrency=3)
+    outcomes = Counter(op.type for op in history if op.f == "cas" and op.type != INVOKE)
+    assert 0.4 < outcomes[OK] / outcomes.total() < 0.98
 
 
-def test_needs_and_checkers_say_what_it_is():
-    assert made().needs == {"read", "write"}
-    assert made("cas-register").needs == {"read", "write", "cas"}
-    assert list(made().checkers) == ["linearizable"]
+def test_required_operations_and_checkers():
+    assert make_workload().required_operations == {"read", "write"}
+    assert make_workload("cas-register").required_operations == {"read", "write", "cas"}
+    assert list(make_workload().checkers) == ["linearizable"]
 
 
-def test_history_of_a_register_that_never_fails_is_linearizable():
-    from weaklink import CasRegister, check
+def test_history_of_correct_register_is_linearizable():
+    from weaklink import CasRegisterModel, check
 
-    history = ran(made("cas-register"), seconds=1, failing=0.05)
-    assert check(history, CasRegister()).verdict == "valid"
+    history = run_workload(make_workload("cas-register"), seconds=1, timeout_probability=0.05)
+    assert check(history, CasRegisterModel()).verdict == "valid"
 
 
 @pytest.mark.parametrize("name", ["register", "kv"])
-def test_readers_turn_to_whoever_has_said_last_that_it_has_their_role(name: str) -> None:
-    load = made(name, readers={"node": "leader", "threads": 2})
-    assert load.roles == {"leader"}
-    steps = Interpreter(gen.clients(load.generator), 1, lambda op: None)
-    (reading,) = steps.start(0)
+def test_role_readers_follow_latest_reported_roles(name: str) -> None:
+    workload = make_workload(name, readers={"node": "leader", "threads": 2})
+    assert workload.roles == {"leader"}
+    interpreter = Interpreter(gen.clients(workload.generator), 1, lambda op: None)
+    (pending_read,) = interpreter.start(0)
 
-    def asked() -> set[Any]:
+    def nodes_read() -> set[Any]:
         """The nodes that fifty reads turn to."""
-        nonlocal reading
+        nonlocal pending_read
         nodes = set()
         for now in range(50):
-            (reading,) = steps.completed(ok(reading.op, None), now)
-            nodes.add(reading.op.node)
+            (pending_read,) = interpreter.on_completion(ok(pending_read.op, None), now)
+            nodes.add(pending_read.op.node)
         return nodes
 
-    assert asked() == set(NODES)  # nobody leads
-    steps.observed(seen("role", ["leader", 1], node="n1"), 50)
-    assert asked() == {"n1"}
-    steps.observed(seen("role", ["leader", 2], node="n3"), 50)
-    assert asked() == {"n1", "n3"}  # n1 still believes that it leads
-    steps.observed(seen("role", ["follower", 2], node="n1"), 50)
-    assert asked() == {"n3"}
+    assert nodes_read() == set(NODES)  # nobody leads
+    interpreter.on_observation(observation("role", ["leader", 1], node="n1"), 50)
+    assert nodes_read() == {"n1"}
+    interpreter.on_observation(observation("role", ["leader", 2], node="n3"), 50)
+    assert nodes_read() == {"n1", "n3"}  # n1 still believes that it leads
+    interpreter.on_observation(observation("role", ["follower", 2], node="n1"), 50)
+    assert nodes_read() == {"n3"}
 
 
 def test_pinned_readers_read_through_their_node_only():
-    load = made(readers={"node": "n3", "threads": 2})
-    for op in invocations(ran(load)):
+    workload = make_workload(readers={"node": "n3", "threads": 2})
+    for op in get_invocations(run_workload(workload)):
         if op.process % 6 < 2:
             assert (op.f, op.node) == ("read", "n3")
         else:
             assert op.node is UNSET
 
 
-def test_spread_reads_go_round_all_nodes():
-    history = invocations(ran(made(round_robin_reads=True)))
+def test_round_robin_reads_cover_all_nodes():
+    history = get_invocations(run_workload(make_workload(round_robin_reads=True)))
     counts = Counter(op.node for op in history if op.f == "read")
     assert set(counts) == set(NODES) and max(counts.values()) - min(counts.values()) <= 1
     assert all(op.node is UNSET for op in history if op.f == "write")
 
 
-def test_read_mode_is_the_systems():
-    assert made(read_mode="sync").system_options == {"read_mode": "sync"}
-    assert made().system_options == {}
+def test_read_mode_is_passed_to_system():
+    assert make_workload(read_mode="sync").system_options == {"read_mode": "sync"}
+    assert make_workload().system_options == {}
 
 
-def test_final_reads_ask_every_key_through_every_node():
-    history = play(gen.clients(made(keys=4).final), 3, answer=Store())
-    asked = Counter((op.key, op.node) for op in invocations(history))
-    assert asked == {(key, node): 1 for key in range(1, 5) for node in NODES}
+def test_final_reads_cover_every_key_on_every_node():
+    history = run_generator(
+        gen.clients(make_workload(keys=4).final_generator), 3, respond=FakeRegisterStore()
+    )
+    read_counts = Counter((op.key, op.node) for op in get_invocations(history))
+    assert read_counts == {(key, node): 1 for key in range(1, 5) for node in NODES}
 
 
-def test_final_reads_are_tried_again_until_they_are_ok():
-    history = play(gen.clients(made(keys=4).final), 3, answer=Store(failing=0.6))
-    done = {(op.key, op.node) for op in history if op.type == OK}
-    assert len(done) == 12
+def test_final_reads_are_retried_until_ok():
+    history = run_generator(
+        gen.clients(make_workload(keys=4).final_generator),
+        3,
+        respond=FakeRegisterStore(timeout_probability=0.6),
+    )
+    succeeded = {(op.key, op.node) for op in history if op.type == OK}
+    assert len(succeeded) == 12
 
 
-def test_final_reads_give_up_sometime():
-    history = play(gen.clients(made(keys=1).final), 3, answer=Store(failing=1))
-    assert Counter(op.node for op in invocations(history)) == dict.fromkeys(NODES, 20)
+def test_final_reads_have_a_retry_limit():
+    history = run_generator(
+        gen.clients(make_workload(keys=1).final_generator),
+        3,
+        respond=FakeRegisterStore(timeout_probability=1),
+    )
+    assert Counter(op.node for op in get_invocations(history)) == dict.fromkeys(NODES, 20)
 
 
 def test_same_seed_same_operations():
-    assert ran(made("cas-register")) == ran(made("cas-register"))
-    assert ran(made("cas-register")) != ran(made("cas-register", seed=2))
+    assert run_workload(make_workload("cas-register")) == run_workload(
+        make_workload("cas-register")
+    )
+    assert run_workload(make_workload("cas-register")) != run_workload(
+        make_workload("cas-register", seed=2)
+    )
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register"])
@@ -182,4 +202,4 @@ def test_same_seed_same_operations():
     ],
 )
 def test_invalid_option_is_reported_at_its_path(name, options, path):
-    assert invalid_paths(made, name, **options) == [path]
+    assert invalid_paths(make_workload, name, **options) == [path]

@@ -5,32 +5,34 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from tests.support.fakes.perfect_store import play
+from tests.support.fakes.generator_runner import run_generator
 from tests.support.options import build_workload
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.history.op import Op, ok
-from weaklink.workloads.set import ROUNDS, set_
+from weaklink.workloads.set import MAX_FINAL_READ_ROUNDS, build_set_workload
 
 
-def finals(behind: int) -> list[Op]:
+def run_final_reads(stale_reads: int) -> list[Op]:
     """The final reads, where n2 has shown too little so many times."""
-    shown = 0
+    n2_reads = 0
 
-    def answer(op: Op, rng: Random) -> Op:
-        nonlocal shown
-        shown += op.node == "n2"
-        return ok(op, [1] if op.node == "n2" and shown <= behind else [1, 2])
+    def respond(op: Op, rng: Random) -> Op:
+        nonlocal n2_reads
+        n2_reads += op.node == "n2"
+        return ok(op, [1] if op.node == "n2" and n2_reads <= stale_reads else [1, 2])
 
-    load: Any = build_workload(set_, nodes=("n1", "n2", "n3"), rng=Random(1))
-    return [op for op in play(load.final, answer=answer) if op.type == "ok"]
-
-
-def test_nodes_are_read_until_all_show_the_same() -> None:
-    assert len(finals(0)) == 3
-    late = finals(2)
-    assert len(late) == 9 and late[-1].time > 2 * SECOND
-    assert {tuple(op.value) for op in late[-3:]} == {(1, 2)}
+    workload: Any = build_workload(build_set_workload, nodes=("n1", "n2", "n3"), rng=Random(1))
+    return [
+        op for op in run_generator(workload.final_generator, respond=respond) if op.type == "ok"
+    ]
 
 
-def test_node_that_lacks_an_element_for_good_is_not_waited_for_for_ever() -> None:
-    assert len(finals(1000)) == 3 * ROUNDS
+def test_final_reads_repeat_until_nodes_agree() -> None:
+    assert len(run_final_reads(0)) == 3
+    reads = run_final_reads(2)
+    assert len(reads) == 9 and reads[-1].time > 2 * SECOND
+    assert {tuple(op.value) for op in reads[-3:]} == {(1, 2)}
+
+
+def test_final_reads_stop_if_node_never_converges() -> None:
+    assert len(run_final_reads(1000)) == 3 * MAX_FINAL_READ_ROUNDS

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.fakes.perfect_store import invocations, play
+from tests.support.fakes.generator_runner import get_invocations, run_generator
 from tests.support.options import build_workload, invalid_paths
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
@@ -16,21 +16,21 @@ from weaklink.harness.history.op import Op
 from weaklink.workloads import REGISTRY
 
 
-def asked(seconds: float = 1, **options: Any) -> list[Op]:
+def generate_invocations(seconds: float = 1, **options: Any) -> list[Op]:
     """What six threads ask of a store that takes 10 ms for everything."""
-    load = build_workload(REGISTRY["load"], nodes=("n1",), rng=Random(1), **options)
-    ops = gen.clients(gen.time_limit(round(seconds * SECOND), load.generator))
-    return invocations(play(ops, 6, takes=lambda rng: 10 * MS))
+    workload = build_workload(REGISTRY["load"], nodes=("n1",), rng=Random(1), **options)
+    generator = gen.clients(gen.time_limit(round(seconds * SECOND), workload.generator))
+    return get_invocations(run_generator(generator, 6, latency=lambda rng: 10 * MS))
 
 
 def test_all_threads_read_as_fast_as_they_can() -> None:
-    ops = asked(keys=3)
+    ops = generate_invocations(keys=3)
     assert {op.f for op in ops} == {"read"} and {op.key for op in ops} == {1, 2, 3}
     assert len(ops) == 600
 
 
 def test_first_threads_only_write_and_the_others_only_read() -> None:
-    ops = asked(writers=2)
+    ops = generate_invocations(writers=2)
     assert {op.process for op in ops if op.f == "write"} == {0, 1}
     assert {op.process for op in ops if op.f == "read"} == {2, 3, 4, 5}
     assert Counter(op.f for op in ops) == {"write": 200, "read": 400}
@@ -38,13 +38,13 @@ def test_first_threads_only_write_and_the_others_only_read() -> None:
     assert len(set(values)) == len(values)
 
 
-def test_writes_come_at_their_rate_whatever_readers_do() -> None:
-    counts = Counter(op.f for op in asked(10, writers=2, write_rate=30))
+def test_write_rate_is_independent_of_readers() -> None:
+    counts = Counter(op.f for op in generate_invocations(10, writers=2, write_rate=30))
     assert 270 < counts["write"] < 330 and counts["read"] == 4000
 
 
-def test_each_thread_may_do_both() -> None:
-    ops = asked(read_ratio=0.8)
+def test_read_ratio_makes_every_thread_read_and_write() -> None:
+    ops = generate_invocations(read_ratio=0.8)
     assert 0.75 < sum(op.f == "read" for op in ops) / len(ops) < 0.85
     assert {op.process for op in ops if op.f == "write"} == set(range(6))
 
@@ -61,4 +61,4 @@ def test_each_thread_may_do_both() -> None:
     ],
 )
 def test_invalid_option_is_reported_at_its_path(options: dict[str, Any], path: str) -> None:
-    assert invalid_paths(asked, **options) == [path]
+    assert invalid_paths(generate_invocations, **options) == [path]

@@ -9,16 +9,16 @@ from typing import Any
 
 import pytest
 
-from tests.support.fakes.perfect_store import invocations, play
+from tests.support.fakes.generator_runner import get_invocations, run_generator
 from tests.support.options import build_workload, invalid_paths
-from weaklink import Transactions
-from weaklink.checker.base.budget import Unlimited
+from weaklink import TransactionChecker
+from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, info, ok
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
@@ -27,7 +27,7 @@ NODES = ("n1", "n2", "n3")
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-class Store:
+class FakeListStore:
     """Lists; a transaction is done whole, or, with `torn`, now and then only its last part."""
 
     def __init__(self, torn: float = 0.0) -> None:
@@ -38,43 +38,51 @@ class Store:
         lost, torn = rng.random() < 0.05, rng.random() < self.torn
         if lost and rng.random() < 0.5:
             return info(op, "timeout")
-        told = []
-        for place, (f, key, value) in enumerate(op.value):
-            if f == "append" and not (torn and place < len(op.value) - 1):
+        results = []
+        for index, (f, key, value) in enumerate(op.value):
+            if f == "append" and not (torn and index < len(op.value) - 1):
                 self.lists[key] = [*self.lists.get(key, []), value]
-            told.append([f, key, self.lists.get(key) if f == "r" else value])
-        return info(op, "timeout") if lost else ok(op, told)
+            results.append([f, key, self.lists.get(key) if f == "r" else value])
+        return info(op, "timeout") if lost else ok(op, results)
 
 
-def made(seed: int = 1, **options: Any):
+def make_workload(seed: int = 1, **options: Any):
     return build_workload(REGISTRY["append"], nodes=NODES, rng=Random(seed), **options)
 
 
-def ran(load, torn: float = 0.0) -> list[Op]:
-    source = gen.phases(gen.time_limit(3 * SECOND, gen.clients(load.generator)), load.final)
-    return play(source, 5, takes=lambda rng: rng.randrange(1, 20 * MS), answer=Store(torn))
+def run_workload(workload, torn: float = 0.0) -> list[Op]:
+    generator = gen.phases(
+        gen.time_limit(3 * SECOND, gen.clients(workload.generator)), workload.final_generator
+    )
+    return run_generator(
+        generator, 5, latency=lambda rng: rng.randrange(1, 20 * MS), respond=FakeListStore(torn)
+    )
 
 
-def test_transactions_have_one_part_to_four_over_all_keys():
-    asked = invocations(ran(made(keys=3)))
-    assert {len(op.value) for op in asked} == {1, 2, 3, 4}
-    assert {key for op in asked for _, key, _ in op.value} == {1, 2, 3}
+def test_transactions_have_one_to_four_micro_ops_over_all_keys():
+    invoked = get_invocations(run_workload(make_workload(keys=3)))
+    assert {len(op.value) for op in invoked} == {1, 2, 3, 4}
+    assert {key for op in invoked for _, key, _ in op.value} == {1, 2, 3}
 
 
 def test_each_element_is_appended_once():
-    parts = [part for op in invocations(ran(made())) for part in op.value]
-    elements = Counter(value for f, _, value in parts if f == "append")
+    micro_ops = [
+        micro_op for op in get_invocations(run_workload(make_workload())) for micro_op in op.value
+    ]
+    elements = Counter(value for f, _, value in micro_ops if f == "append")
     assert set(elements.values()) == {1} and len(elements) > 300
 
 
-def test_it_needs_transactions_only_and_is_judged_as_such():
-    assert made().needs == {"txn"}
-    assert list(made().checkers) == ["transactions"]
+def test_workload_requires_txn_and_uses_transactions_checker():
+    assert make_workload().required_operations == {"txn"}
+    assert list(make_workload().checkers) == ["transactions"]
 
 
 @pytest.mark.parametrize(("torn", "verdict"), [(0.0, "valid"), (0.1, "invalid")])
-def test_half_a_transaction_is_found(torn, verdict):
-    result = Transactions().check(History(ran(made(), torn)), Unlimited())
+def test_partially_applied_transaction_is_detected(torn, verdict):
+    result = TransactionChecker().check(
+        History(run_workload(make_workload(), torn)), UnlimitedBudget()
+    )
     assert result.verdict == verdict
 
 
@@ -97,17 +105,19 @@ def test_half_a_transaction_is_found(torn, verdict):
         ),
     ],
 )
-def test_weak_isolation_is_named_within_a_few_seeds(bug, plan, anomaly, strongest):
-    told = []
+def test_isolation_anomaly_is_classified_within_a_few_seeds(bug, plan, anomaly, strongest):
+    results = []
     for seed in range(6):
-        made = load_plan(bundled_plan(plan), [bug, "time_limit=8s", f"seed={seed}"])
-        data = run_plan(made, RunOptions(started=STARTED)).results["transactions"].data
-        told.append((*data["names"], data["strongest"]))
-        if {anomaly, strongest} <= {*told[-1]}:
+        loaded_plan = load_plan(find_bundled_plan(plan), [bug, "time_limit=8s", f"seed={seed}"])
+        data = run_plan(loaded_plan, RunOptions(started=STARTED)).results["transactions"].data
+        results.append((*data["names"], data["strongest"]))
+        if {anomaly, strongest} <= {*results[-1]}:
             return
-    pytest.fail(f"with {bug}, {plan} showed only {told}")
+    pytest.fail(f"with {bug}, {plan} showed only {results}")
 
 
-def test_wrong_option_is_refused():
-    errors = invalid_paths(made, max_txn_length=0, level="serialisible!", allow=["G1a", "x"])
+def test_invalid_options_are_rejected():
+    errors = invalid_paths(
+        make_workload, max_txn_length=0, level="serialisible!", allow=["G1a", "x"]
+    )
     assert errors == ["max_txn_length", "level", "allow.1"]

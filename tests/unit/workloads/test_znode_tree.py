@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from tests.support.fakes.perfect_store import invocations, play
-from tests.support.fakes.zookeeper_server import Answer, Request, Server
+from tests.support.fakes.generator_runner import get_invocations, run_generator
+from tests.support.fakes.zookeeper_server import FakeZkRequest, FakeZkResponse, FakeZkServer
 from tests.support.options import build_workload, invalid_paths
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
@@ -21,61 +21,72 @@ NODES = ("n1", "n2", "n3")
 WRITES = ("create", "setData", "delete", "multi")
 
 
-class Service:
+class FakeZooKeeperService:
     """The one server, asked at the moment of each completion; some answers get lost."""
 
-    def __init__(self, failing: float = 0.0) -> None:
-        self.server = Server()
-        self.failing = failing
-        self._eras: Counter[Any] = Counter()
+    def __init__(self, timeout_probability: float = 0.0) -> None:
+        self.server = FakeZkServer()
+        self.timeout_probability = timeout_probability
+        self._session_epochs: Counter[Any] = Counter()
 
     def __call__(self, op: Op, rng: Random) -> Op:
         client = str(op.process)
-        self.server.receive(Request(client, self._eras[client], op.f, op.value, 0), 0)
-        answer = next(m for _, m in self.server.out if isinstance(m, Answer))
-        self.server.out.clear()
-        self._eras[client] += op.f == "close"
-        if rng.random() < self.failing:
+        self.server.receive(
+            FakeZkRequest(client, self._session_epochs[client], op.f, op.value, 0), 0
+        )
+        response = next(m for _, m in self.server.outbox if isinstance(m, FakeZkResponse))
+        self.server.outbox.clear()
+        self._session_epochs[client] += op.f == "close"
+        if rng.random() < self.timeout_probability:
             return info(op, "timeout") if op.f in WRITES else fail(op, "timeout")
-        return fail(op, answer.error) if answer.error else ok(op, answer.value)
+        return fail(op, response.error) if response.error else ok(op, response.value)
 
 
-def made(seed: int = 1, **options: Any):
+def make_workload(seed: int = 1, **options: Any):
     return build_workload(REGISTRY["tree"], nodes=NODES, rng=Random(seed), **options)
 
 
-def ran(load, seconds: float = 5, failing: float = 0.0) -> list[Op]:
-    source = gen.time_limit(round(seconds * SECOND), load.generator)
-    return play(
-        gen.clients(source), 6, takes=lambda rng: rng.randrange(1, 20 * MS), answer=Service(failing)
+def run_workload(workload, seconds: float = 5, timeout_probability: float = 0.0) -> list[Op]:
+    generator = gen.time_limit(round(seconds * SECOND), workload.generator)
+    return run_generator(
+        gen.clients(generator),
+        6,
+        latency=lambda rng: rng.randrange(1, 20 * MS),
+        respond=FakeZooKeeperService(timeout_probability),
     )
 
 
-def ends(history: list[Op], f: str) -> Counter[str]:
+def count_outcomes(history: list[Op], f: str) -> Counter[str]:
     """How often operations of one kind came out ok, or with which error."""
-    done = [op for op in history if op.f == f and op.type != INVOKE]
-    codes = [op.error if isinstance(op.error, str) else op.error[0] for op in done if op.type != OK]
-    return Counter({"ok": sum(op.type == OK for op in done)}) + Counter(codes)
+    completions = [op for op in history if op.f == f and op.type != INVOKE]
+    codes = [
+        op.error if isinstance(op.error, str) else op.error[0]
+        for op in completions
+        if op.type != OK
+    ]
+    return Counter({"ok": sum(op.type == OK for op in completions)}) + Counter(codes)
 
 
 @pytest.fixture(scope="module")
 def history() -> list[Op]:
-    return ran(made())
+    return run_workload(make_workload())
 
 
-def test_most_operations_of_each_kind_succeed_and_each_refusal_happens(history):
+def test_most_operations_succeed_and_each_error_occurs(history):
     for f in ("create", "setData", "delete", "getData", "getChildren", "multi"):
-        counts = ends(history, f)
+        counts = count_outcomes(history, f)
         assert 0.3 < counts["ok"] / counts.total() < 0.97, (f, counts)
-    assert {"node-exists", "no-node", "no-children-for-ephemerals"} <= set(ends(history, "create"))
-    assert {"bad-version", "no-node", "not-empty"} <= set(ends(history, "delete"))
-    assert {"bad-version", "no-node"} <= set(ends(history, "setData"))
-    assert {"bad-version", "node-exists", "no-node"} <= set(ends(history, "multi"))
+    assert {"node-exists", "no-node", "no-children-for-ephemerals"} <= set(
+        count_outcomes(history, "create")
+    )
+    assert {"bad-version", "no-node", "not-empty"} <= set(count_outcomes(history, "delete"))
+    assert {"bad-version", "no-node"} <= set(count_outcomes(history, "setData"))
+    assert {"bad-version", "node-exists", "no-node"} <= set(count_outcomes(history, "multi"))
 
 
-def test_all_data_is_different(history):
+def test_written_data_is_unique(history):
     written = []
-    for op in invocations(history):
+    for op in get_invocations(history):
         parts = op.value if op.f == "multi" else [[op.f, *op.value]] if op.f in WRITES else []
         written += [part[2] for part in parts if part[0] in ("create", "setData")]
     assert len(written) == len(set(written)) > 300
@@ -83,21 +94,25 @@ def test_all_data_is_different(history):
 
 def test_all_kinds_of_znodes_are_created(history):
     flags = Counter(
-        op.value[2] if len(op.value) > 2 else "" for op in invocations(history) if op.f == "create"
+        op.value[2] if len(op.value) > 2 else ""
+        for op in get_invocations(history)
+        if op.f == "create"
     )
     assert set(flags) == {"", "e", "s", "es"} and min(flags.values()) > 10
 
 
 def test_tree_stays_small():
-    service = Service()
-    source = gen.clients(gen.time_limit(10 * SECOND, made().generator))
-    play(source, 6, takes=lambda rng: rng.randrange(1, 30 * MS), answer=service)
+    service = FakeZooKeeperService()
+    generator = gen.clients(gen.time_limit(10 * SECOND, make_workload().generator))
+    run_generator(generator, 6, latency=lambda rng: rng.randrange(1, 30 * MS), respond=service)
     assert 5 < len(service.server.znodes) < 50
 
 
-def test_shares_are_kept():
-    history = invocations(
-        ran(made(read_ratio=0.8, multis=0.4, watches=0.5, random_node_ratio=0.3, syncs=0))
+def test_operation_ratios_are_respected():
+    history = get_invocations(
+        run_workload(
+            make_workload(read_ratio=0.8, multis=0.4, watches=0.5, random_node_ratio=0.3, syncs=0)
+        )
     )
     reads = [op for op in history if op.f in ("exists", "getData", "getChildren")]
     others = Counter(op.f for op in history if op.f in (*WRITES, "close"))
@@ -107,44 +122,57 @@ def test_shares_are_kept():
     assert abs(sum(op.node is not UNSET for op in reads) / len(reads) - 0.3) < 0.07
 
 
-def test_sync_is_followed_by_a_read_of_the_same_process_through_the_same_node(history):
+def test_sync_is_followed_by_read_on_same_process_and_node(history):
     pinned = 0
-    for at, op in enumerate(history):
+    for index, op in enumerate(history):
         if op.f == "sync" and op.type == OK:
-            then = next((o for o in history[at + 1 :] if o.process == op.process), None)
-            assert then is None or (then.f.startswith(("get", "ex")) and then.node == op.node)
+            next_op = next(
+                (later for later in history[index + 1 :] if later.process == op.process), None
+            )
+            assert next_op is None or (
+                next_op.f.startswith(("get", "ex")) and next_op.node == op.node
+            )
             pinned += op.node is not UNSET
     assert pinned > 5
 
 
-def test_needs_follow_from_the_options():
-    assert {"multi", "close", "sync", "create"} <= made().needs
-    assert "multi" not in made(multis=0).needs and "close" not in made(closes=0).needs
-    assert made(pipeline=4).pipeline == 4
-    assert list(made().checkers) == ["zookeeper"]
+def test_required_operations_depend_on_options():
+    assert {"multi", "close", "sync", "create"} <= make_workload().required_operations
+    assert (
+        "multi" not in make_workload(multis=0).required_operations
+        and "close" not in make_workload(closes=0).required_operations
+    )
+    assert make_workload(pipeline=4).pipeline == 4
+    assert list(make_workload().checkers) == ["zookeeper"]
 
 
-def test_operations_are_not_all_refused_when_many_answers_are_lost():
-    assert ends(ran(made(), failing=0.3), "setData")["ok"] > 20
+def test_writes_still_succeed_when_many_responses_are_lost():
+    assert (
+        count_outcomes(run_workload(make_workload(), timeout_probability=0.3), "setData")["ok"] > 20
+    )
 
 
-def test_final_reads_ask_for_every_path_through_every_node_and_are_few():
-    load = made(keys=200)
-    ran(load)
-    asked = invocations(play(gen.clients(load.final), 6, answer=Service(0.3)))
-    exists = Counter((op.value, op.node) for op in asked if op.f == "exists")
+def test_final_reads_cover_every_node_and_are_bounded():
+    workload = make_workload(keys=200)
+    run_workload(workload)
+    invoked = get_invocations(
+        run_generator(gen.clients(workload.final_generator), 6, respond=FakeZooKeeperService(0.3))
+    )
+    exists = Counter((op.value, op.node) for op in invoked if op.f == "exists")
     assert {node for _, node in exists} == set(NODES)
-    assert len(exists) == 180 and len(asked) < 1200
+    assert len(exists) == 180 and len(invoked) < 1200
 
 
-def test_final_reads_of_a_fresh_tree_are_all_answered():
-    done = play(gen.clients(made().final), 3, answer=Service())
-    assert not [op for op in done if op.type == FAIL]
+def test_final_reads_of_empty_tree_all_succeed():
+    ops = run_generator(
+        gen.clients(make_workload().final_generator), 3, respond=FakeZooKeeperService()
+    )
+    assert not [op for op in ops if op.type == FAIL]
 
 
 def test_same_seed_same_operations():
-    assert ran(made(), 3) == ran(made(), 3)
-    assert ran(made(), 3) != ran(made(2), 3)
+    assert run_workload(make_workload(), 3) == run_workload(make_workload(), 3)
+    assert run_workload(make_workload(), 3) != run_workload(make_workload(2), 3)
 
 
 @pytest.mark.parametrize(
@@ -159,4 +187,4 @@ def test_same_seed_same_operations():
     ],
 )
 def test_invalid_option_is_reported_at_its_path(options, path):
-    assert invalid_paths(made, **options) == [path]
+    assert invalid_paths(make_workload, **options) == [path]

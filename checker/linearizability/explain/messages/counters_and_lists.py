@@ -6,118 +6,154 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import (
-    Explanation,
-    explanation_of,
-    real_time,
+    ViolationExplanation,
+    build_explanation,
+    real_time_edge,
 )
 from weaklink.checker.linearizability.explain.messages import phrases
-from weaklink.checker.linearizability.explain.messages.phrases import Case, say
-from weaklink.checker.linearizability.monitors.append_only import DOUBLED, LATE, PARTED
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
+from weaklink.checker.linearizability.monitors.append_only import (
+    DIVERGENT_READS,
+    DUPLICATE,
+    OUT_OF_ORDER,
+)
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
-from weaklink.checker.models.base import same
-from weaklink.harness.contracts.checker import Edge
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.models.base import strict_equal
+from weaklink.harness.contracts.checker import DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
 
-def headline(case: Case, least: int, most: int) -> str | None:
-    """What happened to a counter that should have been from `least` to `most`."""
-    tasks, wrong = case.tasks, case.wrong
-    number = wrong.result or 0
-    did = f"{case.node() or phrases.an(wrong.f)} returned {number}"
-    told = [t for t in tasks if t.ret < wrong.ret and type(t.result) is int]
-    twins = (t for t in told if t.f == wrong.f == "increment" and t.value and wrong.value)
-    if any(t.result == number for t in twins):
-        return f"lost update: two increments both returned {number}"
-    if number > most:
-        return f"the counter is too high: {did}, but at most {most:,} had been added"
-    if number < least:
-        return f"the counter is too low: {did}, but at least {least:,} had been added"
-    highest = max((t.result for t in told if t.ret < wrong.call), default=0)
+def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | None:
+    """What happened to a counter that should have been from `lower` to `upper`."""
+    ops, culprit = context.ops, context.culprit
+    returned = culprit.result or 0
+    subject = f"{context.serving_node() or phrases.with_article(culprit.f)} returned {returned}"
+    earlier_ops = [op for op in ops if op.ret < culprit.ret and type(op.result) is int]
+    increments = (
+        op for op in earlier_ops if op.f == culprit.f == "increment" and op.value and culprit.value
+    )
+    if any(op.result == returned for op in increments):
+        return f"lost update: two increments both returned {returned}"
+    if returned > upper:
+        return f"the counter is too high: {subject}, but at most {upper:,} had been added"
+    if returned < lower:
+        return f"the counter is too low: {subject}, but at least {lower:,} had been added"
+    highest = max((op.result for op in earlier_ops if op.ret < culprit.call), default=0)
     return (
-        f"the counter went back: {did} after {highest} had been seen" if highest > number else None
+        f"the counter went back: {subject} after {highest} had been seen"
+        if highest > returned
+        else None
     )
 
 
-def increments(case: Case) -> tuple[int, int] | None:
+def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
     """The least and the most that a counter can have been to the wrong operation: what had been
     acknowledged before its call, and all that was called before its return; an increment counts
     itself. None for anything but a counter that only grows."""
-    model, tasks, wrong = case.model, case.tasks, case.wrong
-    adds = [task for task in tasks if task.f == "increment"]
-    if case.name not in ("counter", "kv") or not adds or model.initial() not in (0, (None,)):
+    model, ops, culprit = context.model, context.ops, context.culprit
+    increments = [op for op in ops if op.f == "increment"]
+    if (
+        context.model_name not in ("counter", "kv")
+        or not increments
+        or model.initial() not in (0, (None,))
+    ):
         return None
-    is_plain = all(t.f == "read" or (t.f == "increment" and type(t.value) is int) for t in tasks)
-    if not is_plain or any(t.value < 0 for t in adds) or type(wrong.result or 0) is not int:
+    is_pure_counter = all(
+        op.f == "read" or (op.f == "increment" and type(op.value) is int) for op in ops
+    )
+    if (
+        not is_pure_counter
+        or any(op.value < 0 for op in increments)
+        or type(culprit.result or 0) is not int
+    ):
         return None
-    least = sum(t.value for t in adds if t.ret < wrong.call or t == wrong)
-    return least, sum(t.value for t in adds if t.call < wrong.ret)
+    lower = sum(op.value for op in increments if op.ret < culprit.call or op == culprit)
+    return lower, sum(op.value for op in increments if op.call < culprit.ret)
 
 
-def could_be(case: Case) -> str:
+def counter_bounds_suffix(context: HeadlineContext) -> str:
     """How many increments were possible, for the end of a sentence on a counter; else ""."""
-    counted = increments(case)
-    if not counted or (case.wrong.f != "read" and (case.wrong.result or 0) <= counted[1]):
+    bounds = counter_bounds(context)
+    if not bounds or (context.culprit.f != "read" and (context.culprit.result or 0) <= bounds[1]):
         return ""
-    least, most = counted
-    more = f"up to {most - least:,} more may have been" if most > least else "nothing else"
-    return f"; by then {least:,} had certainly been added, and {more}"
+    lower, upper = bounds
+    uncertain_text = (
+        f"up to {upper - lower:,} more may have been" if upper > lower else "nothing else"
+    )
+    return f"; by then {lower:,} had certainly been added, and {uncertain_text}"
 
 
-def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
-    """The story of a violation; `last` is the operation at whose return it was complete."""
-    tasks, kind = (*violation.tasks, last), violation.kind
-    if kind != LATE:
-        code, sentence = _tell_mismatch(history, violation)
-        return explanation_of(code, tasks, (), sentence, kind)
-    high, low = violation.tasks[:2]
-    sentence = phrases.after(history, low, high)
+def explain_violation(
+    history: History, violation: Contradiction, last_op: Operation
+) -> ViolationExplanation:
+    """The story of a violation; `last_op` is the operation at whose return it was complete."""
+    ops, kind = (*violation.ops, last_op), violation.kind
+    if kind != OUT_OF_ORDER:
+        code, sentence = _describe_mismatch(history, violation)
+        return build_explanation(code, ops, (), sentence, kind)
+    high, low = violation.ops[:2]
+    sentence = phrases.format_after(history, low, high)
     if low.f != "read":
-        sentence += f", though {say(history, low).what} comes before that"
-    sentence += phrases.shown_by(history, last, (high, low))
-    story = explanation_of(Code.REAL_TIME_CONFLICT, tasks, _cycle_edges(violation), sentence, kind)
-    return replace(story, blamed=low) if low.f == "read" and low.must else story
+        sentence += f", though {describe_op(history, low).request_text} comes before that"
+    sentence += phrases.evidence_suffix(history, last_op, (high, low))
+    explanation = build_explanation(
+        FindingCode.REAL_TIME_CONFLICT, ops, _cycle_edges(violation), sentence, kind
+    )
+    return replace(explanation, culprit=low) if low.f == "read" and low.is_certain else explanation
 
 
-def _tell_mismatch(history: History, violation: Contradiction) -> tuple[Code, str]:
-    first, second = violation.tasks[0], violation.tasks[-1]
-    whole, what = say(history, first).whole, formatting.value(violation.value)
-    if violation.kind == PARTED:
-        difference = _parting(second.result, first.result)
-        return Code.DIVERGENT_READS, phrases.both(history, second, first, difference)
-    if violation.kind == DOUBLED:
+def _describe_mismatch(history: History, violation: Contradiction) -> tuple[FindingCode, str]:
+    first, second = violation.ops[0], violation.ops[-1]
+    op_text, value_text = (
+        describe_op(history, first).full_text,
+        formatting.format_value(violation.value),
+    )
+    if violation.kind == DIVERGENT_READS:
+        difference = _describe_divergence(second.result, first.result)
+        return FindingCode.DIVERGENT_READS, phrases.format_conflict(
+            history, second, first, difference
+        )
+    if violation.kind == DUPLICATE:
         if first.f == "read":
-            return Code.ELEMENT_DUPLICATED, f"{whole}, with {what} twice, which was appended once"
-        return Code.DUPLICATE_RESULT, phrases.both(history, first, second, f"both came to {what}")
+            return (
+                FindingCode.ELEMENT_DUPLICATED,
+                f"{op_text}, with {value_text} twice, which was appended once",
+            )
+        return FindingCode.DUPLICATE_RESULT, phrases.format_conflict(
+            history, first, second, f"both came to {value_text}"
+        )
     if first.f == "read" and isinstance(first.result, tuple):
-        nobody = phrases.nobody(history, first.at, violation.value, "appended")
-        return Code.UNWRITTEN_VALUE, f"{whole}, with {what}, {nobody}"
+        origin_text = phrases.format_unknown_origin(
+            history, first.op_id, violation.value, "appended"
+        )
+        return FindingCode.UNWRITTEN_VALUE, f"{op_text}, with {value_text}, {origin_text}"
     if first.f != "read" and first.result < 1:
-        return Code.COUNTER_TOO_LOW, f"{whole}, which is less than was added"
-    return Code.COUNTER_TOO_HIGH, f"{whole}, which is more than all increments add up to"
+        return FindingCode.COUNTER_TOO_LOW, f"{op_text}, which is less than was added"
+    return FindingCode.COUNTER_TOO_HIGH, f"{op_text}, which is more than all increments add up to"
 
 
-def _parting(a: Any, b: Any) -> str:
+def _describe_divergence(a: Any, b: Any) -> str:
     """Where two lists part, with what comes there in each and what came before."""
-    place = next(i for i, pair in enumerate(zip(a, b, strict=False)) if not same(*pair))
-    one, other = formatting.value(a[place]), formatting.value(b[place])
-    neither = "neither list is the beginning of the other"
-    return f"{neither}, at place {place + 1} the one has {one} and the other {other}"
+    index = next(i for i, pair in enumerate(zip(a, b, strict=False)) if not strict_equal(*pair))
+    left, right = formatting.format_value(a[index]), formatting.format_value(b[index])
+    prefix = "neither list is the beginning of the other"
+    return f"{prefix}, at place {index + 1} the one has {left} and the other {right}"
 
 
-def _cycle_edges(violation: Contradiction) -> tuple[Edge, ...]:
+def _cycle_edges(violation: Contradiction) -> tuple[DependencyEdge, ...]:
     """Real time one way, the chain the other."""
-    high, low = violation.tasks[:2]
-    back = real_time(high.at, low.at)
-    if len(violation.tasks) == 3:
-        change = violation.tasks[2]
-        older = Edge(low.at, change.at, "unseen")
-        return back, older, Edge(change.at, high.at, "seen")
+    high, low = violation.ops[:2]
+    rt_edge = real_time_edge(high.op_id, low.op_id)
+    if len(violation.ops) == 3:
+        update = violation.ops[2]
+        unseen_edge = DependencyEdge(low.op_id, update.op_id, "unseen")
+        return rt_edge, unseen_edge, DependencyEdge(update.op_id, high.op_id, "seen")
     if low.f == "read":
-        return back, Edge(low.at, high.at, "unseen")
+        return rt_edge, DependencyEdge(low.op_id, high.op_id, "unseen")
     if high.f == "read":
-        return back, Edge(low.at, high.at, "seen")
-    return back, Edge(low.at, high.at, "order")
+        return rt_edge, DependencyEdge(low.op_id, high.op_id, "seen")
+    return rt_edge, DependencyEdge(low.op_id, high.op_id, "order")

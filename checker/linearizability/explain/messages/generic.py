@@ -8,11 +8,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import (
-    MOST_NAMED,
-    Core,
-    Explanation,
+    MAX_LISTED_OPS,
+    Counterexample,
+    ViolationExplanation,
     real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import (
@@ -24,220 +24,293 @@ from weaklink.checker.linearizability.explain.messages import (
     sets,
     versions,
 )
-from weaklink.checker.linearizability.explain.messages.phrases import Case, say
-from weaklink.checker.models.base import READS, UNKNOWN, Model, same, tag, unseen
-from weaklink.checker.models.lock import FencedLock, fence
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
+from weaklink.checker.models.base import (
+    READ_OPS,
+    UNKNOWN,
+    Model,
+    step_ignoring_result,
+    strict_equal,
+    strict_key,
+)
+from weaklink.checker.models.lock import FencedLockModel, get_fencing_token
 from weaklink.checker.models.register import is_pair
-from weaklink.harness.contracts.checker import Edge
-from weaklink.harness.contracts.findings import Code
+from weaklink.harness.contracts.checker import DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-SEARCHED = "no order"  # the kind of violation
-NO_ORDER = ", which no order of the operations allows"
-NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
-MOST_STATES = 6  # that a sentence lists
-MOST_SOURCES = 500  # operations that are asked whether the last one saw what they did
+SEARCH_VIOLATION_KIND = "no order"  # the kind of violation
+NO_ORDER_SUFFIX = ", which no order of the operations allows"
+OP_NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
+MAX_LISTED_STATES = 6  # that a sentence lists
+MAX_SOURCE_CANDIDATES = 500  # operations that are asked whether the last one saw what they did
 
 
-def headline(case: Case) -> str:
+def format_headline(context: HeadlineContext) -> str:
     """What happened to the user's data, in the words of its kind of object if they are simple."""
-    said = None
-    if registers.is_register(case):
-        said = registers.headline(case)
-    elif counted := counters_and_lists.increments(case):
-        said = counters_and_lists.headline(case, *counted)
-    elif case.name in ("set", "append-list", "kv", "kv-append"):
-        said = sets.headline(case)
-    elif case.name in queues.BOXES:
-        said = queues.headline(case)
-    elif case.name in locks_and_ids.MODELS:
-        said = locks_and_ids.headline(case)
-    elif case.name == "versioned-register":
-        said = versions.headline(case)
-    f, came = case.history.ops[case.wrong.at].f, str(say(case.history, case.wrong).came).rstrip(",")
-    what = phrases.an(NOUNS.get(f, f)) + (f" through {case.node()}" if case.node() else "")
-    return said or f"{what} {came}, though no order of the operations allows it"
+    specific = None
+    if registers.is_register(context):
+        specific = registers.format_headline(context)
+    elif bounds := counters_and_lists.counter_bounds(context):
+        specific = counters_and_lists.format_headline(context, *bounds)
+    elif context.model_name in ("set", "append-list", "kv", "kv-append"):
+        specific = sets.format_headline(context)
+    elif context.model_name in queues.COLLECTION_NOUNS:
+        specific = queues.format_headline(context)
+    elif context.model_name in locks_and_ids.MODEL_NAMES:
+        specific = locks_and_ids.format_headline(context)
+    elif context.model_name == "versioned-register":
+        specific = versions.format_headline(context)
+    f, outcome = (
+        context.history.ops[context.culprit.op_id].f,
+        str(describe_op(context.history, context.culprit).outcome).rstrip(","),
+    )
+    subject = phrases.with_article(OP_NOUNS.get(f, f)) + (
+        f" through {context.serving_node()}" if context.serving_node() else ""
+    )
+    return specific or f"{subject} {outcome}, though no order of the operations allows it"
 
 
-def tell(
+def explain_counterexample(
     history: History,
     model: Model,
-    prefix: Sequence[Task],
-    core: Core,
-    last: Task,
-    other: Task | None,
+    prefix: Sequence[Operation],
+    example: Counterexample,
+    last_op: Operation,
+    related_op: Operation | None,
     states: Sequence[Any],
-) -> Explanation:
-    """The story of a core that ends with `last`. `other` is its twin or its source, if it has one.
+) -> ViolationExplanation:
+    """The story of a core that ends with `last_op`. `related_op` is its twin or its source, if it has one.
     `states` are those in which it could have found the object."""
-    sure = core.sure
-    before = max((t for t in sure if t.ret < last.call), key=lambda t: t.ret, default=None)
-    sentence = phrases.after(history, last, before) if before else say(history, last).whole
-    code = Code.REAL_TIME_CONFLICT if before else Code.NOT_LINEARIZABLE
-    if itself := _self_contradiction(last):
-        code = Code.SELF_CONTRADICTION
-        sentence += itself
-    elif other is None:
-        sentence += _only(model, states, last)
-    elif last.f == "txn":
-        code = Code.REAL_TIME_CONFLICT if before else Code.CIRCULAR_DEPENDENCY
-        sentence += f", which needs {say(history, other)}, and that cannot have come before it"
-    elif last.f == "acquire":
-        code = Code.TOKEN_REUSED
-        twice = f"the token {fence(last.result)} was given out twice"
-        sentence = phrases.both(history, last, other, twice)
-    else:
-        code = Code.DUPLICATE_RESULT
-        sentence = phrases.both(
-            history, last, other, f"both came to {formatting.value(last.result)}"
+    required = example.required_ops
+    predecessor = max(
+        (op for op in required if op.ret < last_op.call), key=lambda op: op.ret, default=None
+    )
+    sentence = (
+        phrases.format_after(history, last_op, predecessor)
+        if predecessor
+        else describe_op(history, last_op).full_text
+    )
+    code = FindingCode.REAL_TIME_CONFLICT if predecessor else FindingCode.NOT_LINEARIZABLE
+    if contradiction := _describe_self_contradiction(last_op):
+        code = FindingCode.SELF_CONTRADICTION
+        sentence += contradiction
+    elif related_op is None:
+        sentence += _possible_states_suffix(model, states, last_op)
+    elif last_op.f == "txn":
+        code = FindingCode.REAL_TIME_CONFLICT if predecessor else FindingCode.CIRCULAR_DEPENDENCY
+        sentence += (
+            f", which needs {describe_op(history, related_op)}, and that cannot have come before it"
         )
-    shown = core.tasks if len(core.tasks) <= MOST_NAMED else _nearest(core, last)
-    in_time = real_time_edges([task for task in shown if task in sure])
-    edges = (*(replace(e, label="") for e in in_time), *_unique_wr(model, prefix, shown))
-    return Explanation(
+    elif last_op.f == "acquire":
+        code = FindingCode.TOKEN_REUSED
+        reason = f"the token {get_fencing_token(last_op.result)} was given out twice"
+        sentence = phrases.format_conflict(history, last_op, related_op, reason)
+    else:
+        code = FindingCode.DUPLICATE_RESULT
+        sentence = phrases.format_conflict(
+            history, last_op, related_op, f"both came to {formatting.format_value(last_op.result)}"
+        )
+    shown = (
+        example.ops if len(example.ops) <= MAX_LISTED_OPS else _select_shown_ops(example, last_op)
+    )
+    rt_edges = real_time_edges([op for op in shown if op in required])
+    edges = (
+        *(replace(e, label="") for e in rt_edges),
+        *_unique_write_read_edges(model, prefix, shown),
+    )
+    return ViolationExplanation(
         code,
         tuple(shown),
         edges,
         sentence,
-        SEARCHED,
-        starts=tuple(map(model.show, core.starts)) if core.is_cut else (),
-        more=len(core.tasks) - len(shown),
-        free=frozenset(task.at for task in core.tasks) - {task.at for task in sure},
+        SEARCH_VIOLATION_KIND,
+        start_states=tuple(map(model.format_state, example.start_states))
+        if example.starts_mid_history
+        else (),
+        omitted_count=len(example.ops) - len(shown),
+        optional_ids=frozenset(op.op_id for op in example.ops) - {op.op_id for op in required},
     )
 
 
-def _only(model: Model, states: Sequence[Any], last: Task) -> str:
+def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operation) -> str:
     """What the object could have been instead."""
-    if not 0 < len(states) <= MOST_STATES or _follows(model, states, last):
-        return NO_ORDER  # if it follows, then not together with all the others
-    shown = formatting.listed([*dict.fromkeys(map(model.show, states))], "or")
-    return f", when the {model.noun} could only have been {shown}"
+    if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, last_op):
+        return NO_ORDER_SUFFIX  # if it follows, then not together with all the others
+    states_text = formatting.join_with_conjunction(
+        [*dict.fromkeys(map(model.format_state, states))], "or"
+    )
+    return f", when the {model.state_noun} could only have been {states_text}"
 
 
-def _nearest(core: Core, last: Task) -> list[Task]:
+def _select_shown_ops(example: Counterexample, last_op: Operation) -> list[Operation]:
     """The tasks to draw of a large core, the last one among them: first those whose answers count,
     and of these the ones that were called last."""
-    sure = {task.at for task in core.sure}
-    others = sorted((t for t in core.tasks if t.at != last.at), key=lambda t: (t.at in sure, t.at))
-    return sorted([last, *others[1 - MOST_NAMED :]], key=lambda task: task.at)
+    required_ids = {op.op_id for op in example.required_ops}
+    others = sorted(
+        (op for op in example.ops if op.op_id != last_op.op_id),
+        key=lambda op: (op.op_id in required_ids, op.op_id),
+    )
+    return sorted([last_op, *others[1 - MAX_LISTED_OPS :]], key=lambda op: op.op_id)
 
 
-def _self_contradiction(task: Task) -> str:
+def _describe_self_contradiction(op: Operation) -> str:
     """What an operation contradicts in itself, whatever there was: a refusal that saw what it
     compared with, or a transaction that reads something else than it has written, or read."""
-    if task.f == "refused" and is_pair(task.value) and same(task.value[0], task.result):
+    if op.f == "refused" and is_pair(op.value) and strict_equal(op.value[0], op.result):
         return ", though that is the value it compared with"
-    parts = task.result[1] if task.f == "txn" and type(task.result) is tuple else None
-    known: dict[Any, tuple[str, Any]] = {}
-    for part in parts if type(parts) is tuple else ():
-        f, key, value = part if type(part) is tuple and len(part) == 3 else (None, None, None)
-        did, before = known.get(tag(key), ("", value))
-        if f in ("r", *READS) and not same(before, value):
-            was, read = formatting.value(before), formatting.value(value)
-            return f", though it had {did} {was} and then read {read}"
-        known[tag(key)] = ("read" if f in ("r", *READS) else "written", value)
-        if f not in ("r", *READS, "w", "write", "put"):
-            del known[tag(key)]
+    micro_ops = op.result[1] if op.f == "txn" and type(op.result) is tuple else None
+    last_access: dict[Any, tuple[str, Any]] = {}
+    for micro_op in micro_ops if type(micro_ops) is tuple else ():
+        f, key, value = (
+            micro_op if type(micro_op) is tuple and len(micro_op) == 3 else (None, None, None)
+        )
+        verb, previous = last_access.get(strict_key(key), ("", value))
+        if f in ("r", *READ_OPS) and not strict_equal(previous, value):
+            previous_text, read_text = (
+                formatting.format_value(previous),
+                formatting.format_value(value),
+            )
+            return f", though it had {verb} {previous_text} and then read {read_text}"
+        last_access[strict_key(key)] = ("read" if f in ("r", *READ_OPS) else "written", value)
+        if f not in ("r", *READ_OPS, "w", "write", "put"):
+            del last_access[strict_key(key)]
     return ""
 
 
-def _unique_wr(model: Model, prefix: Sequence[Task], core: Sequence[Task]) -> tuple[Edge, ...]:
+def _unique_write_read_edges(
+    model: Model, prefix: Sequence[Operation], shown_ops: Sequence[Operation]
+) -> tuple[DependencyEdge, ...]:
     """The reads of the core from the only operation that wrote their value, unless that was there
     from the start."""
     edges = []
-    for task in core:
-        if task.f not in READS or task.result is UNKNOWN:
+    for read in shown_ops:
+        if read.f not in READ_OPS or read.result is UNKNOWN:
             continue
-        writers = [t for t in prefix if t.f in formatting.WRITES and same(t.written, task.result)]
-        at_start = model.step(model.initial(), task.f, task.value, task.result) is not None
-        if len(writers) == 1 and not at_start and writers[0].at in {t.at for t in core}:
-            edges.append(Edge(writers[0].at, task.at, "wr", formatting.value(task.result)))
+        writers = [
+            op
+            for op in prefix
+            if op.f in formatting.WRITE_OPS and strict_equal(op.written_value, read.result)
+        ]
+        is_initial = model.step(model.initial(), read.f, read.value, read.result) is not None
+        if (
+            len(writers) == 1
+            and not is_initial
+            and writers[0].op_id in {op.op_id for op in shown_ops}
+        ):
+            edges.append(
+                DependencyEdge(
+                    writers[0].op_id, read.op_id, "wr", formatting.format_value(read.result)
+                )
+            )
     return tuple(edges)
 
 
-def twin_of(model: Model, prefix: Sequence[Task], last: Task) -> Task | None:
+def find_duplicate_result(
+    model: Model, prefix: Sequence[Operation], last_op: Operation
+) -> Operation | None:
     """Another acquire that got the same token, or another increment that came to the same number
     where all only add. None where there is none."""
-    if isinstance(model, FencedLock) and last.f == "acquire" and (token := fence(last.result)):
-        others = (t for t in prefix if t.must and t.at != last.at and t.f == "acquire")
-        return next((task for task in others if fence(task.result) == token), None)
-    added = [task for task in prefix if task.f == "increment"]
-    if last.f != "increment" or last.result in (None, UNKNOWN):
+    if (
+        isinstance(model, FencedLockModel)
+        and last_op.f == "acquire"
+        and (token := get_fencing_token(last_op.result))
+    ):
+        others = (
+            op for op in prefix if op.is_certain and op.op_id != last_op.op_id and op.f == "acquire"
+        )
+        return next((op for op in others if get_fencing_token(op.result) == token), None)
+    increments = [op for op in prefix if op.f == "increment"]
+    if last_op.f != "increment" or last_op.result in (None, UNKNOWN):
         return None
-    if not all(type(task.value) is int and task.value > 0 for task in added):
+    if not all(type(op.value) is int and op.value > 0 for op in increments):
         return None
-    twins = (t for t in added if t.must and t.at != last.at and same(t.result, last.result))
-    return next(twins, None)
+    duplicates = (
+        op
+        for op in increments
+        if op.is_certain and op.op_id != last_op.op_id and strict_equal(op.result, last_op.result)
+    )
+    return next(duplicates, None)
 
 
-def source_of(model: Model, prefix: Sequence[Task], core: Core, last: Task) -> Task | None:
+def find_source_txn(
+    model: Model, prefix: Sequence[Operation], example: Counterexample, last_op: Operation
+) -> Operation | None:
     """What would explain the last transaction, if only it could have come first: without it in the
     core nobody would see where the last one has its answer from. None where it is there, or where
     that takes more than one."""
-    if last.f != "txn" or _follows(model, core.starts, last):
+    if last_op.f != "txn" or _is_legal_in_any(model, example.start_states, last_op):
         return None
-    ats = {task.at for task in core.tasks}
-    others = (t for t in prefix if t.must and t.at not in ats and t.ret > last.call)
-    for task in islice(others, MOST_SOURCES):
-        if _follows(model, _after_any(model, core.starts, task), last):
-            return task
+    op_ids = {op.op_id for op in example.ops}
+    others = (
+        op for op in prefix if op.is_certain and op.op_id not in op_ids and op.ret > last_op.call
+    )
+    for op in islice(others, MAX_SOURCE_CANDIDATES):
+        if _is_legal_in_any(model, _step_ignoring_result(model, example.start_states, op), last_op):
+            return op
     return None
 
 
-def source_edges(model: Model, core: Core, source: Task | None, last: Task) -> tuple[Edge, ...]:
+def source_edges(
+    model: Model, example: Counterexample, source: Operation | None, last_op: Operation
+) -> tuple[DependencyEdge, ...]:
     """The edges from the source to the last operation, and back where the source saw what that one
     did."""
     if source is None:
         return ()
-    edges = [Edge(source.at, last.at, "wr", "")]
-    if _follows(model, _after_any(model, core.starts, last), source):
-        edges.append(Edge(last.at, source.at, "wr", ""))
+    edges = [DependencyEdge(source.op_id, last_op.op_id, "wr", "")]
+    if _is_legal_in_any(model, _step_ignoring_result(model, example.start_states, last_op), source):
+        edges.append(DependencyEdge(last_op.op_id, source.op_id, "wr", ""))
     return tuple(edges)
 
 
-def _after_any(model: Model, states: Sequence[Any], task: Task) -> list[Any]:
+def _step_ignoring_result(model: Model, states: Sequence[Any], op: Operation) -> list[Any]:
     """The states after a task, whatever it was told."""
-    after = (unseen(model, state, task.f, task.value) for state in states)
-    return [state for state in after if state is not None]
+    next_states = (step_ignoring_result(model, state, op.f, op.value) for state in states)
+    return [state for state in next_states if state is not None]
 
 
-def _follows(model: Model, states: Sequence[Any], task: Task) -> bool:
-    steps = (model.step(state, task.f, task.value, task.result) for state in states)
-    return any(state is not None for state in steps)
+def _is_legal_in_any(model: Model, states: Sequence[Any], op: Operation) -> bool:
+    next_states = (model.step(state, op.f, op.value, op.result) for state in states)
+    return any(state is not None for state in next_states)
 
 
-def why_not(model: Model, state: Any, task: Task) -> str:
+def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
     """Why a task is not legal in a state: "returned 4, but the value is 7"."""
-    f, value, result = task.f, task.value, task.result
-    reason = model.why(state, f, value, result)
+    f, value, result = op.f, op.value, op.result
+    reason = model.explain_illegal(state, f, value, result)
     if reason is not None:
         return str(reason)
-    name = model.noun
-    fact = f"the {name} {'are' if name.endswith('s') else 'is'} {model.show(state)}"
-    argument, answer = _unwrapped(model, value, result)
+    noun = model.state_noun
+    fact = f"the {noun} {'are' if noun.endswith('s') else 'is'} {model.format_state(state)}"
+    argument, response = _unwrap_op(model, value, result)
     if f == "refused":
-        if answer is UNKNOWN:
+        if response is UNKNOWN:
             return f"was refused, but {fact}, what it compared with"
-        return f"was refused, having seen {formatting.value(answer)}, but {fact}"
+        return f"was refused, having seen {formatting.format_value(response)}, but {fact}"
     if f == "cas" and isinstance(argument, tuple) and len(argument) == 2:
-        return f"it compares with {formatting.value(argument[0])}, but {fact}"
-    after = None if result is UNKNOWN else unseen(model, state, f, value)
-    if after is None:
+        return f"it compares with {formatting.format_value(argument[0])}, but {fact}"
+    next_state = None if result is UNKNOWN else step_ignoring_result(model, state, f, value)
+    if next_state is None:
         return f"not possible: {fact}"
-    if type(after) in (int, float) and not same(after, state):
-        fact += f" and would be {model.show(after)}"
-    return f"returned {formatting.value(answer)}, but {fact}"
+    if type(next_state) in (int, float) and not strict_equal(next_state, state):
+        fact += f" and would be {model.format_state(next_state)}"
+    return f"returned {formatting.format_value(response)}, but {fact}"
 
 
-def why_in_vain(model: Model, state: Any, after: Any) -> str:
-    """Why a task that is legal in a state does not help, though it leads to the state `after`."""
-    effect = "no change" if tag(after) == tag(state) else model.show(after)
+def describe_dead_end(model: Model, state: Any, next_state: Any) -> str:
+    """Why a task that is legal in a state does not help, though it leads to the state `next_state`."""
+    effect = (
+        "no change"
+        if strict_key(next_state) == strict_key(state)
+        else model.format_state(next_state)
+    )
     return f"could come, and lead to {effect}: what must come next is refused there, too"
 
 
-def _unwrapped(model: Model, value: Any, result: Any) -> tuple[Any, Any]:
+def _unwrap_op(model: Model, value: Any, result: Any) -> tuple[Any, Any]:
     """Argument and answer without the key, or the process, that some models get with them."""
-    if model.keyed:
+    if model.multi_key:
         return value[1], result if result is UNKNOWN else result[1]
-    return (value[1] if model.owned else value), result
+    return (value[1] if model.takes_process else value), result

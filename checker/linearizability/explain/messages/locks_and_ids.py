@@ -2,48 +2,61 @@
 
 from __future__ import annotations
 
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.linearizability.explain.counterexample import Explanation, explanation_of
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.explain.counterexample import (
+    ViolationExplanation,
+    build_explanation,
+)
 from weaklink.checker.linearizability.explain.messages import phrases
-from weaklink.checker.linearizability.explain.messages.phrases import Case
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
-from weaklink.checker.models.lock import fence
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.models.lock import get_fencing_token
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-MUTEXES = ("mutex", "owner-mutex", "reentrant-mutex")
-MODELS = (*MUTEXES, "fenced-lock", "leased-lock", "semaphore", "unique-ids")
+MUTEX_MODEL_NAMES = ("mutex", "owner-mutex", "reentrant-mutex")
+MODEL_NAMES = (*MUTEX_MODEL_NAMES, "fenced-lock", "leased-lock", "semaphore", "unique-ids")
 
 
-def headline(case: Case) -> str | None:
+def format_headline(context: HeadlineContext) -> str | None:
     """What happened to a lock, a semaphore or ids, where that is simple."""
-    name, tasks, wrong = case.name, case.tasks, case.wrong
+    name, ops, culprit = context.model_name, context.ops, context.culprit
     if name == "unique-ids":
-        return f"the id {formatting.value(wrong.result)} was given out twice"
+        return f"the id {formatting.format_value(culprit.result)} was given out twice"
     if name == "semaphore":
-        return "the semaphore gave out more permits than it has" if wrong.f == "acquire" else None
+        return "the semaphore gave out more permits than it has" if culprit.f == "acquire" else None
     is_fenced = name in ("fenced-lock", "leased-lock")
-    if wrong.f == "release":
-        token_too = " with that token" if is_fenced else ""
-        return f"the lock was released by a client that did not hold it{token_too}"
-    if wrong.f != "acquire":
+    if culprit.f == "release":
+        token_text = " with that token" if is_fenced else ""
+        return f"the lock was released by a client that did not hold it{token_text}"
+    if culprit.f != "acquire":
         return None
-    token = fence(wrong.result) if is_fenced else None
+    token = get_fencing_token(culprit.result) if is_fenced else None
     if token is not None:
-        given = [t for t in tasks if t.f == "acquire" and t.call < wrong.ret and t != wrong]
-        higher = {n: t for t in given if (n := fence(t.result)) is not None and n >= token}
+        acquires = [
+            op for op in ops if op.f == "acquire" and op.call < culprit.ret and op != culprit
+        ]
+        higher = {
+            n: op
+            for op in acquires
+            if (n := get_fencing_token(op.result)) is not None and n >= token
+        }
         if token in higher:
             return f"the fencing token {token} was given out twice"
-        if earlier := [n for n, task in higher.items() if task.ret < wrong.call]:
+        if earlier := [n for n, op in higher.items() if op.ret < culprit.call]:
             return f"the fencing token went back from {max(earlier)} to {token}"
-        if higher or token < 1 or any(fence(task.result) is None for task in given):
+        if higher or token < 1 or any(get_fencing_token(op.result) is None for op in acquires):
             return None  # the order of tokens may be all that is wrong
     return None if name == "leased-lock" else "the lock was granted while it was still held"
 
 
-def tell(history: History, twice: Contradiction, last: Task) -> Explanation:
+def explain_violation(
+    history: History, violation: Contradiction, last_op: Operation
+) -> ViolationExplanation:
     """The story of an id that was given out twice."""
-    first, second = twice.tasks
-    sentence = phrases.after(history, second, first)
-    return explanation_of(Code.DUPLICATE_RESULT, twice.tasks, (), sentence, twice.kind)
+    first, second = violation.ops
+    sentence = phrases.format_after(history, second, first)
+    return build_explanation(
+        FindingCode.DUPLICATE_RESULT, violation.ops, (), sentence, violation.kind
+    )

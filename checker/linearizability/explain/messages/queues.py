@@ -10,149 +10,177 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import (
-    Explanation,
-    explanation_of,
-    real_time,
+    ViolationExplanation,
+    build_explanation,
+    real_time_edge,
     real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import phrases
-from weaklink.checker.linearizability.explain.messages.phrases import Case, say
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
-from weaklink.checker.linearizability.monitors.collections import TWICE, Disorder, Pair
-from weaklink.checker.linearizability.monitors.element_intervals import EMPTY
-from weaklink.checker.models.base import UNKNOWN, same
-from weaklink.harness.contracts.checker import Edge
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.linearizability.monitors.collections import (
+    TAKEN_TWICE,
+    CollectionViolation,
+    PutTakePair,
+)
+from weaklink.checker.linearizability.monitors.element_intervals import NOT_EMPTY
+from weaklink.checker.models.base import UNKNOWN, strict_equal
+from weaklink.harness.contracts.checker import DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-BOXES = {"fifo-queue": "queue", "priority-queue": "queue", "stack": "stack"}
-DONE = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted"}
+COLLECTION_NOUNS = {"fifo-queue": "queue", "priority-queue": "queue", "stack": "stack"}
+PAST_PARTICIPLES = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted"}
 
 
-def headline(case: Case) -> str | None:
+def format_headline(context: HeadlineContext) -> str | None:
     """What happened to a queue or a stack, where that is simple."""
-    box, tasks, wrong = BOXES[case.name], case.tasks, case.wrong
-    if wrong.f not in formatting.TAKES or wrong.result is UNKNOWN:
+    noun, ops, culprit = COLLECTION_NOUNS[context.model_name], context.ops, context.culprit
+    if culprit.f not in formatting.REMOVAL_OPS or culprit.result is UNKNOWN:
         return None
-    if wrong.result is None or case.story.kind == EMPTY:
-        return f"the {box} said that it was empty when it was not"
-    value = formatting.value(wrong.result)
-    puts = [t for t in tasks if t.f not in formatting.TAKES and t.call < wrong.ret]
-    put = sum(same(task.value, wrong.result) for task in puts)
-    takes = [t for t in tasks if t.f in formatting.TAKES and t.ret <= wrong.ret]
-    if not put:
-        return f"the {box} delivered {value}, which nobody had put in"
-    if sum(same(task.result, wrong.result) for task in takes) > put:
-        return f"the {box} delivered {value} {'twice' if put == 1 else 'too often'}"
-    return f"the {box} delivered {value} out of order"
+    if culprit.result is None or context.explanation.kind == NOT_EMPTY:
+        return f"the {noun} said that it was empty when it was not"
+    value = formatting.format_value(culprit.result)
+    puts = [op for op in ops if op.f not in formatting.REMOVAL_OPS and op.call < culprit.ret]
+    put_count = sum(strict_equal(op.value, culprit.result) for op in puts)
+    takes = [op for op in ops if op.f in formatting.REMOVAL_OPS and op.ret <= culprit.ret]
+    if not put_count:
+        return f"the {noun} delivered {value}, which nobody had put in"
+    if sum(strict_equal(op.result, culprit.result) for op in takes) > put_count:
+        return f"the {noun} delivered {value} {'twice' if put_count == 1 else 'too often'}"
+    return f"the {noun} delivered {value} out of order"
 
 
-def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
-    """The story of a violation; `last` is the operation at whose return it was complete."""
-    if isinstance(violation, Disorder):
-        code = Code.FALSE_EMPTY if violation.kind == EMPTY else Code.OUT_OF_ORDER_DELIVERY
-        blamed, named = _blamed(violation), [violation.first, *(p.put for p in violation.lives)]
-        sentence, edges = _tell_order(history, violation), _forced(violation)
-        if wild := violation.wild:
-            takes = wild[0].f if len(wild) == 1 else f"{len(wild)} operations {wild[0].f}"
-            sentence += f", whatever the {takes} without an answer took"
-        sentence += phrases.shown_by(history, last, named)
-    elif violation.kind == TWICE:
-        code = Code.DUPLICATE_DELIVERY
-        blamed, (second, first, put) = None, violation.tasks
-        sentence = phrases.both(history, second, first, f"it was {DONE[put.f]} once")
-        edges = [_taken(Pair(put, take)) for take in (first, second)]
+def explain_violation(
+    history: History, violation: Contradiction, last_op: Operation
+) -> ViolationExplanation:
+    """The story of a violation; `last_op` is the operation at whose return it was complete."""
+    if isinstance(violation, CollectionViolation):
+        code = (
+            FindingCode.FALSE_EMPTY
+            if violation.kind == NOT_EMPTY
+            else FindingCode.OUT_OF_ORDER_DELIVERY
+        )
+        culprit, mentioned = (
+            _find_culprit(violation),
+            [violation.offending_op, *(p.put for p in violation.pairs)],
+        )
+        sentence, edges = _describe_disorder(history, violation), _forced_edges(violation)
+        if unknown_takes := violation.indeterminate_takes:
+            takes_text = (
+                unknown_takes[0].f
+                if len(unknown_takes) == 1
+                else f"{len(unknown_takes)} operations {unknown_takes[0].f}"
+            )
+            sentence += f", whatever the {takes_text} without an answer took"
+        sentence += phrases.evidence_suffix(history, last_op, mentioned)
+    elif violation.kind == TAKEN_TWICE:
+        code = FindingCode.DUPLICATE_DELIVERY
+        culprit, (second, first, put) = None, violation.ops
+        sentence = phrases.format_conflict(
+            history, second, first, f"it was {PAST_PARTICIPLES[put.f]} once"
+        )
+        edges = [_taken_edge(PutTakePair(put, take)) for take in (first, second)]
     else:
-        code = Code.UNWRITTEN_VALUE if len(violation.tasks) == 1 else Code.FUTURE_VALUE
-        blamed = violation.tasks[0]
-        sentence, edges = _tell_phantom(history, *violation.tasks)
-    story = explanation_of(code, (*violation.tasks, last), edges, sentence, violation.kind)
-    return replace(story, blamed=blamed) if blamed and blamed.must else story
+        code = FindingCode.UNWRITTEN_VALUE if len(violation.ops) == 1 else FindingCode.FUTURE_VALUE
+        culprit = violation.ops[0]
+        sentence, edges = _describe_phantom(history, *violation.ops)
+    explanation = build_explanation(
+        code, (*violation.ops, last_op), edges, sentence, violation.kind
+    )
+    return replace(explanation, culprit=culprit) if culprit and culprit.is_certain else explanation
 
 
-def _blamed(violation: Disorder) -> Task | None:
+def _find_culprit(violation: CollectionViolation) -> Operation | None:
     """The take that came out of its turn; None where it may be any of several pops."""
-    is_knot = violation.lives[0].put.f == "push" and len(violation.lives) != 2
-    return None if is_knot and violation.kind != EMPTY else violation.first
+    is_ambiguous = violation.pairs[0].put.f == "push" and len(violation.pairs) != 2
+    return None if is_ambiguous and violation.kind != NOT_EMPTY else violation.offending_op
 
 
-def _tell_phantom(history: History, take: Task, put: Task | None = None) -> tuple[str, list[Edge]]:
+def _describe_phantom(
+    history: History, take: Operation, put: Operation | None = None
+) -> tuple[str, list[DependencyEdge]]:
     if put is None:
-        nobody = phrases.nobody(history, take.at, take.result, "put in")
-        return f"{say(history, take).whole}, {nobody}", []
-    edges = [real_time(take.at, put.at), _taken(Pair(put, take))]
-    return phrases.too_soon(history, take, put), edges
+        origin_text = phrases.format_unknown_origin(history, take.op_id, take.result, "put in")
+        return f"{describe_op(history, take).full_text}, {origin_text}", []
+    edges = [real_time_edge(take.op_id, put.op_id), _taken_edge(PutTakePair(put, take))]
+    return phrases.format_future_read(history, take, put), edges
 
 
-def _tell_order(history: History, violation: Disorder) -> str:
+def _describe_disorder(history: History, violation: CollectionViolation) -> str:
     """What came out of its turn, and what was in the way."""
-    first, lives = _blamed(violation), violation.lives
-    values, f = [formatting.value(pair.put.value) for pair in lives], lives[0].put.f
-    if first is None:
+    culprit, pairs = _find_culprit(violation), violation.pairs
+    values, f = [formatting.format_value(pair.put.value) for pair in pairs], pairs[0].put.f
+    if culprit is None:
         return (
-            f"no order of the pushes and pops of {formatting.listed(values, 'and')} is that of a "
+            f"no order of the pushes and pops of {formatting.join_with_conjunction(values, 'and')} is that of a "
             "stack: at each moment one of them was inside, so one of them had to be pushed first "
             "and popped last, and none can be"
         )
-    whole = say(history, first).whole
-    if violation.kind == EMPTY:
-        return f"{whole}, though {_inside(values)}"
+    op_text = describe_op(history, culprit).full_text
+    if violation.kind == NOT_EMPTY:
+        return f"{op_text}, though {_describe_contents(values)}"
     if f == "insert":
-        return f"{whole}, though {_inside(values[1:])} and goes first"
-    how = "pushed onto" if f == "push" else "enqueued before"
-    sentence = f"{whole}, though {values[1]} had been {how} it and was still there"
-    if lives[1].take is None:
+        return f"{op_text}, though {_describe_contents(values[1:])} and goes first"
+    relation = "pushed onto" if f == "push" else "enqueued before"
+    sentence = f"{op_text}, though {values[1]} had been {relation} it and was still there"
+    if pairs[1].take is None:
         return sentence
-    take = say(history, lives[1].take)
-    return f"{sentence}: {take.what} of it by {take.who} was only called later"
+    take = describe_op(history, pairs[1].take)
+    return f"{sentence}: {take.request_text} of it by {take.actor} was only called later"
 
 
-def _inside(values: Sequence[str]) -> str:
+def _describe_contents(values: Sequence[str]) -> str:
     if len(values) == 1:
         return f"{values[0]} was inside all the time"
-    return f"at each moment one of {formatting.listed(values, 'and')} was inside"
+    return f"at each moment one of {formatting.join_with_conjunction(values, 'and')} was inside"
 
 
-def _forced(violation: Disorder) -> list[Edge]:
+def _forced_edges(violation: CollectionViolation) -> list[DependencyEdge]:
     """Real time and what was taken; and where each value was in the way as it stands, that it had
     to be gone first, or not there yet."""
-    tasks = violation.tasks
-    pairs = {(a.at, b.at) for a in tasks for b in tasks if a.ret < b.call}
-    edges = real_time_edges(tasks)
-    edges += [_taken(pair) for pair in violation.lives if pair.take is not None]
+    ops = violation.ops
+    precedes = {(a.op_id, b.op_id) for a in ops for b in ops if a.ret < b.call}
+    edges = real_time_edges(ops)
+    edges += [_taken_edge(pair) for pair in violation.pairs if pair.take is not None]
     # where there are wild takes, what had to be gone may have been taken by one
-    first = None if violation.wild else violation.first
-    others = violation.lives if violation.kind == EMPTY else violation.lives[1:]
-    if first is None or not _is_plain(violation, first, others, pairs):
+    first = None if violation.indeterminate_takes else violation.offending_op
+    blockers = violation.pairs if violation.kind == NOT_EMPTY else violation.pairs[1:]
+    if first is None or not _is_blocked_in_real_time(violation, first, blockers, precedes):
         return edges
-    for pair in others:
+    for pair in blockers:
         label = "had to be gone before" if pair.put.f != "push" else "lay on top of it"
         if pair.take is not None:
-            edges.append(Edge(pair.take.at, first.at, "order", label))
+            edges.append(DependencyEdge(pair.take.op_id, first.op_id, "order", label))
         else:
-            edges.append(Edge(first.at, pair.put.at, "unseen", "did not find it"))
+            edges.append(DependencyEdge(first.op_id, pair.put.op_id, "unseen", "did not find it"))
     return edges
 
 
-def _is_plain(
-    violation: Disorder, first: Task, others: Sequence[Pair], pairs: set[tuple[int, int]]
+def _is_blocked_in_real_time(
+    violation: CollectionViolation,
+    take: Operation,
+    blockers: Sequence[PutTakePair],
+    precedes: set[tuple[int, int]],
 ) -> bool:
     """Whether the others were in the way of a take one after the other, by real time alone."""
-    if violation.kind != EMPTY and first.f != "extract-min":
-        return len(others) == 1
-    before = first
-    for pair in others:
-        if (pair.put.at, before.at) not in pairs:
+    if violation.kind != NOT_EMPTY and take.f != "extract-min":
+        return len(blockers) == 1
+    previous = take
+    for pair in blockers:
+        if (pair.put.op_id, previous.op_id) not in precedes:
             return False
         if pair.take is None:
             return True
-        before = pair.take
-    return (first.at, before.at) in pairs
+        previous = pair.take
+    return (take.op_id, previous.op_id) in precedes
 
 
-def _taken(pair: Pair) -> Edge:
+def _taken_edge(pair: PutTakePair) -> DependencyEdge:
     assert pair.take is not None
-    return Edge(pair.put.at, pair.take.at, "taken", formatting.value(pair.put.value))
+    return DependencyEdge(
+        pair.put.op_id, pair.take.op_id, "taken", formatting.format_value(pair.put.value)
+    )

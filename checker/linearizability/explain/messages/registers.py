@@ -7,152 +7,206 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import CAS, READ, REFUSED, WRITE, Task
-from weaklink.checker.linearizability.encode.register_values import Values
-from weaklink.checker.linearizability.explain.counterexample import CHAINED, Explanation, real_time
+from weaklink.checker.linearizability.encode.operations import (
+    CAS,
+    FAILED_CAS,
+    READ,
+    WRITE,
+    Operation,
+)
+from weaklink.checker.linearizability.encode.register_values import UniqueValueRegister
+from weaklink.checker.linearizability.explain.counterexample import (
+    CAS_CHAIN_LABEL,
+    ViolationExplanation,
+    real_time_edge,
+)
 from weaklink.checker.linearizability.explain.messages import phrases
-from weaklink.checker.linearizability.explain.messages.phrases import Case, say
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.linearizability.monitors import register
-from weaklink.checker.linearizability.monitors.register import Conflict
-from weaklink.checker.models.base import READS, UNKNOWN, Model, same
-from weaklink.harness.base.durations import show
-from weaklink.harness.contracts.checker import Edge
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.linearizability.monitors.register import RegisterConflict
+from weaklink.checker.models.base import READ_OPS, UNKNOWN, Model, strict_equal
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.contracts.checker import DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-OPERATIONS = frozenset({*READS, *formatting.WRITES, "refused"})
-MODELS = ("register", "cas-register", "kv", "kv-append")
+REGISTER_OPS = frozenset({*READ_OPS, *formatting.WRITE_OPS, "refused"})
+MODEL_NAMES = ("register", "cas-register", "kv", "kv-append")
 
 
-def is_register(case: Case) -> bool:
+def is_register(context: HeadlineContext) -> bool:
     """Whether the key was only read, written and compared."""
-    return case.name in MODELS and all(task.f in OPERATIONS for task in case.tasks)
+    return context.model_name in MODEL_NAMES and all(op.f in REGISTER_OPS for op in context.ops)
 
 
-def headline(case: Case) -> str | None:
+def format_headline(context: HeadlineContext) -> str | None:
     """What happened to a register, where that is simple."""
-    model, tasks, story, wrong = case.model, case.tasks, case.story, case.wrong
-    if wrong.f == "refused" and (wrong.result is UNKNOWN or same(wrong.result, wrong.value[0])):
+    model, ops, explanation, culprit = (
+        context.model,
+        context.ops,
+        context.explanation,
+        context.culprit,
+    )
+    if culprit.f == "refused" and (
+        culprit.result is UNKNOWN or strict_equal(culprit.result, culprit.value[0])
+    ):
         return "a compare-and-set was refused, though the value matched"
-    if wrong.f not in (*READS, "cas", "refused"):
+    if culprit.f not in (*READ_OPS, "cas", "refused"):
         return None
-    seen = _seen(wrong)
-    value = formatting.value(seen)
-    did = f"{case.node() or 'a read'} returned {value}"
-    if wrong.f not in READS:
-        did = f"a compare-and-set {'matched' if wrong.f == 'cas' else 'found'} {value}"
-    if not _writers(tasks, seen, wrong) and not _is_initial(model, seen):
-        if story.failed is not None:
-            return f"{did}, though the write of that value had failed"
-        return f"{did}, which nobody had written"
-    rivals = (t for t in story.core if t.f == "cas" and t.must and t != wrong)
-    is_once = len(_writers(tasks, seen, wrong)) + _is_initial(model, seen) == 1
-    if wrong.f == "cas" and is_once and any(same(t.value[0], seen) for t in rivals):
-        return f"lost update: two compare-and-sets both replaced {value}"
-    before = (t for t in story.core if t.f in (*READS, *formatting.WRITES) and t.ret < wrong.call)
-    others = [t for t in before if not same(_left(t), seen)]
-    write = _overwriter(model, tasks, seen, wrong)
-    newer = story.newer or max(others, key=_age, default=write)  # the one that is drawn
+    observed = _observed_value(culprit)
+    value_text = formatting.format_value(observed)
+    subject = f"{context.serving_node() or 'a read'} returned {value_text}"
+    if culprit.f not in READ_OPS:
+        subject = f"a compare-and-set {'matched' if culprit.f == 'cas' else 'found'} {value_text}"
+    if not _find_writers(ops, observed, culprit) and not _is_initial(model, observed):
+        if explanation.failed_op_id is not None:
+            return f"{subject}, though the write of that value had failed"
+        return f"{subject}, which nobody had written"
+    rivals = (op for op in explanation.ops if op.f == "cas" and op.is_certain and op != culprit)
+    is_written_once = len(_find_writers(ops, observed, culprit)) + _is_initial(model, observed) == 1
+    if (
+        culprit.f == "cas"
+        and is_written_once
+        and any(strict_equal(op.value[0], observed) for op in rivals)
+    ):
+        return f"lost update: two compare-and-sets both replaced {value_text}"
+    earlier_ops = (
+        op
+        for op in explanation.ops
+        if op.f in (*READ_OPS, *formatting.WRITE_OPS) and op.ret < culprit.call
+    )
+    others = [op for op in earlier_ops if not strict_equal(_value_after(op), observed)]
+    write = _find_overwriter(model, ops, observed, culprit)
+    # the one that is drawn
+    newer = explanation.newer_op or max(others, key=_write_rank, default=write)
     if newer is None:
         return None
-    new = formatting.value(_left(newer))
-    if write and (reads := _reads_without(case, write, seen)):
-        lost = formatting.value(write.written)
-        return f"lost write: {lost} was acknowledged, but all {reads} later reads returned {value}"
-    said = f"{did} after {new} had been {'read' if newer.f in READS else 'written'}"
-    return f"stale read: {said}{case.earlier}" if wrong.f in READS else said
+    new_text = formatting.format_value(_value_after(newer))
+    if write and (read_count := _count_reads_missing_write(context, write, observed)):
+        lost_text = formatting.format_value(write.written_value)
+        return f"lost write: {lost_text} was acknowledged, but all {read_count} later reads returned {value_text}"
+    text = f"{subject} after {new_text} had been {'read' if newer.f in READ_OPS else 'written'}"
+    return f"stale read: {text}{context.stale_suffix}" if culprit.f in READ_OPS else text
 
 
-def _reads_without(case: Case, write: Task, old: Any) -> int:
-    """How many reads came after a write, if they show that it is gone: all returned the `old`
+def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_value: Any) -> int:
+    """How many reads came after a write, if they show that it is gone: all returned the `old_value`
     value, they are several, and the node that had acknowledged it was asked, too. Else 0."""
-    reads = [t for t in case.tasks if t.f in READS and t.must and t.call > write.ret]
-    is_asked = case.node(write) in map(case.node, reads)
-    is_gone = len(reads) > 1 and is_asked and all(same(read.result, old) for read in reads)
-    return len(reads) if is_gone else 0
+    reads = [op for op in context.ops if op.f in READ_OPS and op.is_certain and op.call > write.ret]
+    node_was_read = context.serving_node(write) in map(context.serving_node, reads)
+    is_lost = (
+        len(reads) > 1
+        and node_was_read
+        and all(strict_equal(read.result, old_value) for read in reads)
+    )
+    return len(reads) if is_lost else 0
 
 
-def with_older_read(case: Case, last: Task) -> Explanation:
+def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationExplanation:
     """The story of two operations that saw different values after both were written, told of the
     read that saw the older one. Either could be right alone, so the violation is only complete with
-    the `last`; but where that saw the write which was acknowledged later, it is the innocent one.
+    the `last_op`; but where that saw the write which was acknowledged later, it is the innocent one.
     Any other story stays as it is."""
-    model, tasks, story = case.model, case.tasks, case.story
-    if not is_register(case) or not last.must or last.f not in (*READS, "cas"):
-        return story
-    new = _seen(last)
-    writers = _writers(tasks, new, last)
-    if not writers or _overwriter(model, tasks, new, last):
-        return story
-    newest = max(writers, key=_age)
-    seers = [t for t in story.core if t.f in READS and t.must and t != last]
-    for read in (t for t in seers if not same(t.result, new)):
-        older = _writers(tasks, read.result, read)
-        proofs = [t for t in (newest, *seers) if t.ret < read.call and same(_left(t), new)]
-        if proofs and older and max(map(_age, older)) < _age(newest):
-            return _told_of(case.history, story, read, proofs[0], last)
-    return story
+    model, ops, explanation = context.model, context.ops, context.explanation
+    if not is_register(context) or not last_op.is_certain or last_op.f not in (*READ_OPS, "cas"):
+        return explanation
+    new_value = _observed_value(last_op)
+    writers = _find_writers(ops, new_value, last_op)
+    if not writers or _find_overwriter(model, ops, new_value, last_op):
+        return explanation
+    newest = max(writers, key=_write_rank)
+    reads = [op for op in explanation.ops if op.f in READ_OPS and op.is_certain and op != last_op]
+    for read in (op for op in reads if not strict_equal(op.result, new_value)):
+        older_writes = _find_writers(ops, read.result, read)
+        evidence = [
+            op
+            for op in (newest, *reads)
+            if op.ret < read.call and strict_equal(_value_after(op), new_value)
+        ]
+        if evidence and older_writes and max(map(_write_rank, older_writes)) < _write_rank(newest):
+            return _explain_stale_read(context.history, explanation, read, evidence[0], last_op)
+    return explanation
 
 
-def _told_of(
-    history: History, story: Explanation, read: Task, proof: Task, last: Task
-) -> Explanation:
-    still = f"{formatting.value(_seen(last))} was still there when {say(history, last).whole}"
-    sentence = f"{phrases.after(history, read, proof)}, and {still}"
-    seen = (edge for edge in story.edges if edge.kind == "wr")
-    edges = (*seen, real_time(proof.at, read.at), _older(read.at, proof.at))
-    core = story.core if proof in story.core else (proof, *story.core)
+def _explain_stale_read(
+    history: History,
+    explanation: ViolationExplanation,
+    read: Operation,
+    newer_op: Operation,
+    last_op: Operation,
+) -> ViolationExplanation:
+    still_text = f"{formatting.format_value(_observed_value(last_op))} was still there when {describe_op(history, last_op).full_text}"
+    sentence = f"{phrases.format_after(history, read, newer_op)}, and {still_text}"
+    wr_edges = (edge for edge in explanation.edges if edge.kind == "wr")
+    edges = (
+        *wr_edges,
+        real_time_edge(newer_op.op_id, read.op_id),
+        _anti_dependency_edge(read.op_id, newer_op.op_id),
+    )
+    ops = explanation.ops if newer_op in explanation.ops else (newer_op, *explanation.ops)
     return replace(
-        story,
-        code=Code.REAL_TIME_CONFLICT,
-        core=core,
+        explanation,
+        code=FindingCode.REAL_TIME_CONFLICT,
+        ops=ops,
         sentence=sentence,
         edges=edges,
-        blamed=read,
-        newer=proof,
+        culprit=read,
+        newer_op=newer_op,
     )
 
 
-def _age(write: Task) -> int:
+def _write_rank(write: Operation) -> int:
     """When a write was acknowledged, or else called."""
-    return write.ret if write.must else write.call
+    return write.ret if write.is_certain else write.call
 
 
-def _seen(task: Task) -> Any:
+def _observed_value(op: Operation) -> Any:
     """The value that a read, a compare-and-set or a refusal found."""
-    return task.value[0] if task.f == "cas" else task.result
+    return op.value[0] if op.f == "cas" else op.result
 
 
-def _left(task: Task) -> Any:
+def _value_after(op: Operation) -> Any:
     """The value that was there after a read or a write."""
-    return task.result if task.f in READS else task.written
+    return op.result if op.f in READ_OPS else op.written_value
 
 
-def _writers(tasks: Sequence[Task], value: Any, seer: Task) -> list[Task]:
-    """The writes of a value that were called in time for the `seer` to see them."""
-    writes = (t for t in tasks if t.f in formatting.WRITES and t.call < seer.ret and t != seer)
-    return [task for task in writes if same(task.written, value)]
+def _find_writers(ops: Sequence[Operation], value: Any, reader: Operation) -> list[Operation]:
+    """The writes of a value that were called in time for the `reader` to see them."""
+    writes = (
+        op for op in ops if op.f in formatting.WRITE_OPS and op.call < reader.ret and op != reader
+    )
+    return [op for op in writes if strict_equal(op.written_value, value)]
 
 
 def _is_initial(model: Model, value: Any) -> bool:
-    read = "read" if "read" in (model.fs or ()) else "get"
+    read = "read" if "read" in (model.operations or ()) else "get"
     return model.step(model.initial(), read, None, value) is not None
 
 
-def _overwriter(model: Model, tasks: Sequence[Task], value: Any, seer: Task) -> Task | None:
+def _find_overwriter(
+    model: Model, ops: Sequence[Operation], value: Any, reader: Operation
+) -> Operation | None:
     """The last write of another value that was certainly done after every write of this one, and
-    before the `seer` was called."""
-    writers = _writers(tasks, value, seer)
+    before the `reader` was called."""
+    writers = _find_writers(ops, value, reader)
     if not writers and not _is_initial(model, value):
         return None
-    over = max((task.ret for task in writers), default=-1)
-    writes = (t for t in tasks if t.f in formatting.WRITES and over < t.call and t.ret < seer.call)
-    return max((t for t in writes if not same(t.written, value)), key=_age, default=None)
+    last_return = max((op.ret for op in writers), default=-1)
+    writes = (
+        op
+        for op in ops
+        if op.f in formatting.WRITE_OPS and last_return < op.call and op.ret < reader.call
+    )
+    return max(
+        (op for op in writes if not strict_equal(op.written_value, value)),
+        key=_write_rank,
+        default=None,
+    )
 
 
-def _older(read: int, write: int) -> Edge:
-    return Edge(read, write, "rw", "saw an older value than this")
+def _anti_dependency_edge(read_id: int, write_id: int) -> DependencyEdge:
+    return DependencyEdge(read_id, write_id, "rw", "saw an older value than this")
 
 
 # Registers with unique values. Every edge is forced: rt by real time, wr by the value that was
@@ -160,200 +214,231 @@ def _older(read: int, write: int) -> Edge:
 # a read came before the write that ended its value. The story is a cycle of them.
 
 
-def tell(history: History, conflict: Conflict, last: Task) -> Explanation:
-    """The story of a conflict; `last` is the operation at whose return it was complete."""
-    teller = _Teller(history, conflict, last)
-    tell_of = {
-        register.PHANTOM: teller.phantom,
-        register.BETWEEN: teller.between,
-        register.INSIDE: teller.inside,
-        register.KEPT: teller.kept,
+def explain_violation(
+    history: History, conflict: RegisterConflict, last_op: Operation
+) -> ViolationExplanation:
+    """The story of a conflict; `last_op` is the operation at whose return it was complete."""
+    explainer = _RegisterConflictExplainer(history, conflict, last_op)
+    handlers = {
+        register.PHANTOM: explainer.explain_phantom,
+        register.ORDER_BETWEEN_BLOCKS: explainer.explain_block_cycle,
+        register.ORDER_WITHIN_BLOCK: explainer.explain_chain_inversion,
+        register.SPURIOUS_CAS_FAILURE: explainer.explain_spurious_failure,
     }
-    return tell_of.get(conflict.kind, teller.clash)()
+    return handlers.get(conflict.kind, explainer.explain_cas_conflict)()
 
 
-class _Teller:
+class _RegisterConflictExplainer:
     """Tells a conflict. Until the story is made, tasks are known by their places in `values`."""
 
-    def __init__(self, history: History, conflict: Conflict, last: Task) -> None:
-        self._history, self._conflict, self._last = history, conflict, last
-        self._v: Values = conflict.values
-        self._core = [*conflict.proof, *conflict.tasks]
+    def __init__(self, history: History, conflict: RegisterConflict, last_op: Operation) -> None:
+        self._history, self._conflict, self._last_op = history, conflict, last_op
+        self._register: UniqueValueRegister = conflict.values
+        self._involved = [*conflict.witnesses, *conflict.ops]
 
-    def _say(self, i: int) -> formatting.Phrase:
-        return say(self._history, self._v.tasks[i])
+    def _describe(self, i: int) -> formatting.CallDescription:
+        return describe_op(self._history, self._register.ops[i])
 
-    def _story(self, code: Code, sentence: str, edges: Sequence[Edge] = ()) -> Explanation:
-        tasks = self._v.tasks
-        core = {task.at: task for task in (*(tasks[i] for i in self._core), self._last)}
-        edges = [replace(e, source=tasks[e.source].at, target=tasks[e.target].at) for e in edges]
+    def _build_explanation(
+        self, code: FindingCode, sentence: str, edges: Sequence[DependencyEdge] = ()
+    ) -> ViolationExplanation:
+        ops = self._register.ops
+        by_id = {op.op_id: op for op in (*(ops[i] for i in self._involved), self._last_op)}
+        edges = [replace(e, source=ops[e.source].op_id, target=ops[e.target].op_id) for e in edges]
         kind = self._conflict.kind
-        return Explanation(code, tuple(core.values()), tuple(dict.fromkeys(edges)), sentence, kind)
+        return ViolationExplanation(
+            code, tuple(by_id.values()), tuple(dict.fromkeys(edges)), sentence, kind
+        )
 
-    def phantom(self) -> Explanation:
+    def explain_phantom(self) -> ViolationExplanation:
         """A value that was read before anybody had written it."""
-        first, needs = self._conflict.tasks[0], self._conflict.tasks[-1]
-        task = self._v.tasks[needs]
-        wanted = task.value[0] if task.f == "cas" else task.result
-        whole = self._say(first).whole
-        if first != needs:
-            whole += f", which needs {self._say(needs).what}"
-        if task.f == "cas":
-            whole += f", though {formatting.value(wanted)} had not been written"
-        writer = self._writer(self._v.old[needs])
+        first, reader = self._conflict.ops[0], self._conflict.ops[-1]
+        op = self._register.ops[reader]
+        wanted = op.value[0] if op.f == "cas" else op.result
+        text = self._describe(first).full_text
+        if first != reader:
+            text += f", which needs {self._describe(reader).request_text}"
+        if op.f == "cas":
+            text += f", though {formatting.format_value(wanted)} had not been written"
+        writer = self._find_writer(self._register.old[reader])
         if writer is None:
-            source, why = phrases.failed(self._history, self._last.at, wanted)
-            whole += f", {why}" if why else self._never(wanted, task.f == "cas")
-            code = Code.UNWRITTEN_VALUE if source is None else Code.FAILED_WRITE_VISIBLE
-            return replace(self._story(code, whole), failed=source)
-        called = self._history.ops[self._v.tasks[writer].at].time
-        returned = self._history.ops[self._history.partner[self._last.at]].time
-        early = show(called - returned) + " " if self._history.timed else ""
-        sentence = f"{whole}, {early}before {self._say(writer).what} was called"
-        self._core.insert(0, writer)
-        seen = Edge(writer, needs, "wr", formatting.value(wanted))
-        return self._story(Code.FUTURE_VALUE, sentence, [real_time(first, writer), seen])
+            failed_id, reason = phrases.find_failed_write(
+                self._history, self._last_op.op_id, wanted
+            )
+            text += f", {reason}" if reason else self._unwritten_suffix(wanted, op.f == "cas")
+            code = (
+                FindingCode.UNWRITTEN_VALUE
+                if failed_id is None
+                else FindingCode.FAILED_WRITE_VISIBLE
+            )
+            return replace(self._build_explanation(code, text), failed_op_id=failed_id)
+        call_time = self._history.ops[self._register.ops[writer].op_id].time
+        return_time = self._history.ops[self._history.partner[self._last_op.op_id]].time
+        gap_text = format_duration(call_time - return_time) + " " if self._history.is_timed else ""
+        sentence = f"{text}, {gap_text}before {self._describe(writer).request_text} was called"
+        self._involved.insert(0, writer)
+        wr_edge = DependencyEdge(writer, reader, "wr", formatting.format_value(wanted))
+        return self._build_explanation(
+            FindingCode.FUTURE_VALUE, sentence, [real_time_edge(first, writer), wr_edge]
+        )
 
-    def _writer(self, value: int) -> int | None:
-        return next((i for i, new in enumerate(self._v.new) if new == value), None)
+    def _find_writer(self, value_id: int) -> int | None:
+        return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
 
-    def _never(self, wanted: Any, is_said: bool) -> str:
+    def _unwritten_suffix(self, wanted: Any, already_stated: bool) -> str:
         """That nobody wrote a value, or only the operation itself, which failed."""
-        at, call = self._last.at, phrases.call_at(self._history, self._last.at)
-        if call.is_failed and phrases.asks_for(call, wanted):
+        op_id, call = self._last_op.op_id, phrases.get_call(self._history, self._last_op.op_id)
+        if call.is_failed and phrases.writes_value(call, wanted):
             return ", which nobody else asked for"
-        if is_said:
-            return phrases.lookalike(self._history, at, wanted)
-        return f", {phrases.nobody(self._history, at, wanted, 'written')}"
+        if already_stated:
+            return phrases.similar_value_hint(self._history, op_id, wanted)
+        return f", {phrases.format_unknown_origin(self._history, op_id, wanted, 'written')}"
 
-    def clash(self) -> Explanation:
+    def explain_cas_conflict(self) -> ViolationExplanation:
         """Compare-and-sets that exclude each other, or a refusal that contradicts itself."""
-        said = [self._say(i) for i in self._conflict.tasks]
-        if self._conflict.kind == register.IMPOSSIBLE:
-            code = Code.SELF_CONTRADICTION
-            sentence = f"{said[0].whole}, though that is the value it compared with"
+        descriptions = [self._describe(i) for i in self._conflict.ops]
+        if self._conflict.kind == register.IMPOSSIBLE_CAS_FAILURE:
+            code = FindingCode.SELF_CONTRADICTION
+            sentence = f"{descriptions[0].full_text}, though that is the value it compared with"
         elif self._conflict.kind == register.DOUBLE_CAS:
-            code = Code.LOST_UPDATE
+            code = FindingCode.LOST_UPDATE
             sentence = (
-                f"{said[-2].whole} and {said[-1].whole}: both took effect, though the value "
+                f"{descriptions[-2].full_text} and {descriptions[-1].full_text}: both took effect, though the value "
                 "they compared with was there only once"
             )
         else:
-            code = Code.CIRCULAR_DEPENDENCY
-            each = ", ".join(map(str, said))
-            sentence = f"no write leads to {each}: each follows only from another of them"
-        if self._conflict.proof:
-            seen = ", ".join(self._say(i).whole for i in self._conflict.proof)
-            sentence += f"; what had no answer is known from {seen}"
-        return self._story(code, sentence, self._reads_from(self._core))
+            code = FindingCode.CIRCULAR_DEPENDENCY
+            listing = ", ".join(map(str, descriptions))
+            sentence = f"no write leads to {listing}: each follows only from another of them"
+        if self._conflict.witnesses:
+            evidence = ", ".join(self._describe(i).full_text for i in self._conflict.witnesses)
+            sentence += f"; what had no answer is known from {evidence}"
+        return self._build_explanation(code, sentence, self._reads_from_edges(self._involved))
 
-    def between(self) -> Explanation:
+    def explain_block_cycle(self) -> ViolationExplanation:
         """Two blocks, each before the other in real time."""
-        first, second = self._conflict.first, self._conflict.second
-        edges = self._reads_from(self._core)
+        first, second = self._conflict.first_edge, self._conflict.second_edge
+        edges = self._reads_from_edges(self._involved)
         for (a, b), (c, back) in ((first, second), (second, first)):
-            edges += self._forced(a, b) + self._overwritten(a, c, back)
-        return self._story(Code.REAL_TIME_CONFLICT, self._words(first, second), edges)
+            edges += self._forced_edges(a, b) + self._overwrite_edges(a, c, back)
+        return self._build_explanation(
+            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs(first, second), edges
+        )
 
-    def _forced(self, a: int, b: int) -> list[Edge]:
+    def _forced_edges(self, earlier: int, later: int) -> list[DependencyEdge]:
         """What a pair in real time forces: one value before another. For the operation that cannot
         be placed the pair itself says more, since what it saw is what went wrong."""
-        before, after = self._own_writer(a), self._own_writer(b)
+        before, after = self._find_value_writer(earlier), self._find_value_writer(later)
         edges = []
-        if before is not None and after is not None and not self._is_last_seer(b):
-            edges.append(self._version(before, after, (a, b)))
-        if a >= 0 and ((before, after) != (a, b) or self._is_last_seer(b)):
-            edges.append(real_time(a, b))
+        if before is not None and after is not None and not self._is_failing_reader(later):
+            edges.append(self._version_order_edge(before, after, (earlier, later)))
+        if earlier >= 0 and ((before, after) != (earlier, later) or self._is_failing_reader(later)):
+            edges.append(real_time_edge(earlier, later))
         return edges
 
-    def _overwritten(self, a: int, c: int, back: int) -> list[Edge]:
+    def _overwrite_edges(self, a: int, c: int, back: int) -> list[DependencyEdge]:
         """`back` is of a's block, all of which comes before the other block, and so before c's
         value."""
-        after = self._own_writer(c)
+        after = self._find_value_writer(c)
         if after is None or back < 0:
             return []
-        if self._is_last_seer(back):
-            return [_older(back, after)]
-        before, chained = self._own_writer(a), self._own_writer(back)
+        if self._is_failing_reader(back):
+            return [_anti_dependency_edge(back, after)]
+        before, chained = self._find_value_writer(a), self._find_value_writer(back)
         if chained is None or chained == before:
             return []
         label = "a chain of compare-and-sets leaves no room between"
-        return [Edge(chained, after, "rw", label)]
+        return [DependencyEdge(chained, after, "rw", label)]
 
-    def _is_last_seer(self, i: int) -> bool:
+    def _is_failing_reader(self, i: int) -> bool:
         """Whether this is the operation that cannot be placed, and it saw a value."""
-        return self._v.tasks[i].at == self._last.at and self._v.kind[i] != WRITE
+        return (
+            self._register.ops[i].op_id == self._last_op.op_id and self._register.kind[i] != WRITE
+        )
 
-    def inside(self) -> Explanation:
+    def explain_chain_inversion(self) -> ViolationExplanation:
         """An operation that returned before one was called that a chain of compare-and-sets puts
         before it."""
-        later, earlier = self._conflict.first
-        edges = [*self._reads_from(self._core), real_time(later, earlier)]
-        if self._v.kind[earlier] == READ:  # else the chain itself closes the cycle
-            v, tasks = self._v, self._conflict.tasks
-            ends = (i for i in tasks if v.kind[i] == CAS and v.old[i] == v.old[earlier])
-            edges += [_older(earlier, i) for i in ends]
-        return self._story(Code.REAL_TIME_CONFLICT, self._words((later, earlier)), edges)
+        later, earlier = self._conflict.first_edge
+        edges = [*self._reads_from_edges(self._involved), real_time_edge(later, earlier)]
+        if self._register.kind[earlier] == READ:  # else the chain itself closes the cycle
+            reg, indices = self._register, self._conflict.ops
+            replacing = (
+                i for i in indices if reg.kind[i] == CAS and reg.old[i] == reg.old[earlier]
+            )
+            edges += [_anti_dependency_edge(earlier, i) for i in replacing]
+        return self._build_explanation(
+            FindingCode.REAL_TIME_CONFLICT, self._describe_real_time_pairs((later, earlier)), edges
+        )
 
-    def kept(self) -> Explanation:
+    def explain_spurious_failure(self) -> ViolationExplanation:
         """A refusal of the value that was there all the time."""
-        early, refused = self._conflict.first
-        edges = self._reads_from(self._conflict.tasks)
-        phrase, value = self._say(refused), formatting.value(self._v.tasks[refused].value[0])
-        sentence = f"{phrase.whole}, though the value was {value} all that time"
+        early, failed_cas = self._conflict.first_edge
+        edges = self._reads_from_edges(self._conflict.ops)
+        phrase, value = (
+            self._describe(failed_cas),
+            formatting.format_value(self._register.ops[failed_cas].value[0]),
+        )
+        sentence = f"{phrase.full_text}, though the value was {value} all that time"
         if early >= 0:
-            edges.append(real_time(early, refused))
-            sentence += f": {self._say(early)} had been answered before it was called"
-        if self._conflict.second:
-            late = self._say(self._conflict.second[1])
-            edges.append(real_time(refused, self._conflict.second[1]))
+            edges.append(real_time_edge(early, failed_cas))
+            sentence += f": {self._describe(early)} had been answered before it was called"
+        if self._conflict.second_edge:
+            late = self._describe(self._conflict.second_edge[1])
+            edges.append(real_time_edge(failed_cas, self._conflict.second_edge[1]))
             sentence += f", and {late} was called after it had returned"
         else:
             sentence += ", and nothing else can have been written before it returned"
-        return self._story(Code.SPURIOUS_CAS_FAILURE, sentence, edges)
+        return self._build_explanation(FindingCode.SPURIOUS_CAS_FAILURE, sentence, edges)
 
-    def _reads_from(self, core: Sequence[int]) -> list[Edge]:
+    def _reads_from_edges(self, indices: Sequence[int]) -> list[DependencyEdge]:
         """What of the core saw, or compared with, a value that another of the core wrote."""
-        v = self._v
-        writer = {v.new[i]: i for i in core if v.new[i] >= 0}
+        reg = self._register
+        writer_by_value = {reg.new[i]: i for i in indices if reg.new[i] >= 0}
         edges = []
-        for i in core:
-            source = writer.get(v.old[i])
-            if source is None or source == i or v.kind[i] == REFUSED:
+        for i in indices:
+            source = writer_by_value.get(reg.old[i])
+            if source is None or source == i or reg.kind[i] == FAILED_CAS:
                 continue
-            if v.kind[i] == CAS:
-                edges.append(Edge(source, i, "ww", CHAINED))
+            if reg.kind[i] == CAS:
+                edges.append(DependencyEdge(source, i, "ww", CAS_CHAIN_LABEL))
             else:
-                edges.append(Edge(source, i, "wr", formatting.value(v.tasks[i].result)))
+                edges.append(
+                    DependencyEdge(source, i, "wr", formatting.format_value(reg.ops[i].result))
+                )
         return edges
 
-    def _version(self, before: int, after: int, pair: tuple[int, int]) -> Edge:
+    def _version_order_edge(self, before: int, after: int, pair: tuple[int, int]) -> DependencyEdge:
         """One value before another, with the pair in real time that forces it."""
-        a, b = (self._with_value(i) if i >= 0 else "the start" for i in pair)
-        why = f"{a} returned before {b} was called"
-        return Edge(before, after, "ww", "was written before" if (before, after) == pair else why)
+        a, b = (self._describe_with_value(i) if i >= 0 else "the start" for i in pair)
+        label = f"{a} returned before {b} was called"
+        return DependencyEdge(
+            before, after, "ww", "was written before" if (before, after) == pair else label
+        )
 
-    def _with_value(self, i: int) -> str:
+    def _describe_with_value(self, i: int) -> str:
         """An operation; of a read also what it returned, which ties it to a write."""
-        what = self._say(i).what
-        if self._v.kind[i] != READ:
-            return what
-        return f"{what} → {formatting.value(self._v.tasks[i].result)}"
+        text = self._describe(i).request_text
+        if self._register.kind[i] != READ:
+            return text
+        return f"{text} → {formatting.format_value(self._register.ops[i].result)}"
 
-    def _own_writer(self, i: int) -> int | None:
+    def _find_value_writer(self, i: int) -> int | None:
         """The writer of the value that a task belongs to."""
-        if i < 0 or self._v.new[i] >= 0:
+        if i < 0 or self._register.new[i] >= 0:
             return i if i >= 0 else None
-        return self._writer(self._v.old[i])
+        return self._find_writer(self._register.old[i])
 
-    def _words(self, *pairs: tuple[int, ...]) -> str:
+    def _describe_real_time_pairs(self, *pairs: tuple[int, ...]) -> str:
         """The failing operation and what had been answered before it was called; else the facts."""
         for a, b in pairs:
-            if a >= 0 and self._v.tasks[b].at == self._last.at:
-                return phrases.after(self._history, self._v.tasks[b], self._v.tasks[a])
+            if a >= 0 and self._register.ops[b].op_id == self._last_op.op_id:
+                return phrases.format_after(
+                    self._history, self._register.ops[b], self._register.ops[a]
+                )
         facts = [
-            f"{self._say(a)} had been answered before {self._say(b)} was called"
+            f"{self._describe(a)} had been answered before {self._describe(b)} was called"
             for a, b in pairs
             if a >= 0
         ]
-        return f"{say(self._history, self._last).whole} cannot be placed: {', and '.join(facts)}"
+        return f"{describe_op(self._history, self._last_op).full_text} cannot be placed: {', and '.join(facts)}"

@@ -7,154 +7,198 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Task
+from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.counterexample import (
-    Explanation,
-    explanation_of,
+    ViolationExplanation,
+    build_explanation,
     real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import phrases
-from weaklink.checker.linearizability.explain.messages.phrases import Case, say
+from weaklink.checker.linearizability.explain.messages.phrases import HeadlineContext, describe_op
 from weaklink.checker.linearizability.monitors import append_only
 from weaklink.checker.linearizability.monitors.bad_prefix import Contradiction
-from weaklink.checker.linearizability.monitors.sets import DOUBLED, LATE, LOST, PARTED
-from weaklink.checker.models.base import READS, freeze, tag
-from weaklink.checker.models.collections import elements
-from weaklink.harness.contracts.checker import Edge
-from weaklink.harness.contracts.findings import Code
+from weaklink.checker.linearizability.monitors.sets import (
+    DIVERGENT_READS,
+    DUPLICATE,
+    OUT_OF_ORDER,
+    WRONG_MEMBERSHIP,
+)
+from weaklink.checker.models.base import READ_OPS, freeze, strict_key
+from weaklink.checker.models.collections import element_keys
+from weaklink.harness.contracts.checker import DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
 
-def headline(case: Case) -> str | None:
+def format_headline(context: HeadlineContext) -> str | None:
     """What happened to a set, a list or a text that only grows, where that is simple."""
-    tasks, story, wrong = case.tasks, case.story, case.wrong
-    if any(task.f not in (*READS, "add", "append", "contains") for task in tasks):
+    ops, explanation, culprit = context.ops, context.explanation, context.culprit
+    if any(op.f not in (*READ_OPS, "add", "append", "contains") for op in ops):
         return None  # it may shrink
-    who = case.node() or "a read"
-    adds = [task for task in tasks if task.f in ("add", "append") and task.call < wrong.ret]
-    done = [task.value for task in adds if task.ret < wrong.call]
-    if wrong.f == "contains":
-        value, was = formatting.value(wrong.value), {tag(task.value) for task in adds}
-        if wrong.result is True and tag(wrong.value) not in was:
-            return f"{who} found {value}, which nobody had added"
-        return None if wrong.result else f"{who} did not find {value}, which had been added"
-    if wrong.f not in READS:
+    subject = context.serving_node() or "a read"
+    adds = [op for op in ops if op.f in ("add", "append") and op.call < culprit.ret]
+    acknowledged = [op.value for op in adds if op.ret < culprit.call]
+    if culprit.f == "contains":
+        value, added_keys = (
+            formatting.format_value(culprit.value),
+            {strict_key(op.value) for op in adds},
+        )
+        if culprit.result is True and strict_key(culprit.value) not in added_keys:
+            return f"{subject} found {value}, which nobody had added"
+        return None if culprit.result else f"{subject} did not find {value}, which had been added"
+    if culprit.f not in READ_OPS:
         return None
-    result = wrong.result or ()
+    result = culprit.result or ()
     if isinstance(result, str):
-        return _without(who, [v for v in done if isinstance(v, str) and v not in result], done)
+        return _describe_missing(
+            subject,
+            [v for v in acknowledged if isinstance(v, str) and v not in result],
+            acknowledged,
+        )
     if not isinstance(result, (tuple, frozenset)):
         return None
-    seen, added = [*map(tag, result)], [tag(task.value) for task in adds]
-    there, known = set(seen), set(added)
-    if strange := [value for value in result if tag(value) not in known]:
-        how = "nobody had added" if story.failed is None else "had failed to be added"
-        return f"{who} returned {formatting.value(strange[0])}, which {how}"
-    if len(there) < len(seen) and len(known) == len(added):
-        return f"{who} returned an element twice that was added once"
-    if missing := [value for value in done if tag(value) not in there]:
-        return _without(who, missing, done)
-    reads = (t.result for t in story.core if t.f in READS and t.ret < wrong.call)
+    seen, added = [*map(strict_key, result)], [strict_key(op.value) for op in adds]
+    seen_keys, known_keys = set(seen), set(added)
+    if unexpected := [value for value in result if strict_key(value) not in known_keys]:
+        reason = (
+            "nobody had added" if explanation.failed_op_id is None else "had failed to be added"
+        )
+        return f"{subject} returned {formatting.format_value(unexpected[0])}, which {reason}"
+    if len(seen_keys) < len(seen) and len(known_keys) == len(added):
+        return f"{subject} returned an element twice that was added once"
+    if missing := [value for value in acknowledged if strict_key(value) not in seen_keys]:
+        return _describe_missing(subject, missing, acknowledged)
+    reads = (op.result for op in explanation.ops if op.f in READ_OPS and op.ret < culprit.call)
     for earlier in (read for read in reads if isinstance(read, (tuple, frozenset))):
-        if gone := [value for value in earlier if tag(value) not in there]:
-            return (
-                f"{who} did not return {formatting.value(gone[0])}, which an earlier read had seen"
-            )
-    return "two reads contradict each other" if story.kind in (PARTED, append_only.PARTED) else None
-
-
-def _without(who: str, missing: Sequence[Any], done: Sequence[Any]) -> str | None:
-    if len(missing) == 1:
-        return f"{who} did not return {formatting.value(missing[0])}, which had been acknowledged"
-    count = f"{len(missing):,} of {len(done):,} acknowledged elements"
-    return f"{who} did not return {count}" if missing else None
-
-
-def tell(history: History, violation: Contradiction, last: Task) -> Explanation:
-    """The story of a violation; `last` is the operation at whose return it was complete."""
-    first, other, failed = violation.tasks[0], violation.tasks[-1], None
-    if violation.kind == LOST:
-        code, sentence = Code.ELEMENT_LOST, _tell_lost(history, violation, last)
-    elif violation.kind == LATE:
-        code, sentence = Code.REAL_TIME_CONFLICT, _tell_late(history, first, other, last)
-    elif violation.kind == PARTED:
-        code = Code.DIVERGENT_READS
-        sentence = phrases.both(history, first, other, "neither has all that is in the other")
-    elif violation.kind == DOUBLED:
-        code = Code.ELEMENT_DUPLICATED
-        seen = elements(first.result)
-        twice = next(e for i, e in enumerate(seen) if e in seen[:i])
-        sentence = f"{say(history, first).whole}, with {formatting.value(twice)} twice"
-    else:
-        sentence, failed = _tell_phantom(history, violation)
-        if any(task.f == "add" for task in violation.tasks):
-            code = Code.FUTURE_VALUE
-        else:
-            code = Code.UNWRITTEN_VALUE if failed is None else Code.FAILED_WRITE_VISIBLE
-    story = explanation_of(code, (*violation.tasks, last), (), sentence, violation.kind)
-    return replace(story, edges=tuple(_edges(violation, story.core)), failed=failed)
-
-
-def _tell_phantom(history: History, violation: Contradiction) -> tuple[str, int | None]:
-    """Say that an element was there before it was added; and the add (by `at`) that failed."""
-    seers = (task for task in violation.tasks if task.f == "read" or task.result is True)
-    seer = min((task for task in seers if task.f != "add"), key=lambda task: task.ret)
-    whole = say(history, seer).whole
-    if add := next((task for task in violation.tasks if task.f == "add"), None):
-        return phrases.too_soon(history, seer, add), None
-    if seer.f != "read":
-        return f"{whole}, {phrases.nobody(history, seer.at, seer.value, 'added')}", None
-    calls = (call for _, call in phrases.others(history, seer.at) if not call.is_failed)
-    added = {tag(freeze(call.invoke.value)) for call in calls if call.invoke.f == "add"}
-    strange = [element for element in seer.result if tag(element) not in added]
-    failed, why = phrases.failed(history, seer.at, strange[0]) if len(strange) == 1 else (None, "")
-    named = formatting.few([formatting.value(element) for element in strange])
-    like = phrases.lookalike(history, seer.at, strange[0])
-    return f"{whole}, with {named}, {why or 'which nobody had added'}{like}", failed
-
-
-def _tell_late(history: History, high: Task, low: Task, last: Task) -> str:
-    """Say that an operation has to come before one that had returned before it was called."""
-    if low.at == last.at:
-        return phrases.after(history, low, high)
+        if vanished := [value for value in earlier if strict_key(value) not in seen_keys]:
+            return f"{subject} did not return {formatting.format_value(vanished[0])}, which an earlier read had seen"
     return (
-        f"{say(history, last).whole} cannot be placed: {phrases.had(say(history, high))} before "
-        f"{say(history, low)} was called, which has to come first"
+        "two reads contradict each other"
+        if explanation.kind in (DIVERGENT_READS, append_only.DIVERGENT_READS)
+        else None
     )
 
 
-def _tell_lost(history: History, violation: Contradiction, last: Task) -> str:
-    removes = [task for task in violation.tasks if task.f == "remove"]
-    phrase = say(history, last)
-    what = formatting.value(violation.tasks[0].value)
-    if last.f == "contains" and last.result is False and not removes:
-        return f"{phrase.whole}, though {what} had been added and nobody had asked to remove it"
-    several = f"{len(violation.tasks)} operations on {what}"
-    return f"{phrase.whole}, which no order of the {several} that bear on it allows"
+def _describe_missing(
+    subject: str, missing: Sequence[Any], acknowledged: Sequence[Any]
+) -> str | None:
+    if len(missing) == 1:
+        return f"{subject} did not return {formatting.format_value(missing[0])}, which had been acknowledged"
+    count = f"{len(missing):,} of {len(acknowledged):,} acknowledged elements"
+    return f"{subject} did not return {count}" if missing else None
 
 
-def _edges(violation: Contradiction, tasks: tuple[Task, ...]) -> list[Edge]:
+def explain_violation(
+    history: History, violation: Contradiction, last_op: Operation
+) -> ViolationExplanation:
+    """The story of a violation; `last_op` is the operation at whose return it was complete."""
+    first, other, failed_id = violation.ops[0], violation.ops[-1], None
+    if violation.kind == WRONG_MEMBERSHIP:
+        code, sentence = FindingCode.ELEMENT_LOST, _describe_lost(history, violation, last_op)
+    elif violation.kind == OUT_OF_ORDER:
+        code, sentence = (
+            FindingCode.REAL_TIME_CONFLICT,
+            _describe_late(history, first, other, last_op),
+        )
+    elif violation.kind == DIVERGENT_READS:
+        code = FindingCode.DIVERGENT_READS
+        sentence = phrases.format_conflict(
+            history, first, other, "neither has all that is in the other"
+        )
+    elif violation.kind == DUPLICATE:
+        code = FindingCode.ELEMENT_DUPLICATED
+        seen = element_keys(first.result)
+        duplicate = next(e for i, e in enumerate(seen) if e in seen[:i])
+        sentence = f"{describe_op(history, first).full_text}, with {formatting.format_value(duplicate)} twice"
+    else:
+        sentence, failed_id = _describe_phantom(history, violation)
+        if any(op.f == "add" for op in violation.ops):
+            code = FindingCode.FUTURE_VALUE
+        else:
+            code = (
+                FindingCode.UNWRITTEN_VALUE
+                if failed_id is None
+                else FindingCode.FAILED_WRITE_VISIBLE
+            )
+    explanation = build_explanation(code, (*violation.ops, last_op), (), sentence, violation.kind)
+    return replace(
+        explanation, edges=tuple(_build_edges(violation, explanation.ops)), failed_op_id=failed_id
+    )
+
+
+def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, int | None]:
+    """Say that an element was there before it was added; and the add (by `at`) that failed."""
+    readers = (op for op in violation.ops if op.f == "read" or op.result is True)
+    reader = min((op for op in readers if op.f != "add"), key=lambda op: op.ret)
+    op_text = describe_op(history, reader).full_text
+    if add := next((op for op in violation.ops if op.f == "add"), None):
+        return phrases.format_future_read(history, reader, add), None
+    if reader.f != "read":
+        return (
+            f"{op_text}, {phrases.format_unknown_origin(history, reader.op_id, reader.value, 'added')}",
+            None,
+        )
+    calls = (
+        call for _, call in phrases.other_calls_on_key(history, reader.op_id) if not call.is_failed
+    )
+    added = {strict_key(freeze(call.invoke.value)) for call in calls if call.invoke.f == "add"}
+    unexpected = [element for element in reader.result if strict_key(element) not in added]
+    failed_id, reason = (
+        phrases.find_failed_write(history, reader.op_id, unexpected[0])
+        if len(unexpected) == 1
+        else (None, "")
+    )
+    listing = formatting.join_truncated(
+        [formatting.format_value(element) for element in unexpected]
+    )
+    hint = phrases.similar_value_hint(history, reader.op_id, unexpected[0])
+    return f"{op_text}, with {listing}, {reason or 'which nobody had added'}{hint}", failed_id
+
+
+def _describe_late(history: History, high: Operation, low: Operation, last_op: Operation) -> str:
+    """Say that an operation has to come before one that had returned before it was called."""
+    if low.op_id == last_op.op_id:
+        return phrases.format_after(history, low, high)
+    return (
+        f"{describe_op(history, last_op).full_text} cannot be placed: {phrases.format_past_outcome(describe_op(history, high))} before "
+        f"{describe_op(history, low)} was called, which has to come first"
+    )
+
+
+def _describe_lost(history: History, violation: Contradiction, last_op: Operation) -> str:
+    removes = [op for op in violation.ops if op.f == "remove"]
+    phrase = describe_op(history, last_op)
+    value_text = formatting.format_value(violation.ops[0].value)
+    if last_op.f == "contains" and last_op.result is False and not removes:
+        return f"{phrase.full_text}, though {value_text} had been added and nobody had asked to remove it"
+    ops_text = f"{len(violation.ops)} operations on {value_text}"
+    return f"{phrase.full_text}, which no order of the {ops_text} that bear on it allows"
+
+
+def _build_edges(violation: Contradiction, ops: tuple[Operation, ...]) -> list[DependencyEdge]:
     """Real time, without what follows from the rest, and what answers say of the adds."""
-    edges = real_time_edges(violation.tasks)
-    for add in tasks:
+    edges = real_time_edges(violation.ops)
+    for add in ops:
         if add.f != "add":
             continue
-        what = formatting.value(add.value)
-        for task in tasks:
-            is_there = _is_there(task, add)
-            if is_there:
-                edges.append(Edge(add.at, task.at, "seen", what))
-            elif is_there is False and violation.kind != LOST:
-                edges.append(Edge(task.at, add.at, "unseen", f"did not find {what}"))
+        value_text = formatting.format_value(add.value)
+        for op in ops:
+            is_present = _reports_present(op, add)
+            if is_present:
+                edges.append(DependencyEdge(add.op_id, op.op_id, "seen", value_text))
+            elif is_present is False and violation.kind != WRONG_MEMBERSHIP:
+                edges.append(
+                    DependencyEdge(op.op_id, add.op_id, "unseen", f"did not find {value_text}")
+                )
     return edges
 
 
-def _is_there(task: Task, add: Task) -> bool | None:
+def _reports_present(op: Operation, add: Operation) -> bool | None:
     """Whether an answer says that what was added is there; None where it does not say."""
-    if not task.must:
+    if not op.is_certain:
         return None
-    if task.f == "read":
-        return tag(add.value) in elements(task.result)
-    is_asked = task.f == "contains" and tag(task.value) == tag(add.value)
-    return bool(task.result) if is_asked else None
+    if op.f == "read":
+        return strict_key(add.value) in element_keys(op.result)
+    is_lookup = op.f == "contains" and strict_key(op.value) == strict_key(add.value)
+    return bool(op.result) if is_lookup else None

@@ -7,17 +7,17 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.linearizability.dispatch.scheduler import Reached
-from weaklink.checker.linearizability.encode.operations import Task
-from weaklink.checker.linearizability.explain.messages.phrases import say_at
-from weaklink.harness.base.durations import show
+from weaklink.checker.linearizability.dispatch.scheduler import KeyProgress
+from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.explain.messages.phrases import describe_op_at
+from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-SHOWN = 3  # keys, and hard operations, that are named in the one sentence
+MAX_LISTED = 3  # keys, and hard operations, that are named in the one sentence
 
 
-class Undecided(Struct, frozen=True):
+class UndecidedKey(Struct, frozen=True):
     """A key that was not decided.
 
     Its history is proved linearizable up to and with the return at `proved_until` (ns since the
@@ -34,36 +34,49 @@ class Undecided(Struct, frozen=True):
     hardest: tuple[str, ...]
 
 
-def undecided(history: History, key: Any, tasks: Sequence[Task], reached: Reached) -> Undecided:
+def summarize_undecided_key(
+    history: History, key: Any, ops: Sequence[Operation], progress: KeyProgress
+) -> UndecidedKey:
     """How far a key came, in the history's own times and indices."""
-    done = [task for task in tasks if task.ret <= reached.proved]
-    last = max(done, key=lambda task: task.ret, default=None)
-    until = history.ops[history.partner[last.at]].time if last else None
-    hard = tuple(history.index(at) for at in reached.hard)
-    phrases = [say_at(history, at) for at in reached.hard[:SHOWN]]
-    hardest = tuple(f"{phrase} ({phrase.came})" for phrase in phrases)
-    return Undecided(key, len(tasks), len(done), until, hard, hardest)
+    proved_ops = [op for op in ops if op.ret <= progress.proved_rank]
+    last_op = max(proved_ops, key=lambda op: op.ret, default=None)
+    proved_until = history.ops[history.partner[last_op.op_id]].time if last_op else None
+    hard = tuple(history.op_index(op_id) for op_id in progress.hard_op_ids)
+    phrases = [describe_op_at(history, op_id) for op_id in progress.hard_op_ids[:MAX_LISTED]]
+    hardest = tuple(f"{phrase} ({phrase.outcome})" for phrase in phrases)
+    return UndecidedKey(key, len(ops), len(proved_ops), proved_until, hard, hardest)
 
 
-def say_undecided(why: str, history: History, keys: int, left: Sequence[Undecided]) -> str:
+def format_undecided(
+    reason: str, history: History, key_count: int, undecided_keys: Sequence[UndecidedKey]
+) -> str:
     """What was decided and what was not, and why, in one sentence."""
-    fine = keys - len(left)
-    if keys == 1:
-        return f"{why}: not decided; {_how_far(history, left[0])}{_hard(left[0])}"
-    decided = f"{fine} of {keys} keys decided" + (", all linearizable" if fine else "")
-    parts = [f"key {formatting.value(key.key)}: {_how_far(history, key)}" for key in left[:SHOWN]]
-    more = f" (and {formatting.several(len(left) - SHOWN, 'more key')})" if left[SHOWN:] else ""
-    return f"{why}: {decided}; {'; '.join(parts)}{more}{_hard(left[0])}"
+    decided_count = key_count - len(undecided_keys)
+    if key_count == 1:
+        return f"{reason}: not decided; {_format_progress(history, undecided_keys[0])}{_format_hard_ops(undecided_keys[0])}"
+    decided = f"{decided_count} of {key_count} keys decided" + (
+        ", all linearizable" if decided_count else ""
+    )
+    parts = [
+        f"key {formatting.format_value(key.key)}: {_format_progress(history, key)}"
+        for key in undecided_keys[:MAX_LISTED]
+    ]
+    more = (
+        f" (and {formatting.pluralize(len(undecided_keys) - MAX_LISTED, 'more key')})"
+        if undecided_keys[MAX_LISTED:]
+        else ""
+    )
+    return f"{reason}: {decided}; {'; '.join(parts)}{more}{_format_hard_ops(undecided_keys[0])}"
 
 
-def _how_far(history: History, key: Undecided) -> str:
+def _format_progress(history: History, key: UndecidedKey) -> str:
     if key.proved_until is None:
         return f"nothing is proved yet ({key.operations:,} operations)"
-    until = f"until {show(key.proved_until)}" if history.timed else "so far"
+    until = f"until {format_duration(key.proved_until)}" if history.is_timed else "so far"
     return f"linearizable {until} ({key.proved:,} of {key.operations:,} operations)"
 
 
-def _hard(key: Undecided) -> str:
+def _format_hard_ops(key: UndecidedKey) -> str:
     """The operations that made a key hard, in words."""
     if not key.hardest:
         return ""

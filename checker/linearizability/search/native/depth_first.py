@@ -38,289 +38,332 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from weaklink.checker.base.jit import machine_code
-from weaklink.checker.linearizability.search.native.config_set import GOLDEN, HALF, MIX, ONE, count
-from weaklink.checker.linearizability.search.native.frontier import Mark
-from weaklink.checker.linearizability.search.native.tables import MUST, Key, open_at
+from weaklink.checker.base.jit import compile_kernel
+from weaklink.checker.linearizability.search.native.config_set import (
+    HALF_WORD,
+    HASH_GOLDEN,
+    HASH_MIX,
+    ONE,
+    popcount,
+)
+from weaklink.checker.linearizability.search.native.frontier import FrontierCheckpoint
+from weaklink.checker.linearizability.search.native.tables import MUST, SearchTables, open_ops_at
 from weaklink.checker.models.base import BLIND, OBSERVER
 
-DONE, LOST, STOPPED, DEAD = range(4)  # how a dive ends: with an order, in vain, ... with none
+DONE, GAVE_UP, PAUSED, REFUTED = range(4)  # how a dive ends: with an order, in vain, ... with none
 
-PATIENCE = 2_000  # choices that it looks at without getting further than ever before
-CHOICES = 1 << 12  # that are remembered
-BITS = 64
-FEW_STATES = 16  # of each of which it is kept what it fits: of more that is sooner asked
-SLICE = 20_000  # choices looked at between two times that a search can be stopped
-BACK = 16  # steps from the furthest one to the last mark
-NONE, _HIGH = np.uint64(0), np.uint64(40)
+MAX_STALLED_CHOICES = 2_000  # choices that it looks at without getting further than ever before
+MAX_CHOICE_POINTS = 1 << 12  # that are remembered
+MAX_OPEN_OPS = 64
+MAX_CACHED_STATES = 16  # of each of which it is kept what it fits: of more that is sooner asked
+CHOICES_PER_SLICE = 20_000  # choices looked at between two times that a search can be stopped
+CHECKPOINT_DISTANCE = 16  # steps from the furthest one to the last mark
+NO_BITS, _STATE_SHIFT = np.uint64(0), np.uint64(40)
 
-STEP, CALLED, STATE, TOP, BOTTOM, FAR, LOOKED, STUCK, IS_BACK, PLACES = range(10)  # of `at`
-OPEN, PUT, SETTLED, OBSERVERS, BLINDS = range(5)  # and of `bits`
-AT, ITS_STATE, ITS_PUT, ITS_SETTLED, TRIED, PASSED = range(6)  # and of a choice
+# of `at`
+STEP, CALLED, STATE, TOP, BOTTOM, FURTHEST, EXPLORED, STALLED, BACKTRACKING, REGISTER_COUNT = range(
+    10
+)
+OPEN, LINEARIZED, SETTLED, OBSERVERS, BLIND_WRITES = range(5)  # and of `bits`
+# and of a choice
+SAVED_STEP, SAVED_STATE, SAVED_LINEARIZED, SAVED_SETTLED, TRIED, SKIPPED = range(6)
 
 
-class State(NamedTuple):
+class DepthFirstWorkspace(NamedTuple):
     """Where a dive is, and what it works with.
 
-    - `at`, int64: the step, how many tasks are called, the state, the choices remembered (from
+    - `regs`, int64: the step, how many tasks are called, the state, the choices remembered (from
       `bottom` to `top`), the furthest step, how many choices were looked at, how many of them since
       that step, and whether it is going back.
     - `bits`, uint64: the open tasks, those linearized, those settled; and of all that have a bit
       the observers, and the blind ones.
     - `choices`, uint64, a ring: of each its step, state, and bits, the bits of what was tried, and
       whether the returning task was let pass as settled.
-    - `held`, int32: the task that has each bit, and `its` class; `before`, int32: of each task, the
-      one that had its bit before. `of`, uint64: the bits of each class. `fits`, uint64: for each
+    - `slot_op`, int32: the task that has each bit, and `slot_class` class; `previous_op`, int32: of each task, the
+      one that had its bit before. `class_bits`, uint64: the bits of each class. `matches`, uint64: for each
       state what _fitting says of all that have a bit, where there are no more than FEW_STATES.
-    - `seen`, uint64: configurations in which a choice was made, by their hash.
+    - `visited`, uint64: configurations in which a choice was made, by their hash.
     """
 
-    at: Any
+    regs: Any
     bits: Any
     choices: Any
-    held: Any
-    its: Any
-    of: Any
-    fits: Any
-    before: Any
-    seen: Any
+    slot_op: Any
+    slot_class: Any
+    class_bits: Any
+    matches: Any
+    previous_op: Any
+    visited: Any
 
 
-def beginning(key: Key) -> State:
+def make_workspace(tables: SearchTables) -> DepthFirstWorkspace:
     """Where a dive over a key begins."""
-    tasks = len(key.class_of)
-    room = 1
-    while room <= tasks and room < CHOICES:  # no more choices follow one another
-        room *= 2
-    return State(
-        np.zeros(PLACES, np.int64),
+    op_count = len(tables.class_of)
+    capacity = 1
+    # no more choices follow one another
+    while capacity <= op_count and capacity < MAX_CHOICE_POINTS:
+        capacity *= 2
+    return DepthFirstWorkspace(
+        np.zeros(REGISTER_COUNT, np.int64),
         np.zeros(5, np.uint64),
-        np.zeros((room, 6), np.uint64),
-        np.zeros(BITS, np.int32),
-        np.zeros(BITS, np.int32),
-        np.zeros(len(key.kinds), np.uint64),
-        np.zeros(FEW_STATES, np.uint64),
-        np.zeros(tasks, np.int32),
-        np.zeros((room, 3), np.uint64),
+        np.zeros((capacity, 6), np.uint64),
+        np.zeros(MAX_OPEN_OPS, np.int32),
+        np.zeros(MAX_OPEN_OPS, np.int32),
+        np.zeros(len(tables.kinds), np.uint64),
+        np.zeros(MAX_CACHED_STATES, np.uint64),
+        np.zeros(op_count, np.int32),
+        np.zeros((capacity, 3), np.uint64),
     )
 
 
-class Dive:
+class NativeDepthFirstSearch:
     """A dive over a key, of which no more than BITS tasks are open at a time."""
 
-    def __init__(self, key: Key) -> None:
-        self._key = key
-        self._state = beginning(key)
-        self._at = self._state.at
+    def __init__(self, tables: SearchTables) -> None:
+        self._tables = tables
+        self._workspace = make_workspace(tables)
+        self._regs = self._workspace.regs
 
-    def go(self) -> int:
+    def run_slice(self) -> int:
         """Go on for a slice: DONE, LOST, STOPPED or DEAD."""
-        return int(machine_code(dive)(SLICE, PATIENCE, self._key, self._state))
+        return int(
+            compile_kernel(depth_first_kernel)(
+                CHOICES_PER_SLICE, MAX_STALLED_CHOICES, self._tables, self._workspace
+            )
+        )
 
     @property
     def step(self) -> int:
         """The furthest step that the dive has come to."""
-        return int(max(self._at[STEP], self._at[FAR]))
+        return int(max(self._regs[STEP], self._regs[FURTHEST]))
 
     @property
-    def looked(self) -> int:
+    def explored(self) -> int:
         """How many choices the dive has looked at."""
-        return int(self._at[LOOKED])
+        return int(self._regs[EXPLORED])
 
-    def marks(self) -> list[Mark]:
+    def checkpoints(self) -> list[FrontierCheckpoint]:
         """Some of the places at which it has made a choice that may be right, in order: one of
         BACK steps before the furthest, and each one that is as far again. Of the first step that is
         remembered, earlier choices may be forgotten: what they took there would be taken again."""
-        at, choices = self._at, self._state.choices
-        remembered = choices[np.arange(at[BOTTOM], at[TOP]) & (len(choices) - 1)]
-        steps, firsts = np.unique(remembered[:, AT].astype(np.int64), return_index=True)
-        if at[BOTTOM] > 0:
+        regs, choices = self._regs, self._workspace.choices
+        saved = choices[np.arange(regs[BOTTOM], regs[TOP]) & (len(choices) - 1)]
+        steps, firsts = np.unique(saved[:, SAVED_STEP].astype(np.int64), return_index=True)
+        if regs[BOTTOM] > 0:
             steps, firsts = steps[1:], firsts[1:]
-        places: list[int] = []
-        back = BACK
-        while back <= self.step:
-            i = int(np.searchsorted(steps, self.step - back, "right")) - 1
-            if i >= 0 and i not in places:
-                places.append(i)
-            back *= 2
-        return [self._mark(remembered[firsts[i]]) for i in reversed(places)]
+        indices: list[int] = []
+        distance = CHECKPOINT_DISTANCE
+        while distance <= self.step:
+            i = int(np.searchsorted(steps, self.step - distance, "right")) - 1
+            if i >= 0 and i not in indices:
+                indices.append(i)
+            distance *= 2
+        return [self._make_checkpoint(saved[firsts[i]]) for i in reversed(indices)]
 
-    def _mark(self, choice: Any) -> Mark:
+    def _make_checkpoint(self, choice: Any) -> FrontierCheckpoint:
         """A choice, the first of its step, as a frontier of one configuration."""
-        k, state, put, settled = map(int, choice[:TRIED])
-        key = self._key
+        k, state, linearized, settled = map(int, choice[:TRIED])
+        tables = self._tables
         done = good = used = 0
-        for task in open_at(key, k, key.called[k - 1] if k else 0).tolist():
-            bit = 1 << int(key.slot[task])
-            kind = key.kinds[key.class_of[task]]
+        for op in open_ops_at(tables, k, tables.called[k - 1] if k else 0).tolist():
+            bit = 1 << int(tables.slot[op])
+            kind = tables.kinds[tables.class_of[op]]
             if kind == OBSERVER:
-                good |= put & bit
+                good |= linearized & bit
             elif kind == BLIND:
-                good |= (put | settled) & bit
-                used |= put & bit
-            elif key.must[task] == MUST:
-                done |= put & bit
+                good |= (linearized | settled) & bit
+                used |= linearized & bit
+            elif tables.must[op] == MUST:
+                done |= linearized & bit
             else:
-                used |= put & bit
-        return Mark(k, np.array([[done, good, used, state, 0]], np.uint64), loss=True)
+                used |= linearized & bit
+        return FrontierCheckpoint(
+            k, np.array([[done, good, used, state, 0]], np.uint64), is_lossy=True
+        )
 
 
-def _first_bit(bits: Any) -> Any:
+def _lowest_set_bit(bits: Any) -> Any:
     """The place of the lowest bit that is set."""
-    return count(~bits & (bits - ONE))
+    return popcount(~bits & (bits - ONE))
 
 
-def _is_new(seen: Any, k: int, state: int, put: Any, settled: Any) -> Any:
+def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: Any) -> Any:
     """Whether no choice was made here before, as far as is remembered; now one is."""
-    place = np.uint64(k + 1) | np.uint64(state) << _HIGH
-    h = (place ^ put * GOLDEN ^ (settled + ONE) * MIX) * GOLDEN
-    i = np.int64((h ^ h >> HALF) & np.uint64(len(seen) - 1))
-    is_new = seen[i, 0] != place or seen[i, 1] != put or seen[i, 2] != settled
-    seen[i, 0], seen[i, 1], seen[i, 2] = place, put, settled
+    packed = np.uint64(k + 1) | np.uint64(state) << _STATE_SHIFT
+    h = (packed ^ linearized * HASH_GOLDEN ^ (settled + ONE) * HASH_MIX) * HASH_GOLDEN
+    i = np.int64((h ^ h >> HALF_WORD) & np.uint64(len(visited) - 1))
+    is_new = visited[i, 0] != packed or visited[i, 1] != linearized or visited[i, 2] != settled
+    visited[i, 0], visited[i, 1], visited[i, 2] = packed, linearized, settled
     return is_new
 
 
-def _hold(key: Key, now: State, slot: int, task: Any) -> None:
+def _assign_slot(tables: SearchTables, ws: DepthFirstWorkspace, slot: int, op: Any) -> None:
     """Give a bit to a task."""
-    c = key.class_of[task]
+    c = tables.class_of[op]
     bit = ONE << np.uint64(slot)
-    bits, kind, table = now.bits, key.kinds[c], key.next
-    now.of[now.its[slot]] &= ~bit
-    now.of[c] |= bit
-    now.held[slot], now.its[slot] = task, c
+    bits, kind, table = ws.bits, tables.kinds[c], tables.next
+    ws.class_bits[ws.slot_class[slot]] &= ~bit
+    ws.class_bits[c] |= bit
+    ws.slot_op[slot], ws.slot_class[slot] = op, c
     bits[OBSERVERS] = bits[OBSERVERS] & ~bit | bit * np.uint64(kind == OBSERVER)
-    bits[BLINDS] = bits[BLINDS] & ~bit | bit * np.uint64(kind == BLIND)
-    if len(table) <= FEW_STATES:
+    bits[BLIND_WRITES] = bits[BLIND_WRITES] & ~bit | bit * np.uint64(kind == BLIND)
+    if len(table) <= MAX_CACHED_STATES:
         for s in range(len(table)):
-            is_fit = table[s, c] == s if kind == BLIND else table[s, c] >= 0
-            now.fits[s] = now.fits[s] & ~bit | bit * np.uint64(is_fit)
+            is_match = table[s, c] == s if kind == BLIND else table[s, c] >= 0
+            ws.matches[s] = ws.matches[s] & ~bit | bit * np.uint64(is_match)
 
 
-def _fitting(key: Key, now: State, state: Any, tasks: Any) -> Any:
+def _matching_ops(tables: SearchTables, ws: DepthFirstWorkspace, state: Any, ops: Any) -> Any:
     """Of some tasks, given by their bits, the observers that a state satisfies, the blind ones that
     lead to it, and the updates that it allows."""
-    if len(key.next) <= FEW_STATES:
-        return now.fits[state] & tasks
-    fitting = NONE
-    while tasks:
-        slot = _first_bit(tasks)
-        bit = tasks & (~tasks + ONE)
-        tasks ^= bit
-        after = key.next[state, now.its[slot]]
-        is_fit = after == state if now.bits[BLINDS] & bit else after >= 0
-        fitting |= bit * np.uint64(is_fit)
-    return fitting
+    if len(tables.next) <= MAX_CACHED_STATES:
+        return ws.matches[state] & ops
+    matching = NO_BITS
+    while ops:
+        slot = _lowest_set_bit(ops)
+        bit = ops & (~ops + ONE)
+        ops ^= bit
+        after = tables.next[state, ws.slot_class[slot]]
+        is_match = after == state if ws.bits[BLIND_WRITES] & bit else after >= 0
+        matching |= bit * np.uint64(is_match)
+    return matching
 
 
-def _best(key: Key, now: State, state: Any, left: Any, settled: Any, tried: Any, x: int) -> Any:
-    """The slot of the task to linearize next, of those that are `left` and were not tried, and 64
+def _choose_next_op(
+    tables: SearchTables,
+    ws: DepthFirstWorkspace,
+    state: Any,
+    pending: Any,
+    settled: Any,
+    tried: Any,
+    returning_slot: int,
+) -> Any:
+    """The slot of the task to linearize next, of those that are `pending` and were not tried, and 64
     times what it is worth; -1 where none is of use (R4). Of one class the first that returns is as
-    good as any (R2). `x` is the slot of the task that must return."""
-    observers, blinds = now.bits[OBSERVERS] & left, now.bits[BLINDS] & left
-    its_bit = ONE << np.uint64(x)
+    good as any (R2). `returning_slot` is the slot of the task that must return."""
+    observers, blinds = ws.bits[OBSERVERS] & pending, ws.bits[BLIND_WRITES] & pending
+    returning_bit = ONE << np.uint64(returning_slot)
     best, order = np.int64(-1), np.int64(0)
-    todo = left & ~tried & ~observers
+    todo = pending & ~tried & ~observers
     while todo:
-        slot = _first_bit(todo)
+        slot = _lowest_set_bit(todo)
         bit = todo & (~todo + ONE)
         todo ^= bit
-        after = key.next[state, now.its[slot]]
+        after = tables.next[state, ws.slot_class[slot]]
         if after < 0:
             continue
-        worth = 2 * np.int64(bit == its_bit)
+        score = 2 * np.int64(bit == returning_bit)
         if after == state:
-            worth += count(blinds & ~settled & ~bit)
+            score += popcount(blinds & ~settled & ~bit)
         else:
-            good = _fitting(key, now, after, left & ~blinds & ~bit)
-            seen = good & observers
-            worth += 4 * count(seen) + 8 * np.int64(seen & its_bit != 0) + count(good & ~observers)
-        if worth == 0 and blinds & bit:
+            matching = _matching_ops(tables, ws, after, pending & ~blinds & ~bit)
+            satisfied = matching & observers
+            score += (
+                4 * popcount(satisfied)
+                + 8 * np.int64(satisfied & returning_bit != 0)
+                + popcount(matching & ~observers)
+            )
+        if score == 0 and blinds & bit:
             continue
-        worth = worth << 6
-        most = best - (best & 63)
-        if worth > most or (worth == most and key.order[now.held[slot]] < order):
-            best, order = worth | slot, np.int64(key.order[now.held[slot]])
+        score = score << 6
+        best_score = best - (best & 63)
+        if score > best_score or (score == best_score and tables.order[ws.slot_op[slot]] < order):
+            best, order = score | slot, np.int64(tables.order[ws.slot_op[slot]])
     return best
 
 
-def dive(limit: int, patience: int, key: Key, now: State) -> int:
-    """Go on from where `now` says, looking at no more than `limit` choices; how it ends: DONE,
-    STOPPED, LOST after `patience` choices without getting further than ever before, or DEAD at the
+def depth_first_kernel(
+    limit: int, max_stalled: int, tables: SearchTables, ws: DepthFirstWorkspace
+) -> int:
+    """Go on from where `ws` says, looking at no more than `limit` choices; how it ends: DONE,
+    STOPPED, LOST after `max_stalled` choices without getting further than ever before, or DEAD at the
     furthest step."""
-    at, bits = now.at, now.bits
-    choices, held, its = now.choices, now.held, now.its
-    k, c, state, top, bottom = at[STEP], at[CALLED], at[STATE], at[TOP], at[BOTTOM]
-    far, looked, stuck, is_back = at[FAR], at[LOOKED], at[STUCK], at[IS_BACK]
-    opened, put, settled = bits[OPEN], bits[PUT], bits[SETTLED]
-    last, end = looked + limit, DONE
-    while k < len(key.returns):
-        its_slot = key.slot[key.returns[k]]
-        if not is_back:
-            while c < key.called[k]:
-                bit = ONE << np.uint64(key.slot[c])
-                now.before[c] = held[key.slot[c]]
-                _hold(key, now, key.slot[c], c)
-                good = _fitting(key, now, state, bit)
-                opened |= bit
-                put = put & ~bit | good & bits[OBSERVERS]
-                settled = settled & ~bit | good & bits[BLINDS]
-                c += 1
-            bit = ONE << np.uint64(its_slot)
-            if put & bit:
-                opened &= ~bit
+    regs, bits = ws.regs, ws.bits
+    choices, slot_op, slot_class = ws.choices, ws.slot_op, ws.slot_class
+    k, called, state, top, bottom = regs[STEP], regs[CALLED], regs[STATE], regs[TOP], regs[BOTTOM]
+    furthest, explored, stalled, backtracking = (
+        regs[FURTHEST],
+        regs[EXPLORED],
+        regs[STALLED],
+        regs[BACKTRACKING],
+    )
+    open_bits, linearized, settled = bits[OPEN], bits[LINEARIZED], bits[SETTLED]
+    max_explored, status = explored + limit, DONE
+    while k < len(tables.returns):
+        returning_slot = tables.slot[tables.returns[k]]
+        if not backtracking:
+            while called < tables.called[k]:
+                bit = ONE << np.uint64(tables.slot[called])
+                ws.previous_op[called] = slot_op[tables.slot[called]]
+                _assign_slot(tables, ws, tables.slot[called], called)
+                matching = _matching_ops(tables, ws, state, bit)
+                open_bits |= bit
+                linearized = linearized & ~bit | matching & bits[OBSERVERS]
+                settled = settled & ~bit | matching & bits[BLIND_WRITES]
+                called += 1
+            bit = ONE << np.uint64(returning_slot)
+            if linearized & bit:
+                open_bits &= ~bit
                 k += 1
                 continue
-            if looked == last:
-                end = STOPPED
+            if explored == max_explored:
+                status = PAUSED
                 break
-            looked += 1
-            stuck += 1
-            if k > far:
-                far, stuck = k, np.int64(0)
-            if stuck >= patience:
-                end = LOST
+            explored += 1
+            stalled += 1
+            if k > furthest:
+                furthest, stalled = k, np.int64(0)
+            if stalled >= max_stalled:
+                status = GAVE_UP
                 break
-            is_back = 1
-            if _is_new(now.seen, k, state, put, settled):
+            backtracking = 1
+            if _mark_visited(ws.visited, k, state, linearized, settled):
                 i = top & (len(choices) - 1)
-                choices[i, AT], choices[i, ITS_STATE] = np.uint64(k), np.uint64(state)
-                choices[i, ITS_PUT], choices[i, ITS_SETTLED] = put, settled
-                choices[i, TRIED], choices[i, PASSED] = NONE, NONE
+                choices[i, SAVED_STEP], choices[i, SAVED_STATE] = np.uint64(k), np.uint64(state)
+                choices[i, SAVED_LINEARIZED], choices[i, SAVED_SETTLED] = linearized, settled
+                choices[i, TRIED], choices[i, SKIPPED] = NO_BITS, NO_BITS
                 top += 1
                 bottom = max(bottom, top - len(choices))
         if top == bottom:
-            end = LOST if bottom > 0 else DEAD
+            status = GAVE_UP if bottom > 0 else REFUTED
             break
         i = (top - 1) & (len(choices) - 1)
-        while k > np.int64(choices[i, AT]):
-            while c > key.called[k - 1]:
-                c -= 1
-                opened &= ~(ONE << np.uint64(key.slot[c]))
-                _hold(key, now, key.slot[c], np.int64(now.before[c]))
+        while k > np.int64(choices[i, SAVED_STEP]):
+            while called > tables.called[k - 1]:
+                called -= 1
+                open_bits &= ~(ONE << np.uint64(tables.slot[called]))
+                _assign_slot(tables, ws, tables.slot[called], np.int64(ws.previous_op[called]))
             k -= 1
-            opened |= ONE << np.uint64(key.slot[key.returns[k]])
-        its_slot = key.slot[key.returns[k]]
-        state = np.int64(choices[i, ITS_STATE])
-        put, settled = choices[i, ITS_PUT], choices[i, ITS_SETTLED]
-        left = opened & ~put
-        best = _best(key, now, state, left, settled, choices[i, TRIED], its_slot)
-        bit = ONE << np.uint64(its_slot)
-        if settled & bit and not choices[i, PASSED] and best < 4 << 6:
-            choices[i, PASSED] = ONE
-            put |= bit
-            is_back = 0
+            open_bits |= ONE << np.uint64(tables.slot[tables.returns[k]])
+        returning_slot = tables.slot[tables.returns[k]]
+        state = np.int64(choices[i, SAVED_STATE])
+        linearized, settled = choices[i, SAVED_LINEARIZED], choices[i, SAVED_SETTLED]
+        pending = open_bits & ~linearized
+        best = _choose_next_op(
+            tables, ws, state, pending, settled, choices[i, TRIED], returning_slot
+        )
+        bit = ONE << np.uint64(returning_slot)
+        if settled & bit and not choices[i, SKIPPED] and best < 4 << 6:
+            choices[i, SKIPPED] = ONE
+            linearized |= bit
+            backtracking = 0
             continue
         if best < 0:
             top -= 1
             continue
-        chosen = its[best & 63]
-        state = np.int64(key.next[state, chosen])
-        good = _fitting(key, now, state, left)
-        put |= ONE << np.uint64(best & 63) | good & bits[OBSERVERS]
-        settled |= (left if key.kinds[chosen] == BLIND else good) & bits[BLINDS]
-        choices[i, TRIED] |= left & now.of[chosen]
-        is_back = 0
-    at[STEP], at[CALLED], at[STATE], at[TOP], at[BOTTOM] = k, c, state, top, bottom
-    at[FAR], at[LOOKED], at[STUCK], at[IS_BACK] = far, looked, stuck, is_back
-    bits[OPEN], bits[PUT], bits[SETTLED] = opened, put, settled
-    return end
+        chosen = slot_class[best & 63]
+        state = np.int64(tables.next[state, chosen])
+        matching = _matching_ops(tables, ws, state, pending)
+        linearized |= ONE << np.uint64(best & 63) | matching & bits[OBSERVERS]
+        settled |= (pending if tables.kinds[chosen] == BLIND else matching) & bits[BLIND_WRITES]
+        choices[i, TRIED] |= pending & ws.class_bits[chosen]
+        backtracking = 0
+    regs[STEP], regs[CALLED], regs[STATE], regs[TOP], regs[BOTTOM] = k, called, state, top, bottom
+    regs[FURTHEST], regs[EXPLORED], regs[STALLED], regs[BACKTRACKING] = (
+        furthest,
+        explored,
+        stalled,
+        backtracking,
+    )
+    bits[OPEN], bits[LINEARIZED], bits[SETTLED] = open_bits, linearized, settled
+    return status

@@ -11,29 +11,34 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from weaklink.checker.base.jit import compiled, machine_code
+from weaklink.checker.base.jit import compile_kernel, maybe_compile
 from weaklink.checker.linearizability.encode.arrays import as_array
 from weaklink.checker.linearizability.encode.operations import (
     CAS,
+    FAILED_CAS,
     FOREVER,
-    NEVER,
-    NOTHING,
-    REFUSED,
+    IMPOSSIBLE_FAILURE,
+    NO_OP,
     WRITE,
-    Tasks,
+    OperationTable,
 )
-from weaklink.checker.linearizability.encode.register_values import numbers_of
-from weaklink.checker.linearizability.search.common import drop_idle
-from weaklink.checker.linearizability.search.native.string_states import texts
-from weaklink.checker.linearizability.search.state_table import ILLEGAL, MOST_ENTRIES, States, Table
+from weaklink.checker.linearizability.encode.register_values import get_class_info
+from weaklink.checker.linearizability.search.common import drop_unobservable
+from weaklink.checker.linearizability.search.native.string_states import build_string_table
+from weaklink.checker.linearizability.search.state_table import (
+    ILLEGAL,
+    MAX_TABLE_ENTRIES,
+    StateArrays,
+    StateTable,
+)
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model
-from weaklink.checker.models.kv import KvAppend
-from weaklink.checker.models.register import CasRegister, Register
+from weaklink.checker.models.kv import KvAppendModel
+from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
 MUST, MAY, CROSSING = 0, 1, 2  # what is known of whether a task took effect
 
 
-class Key(NamedTuple):
+class SearchTables(NamedTuple):
     """The tasks that matter, by call, and their model's States. All arrays are int32.
 
     For each task: `class_of` its class, `slot` its bit of a mask of so many `bits`, and `order` its
@@ -51,128 +56,162 @@ class Key(NamedTuple):
     returns: Any
     called: Any
     kinds: Any
-    landing: Any
+    target_states: Any
     next: Any
     bits: int
 
 
-class Steps:
-    """A `key`, and which tasks of the history its `last` steps are of."""
+class TabulatedSteps:
+    """A `tables`, and which tasks of the history its `step_count` steps are of."""
 
-    def __init__(self, states: States, tasks: Tasks) -> None:
-        call, ret, ranks = tasks.ranked()
-        columns = as_array(call), as_array(ret), as_array(tasks.columns[2], "int32")
-        self.key, self._kept = machine_code(lay_out)(*columns, len(ranks), states)
-        self.tasks, self.last = tasks, len(self.key.returns)
+    def __init__(self, states: StateArrays, ops: OperationTable) -> None:
+        call, ret, ranks = ops.dense_ranks()
+        columns = as_array(call), as_array(ret), as_array(ops.columns[2], "int32")
+        self.tables, self._kept = compile_kernel(layout_kernel)(*columns, len(ranks), states)
+        self.ops, self.step_count = ops, len(self.tables.returns)
 
-    def ends(self, k: int) -> int:
+    def return_rank(self, k: int) -> int:
         """The rank of the return at step k."""
-        return int(self.tasks.columns[1][self._kept[self.key.returns[k]]])
+        return int(self.ops.columns[1][self._kept[self.tables.returns[k]]])
 
-    def end_ranks(self) -> Any:
+    def return_ranks(self) -> Any:
         """The ranks of all returns, in order."""
-        return as_array(self.tasks.columns[1])[self._kept[self.key.returns]]
+        return as_array(self.ops.columns[1])[self._kept[self.tables.returns]]
 
-    def open(self, k: int) -> list[int]:
+    def open_history_indices(self, k: int) -> list[int]:
         """The places in the history of the tasks open at step k, those of unknown outcome first,
         then those that return first."""
-        tasks = open_at(self.key, k, self.key.called[k])
-        tasks = tasks[np.argsort(self.key.must[tasks] != MAY, kind="stable")]
-        return [self.tasks[i].at for i in self._kept[tasks]]
+        ops = open_ops_at(self.tables, k, self.tables.called[k])
+        ops = ops[np.argsort(self.tables.must[ops] != MAY, kind="stable")]
+        return [self.ops[i].op_id for i in self._kept[ops]]
 
 
-def laid_out(model: Model, tasks: Tasks, most_asked: int = MOST_ENTRIES) -> Steps | None:
-    """The steps of a key; None if it has too many states for a table (see `states_of`)."""
-    states = states_of(model, tasks, most_asked)
-    return None if states is None else Steps(states, tasks)
+def tabulate_steps(
+    model: Model, ops: OperationTable, max_model_calls: int = MAX_TABLE_ENTRIES
+) -> TabulatedSteps | None:
+    """The steps of a key; None if it has too many states for a table (see `build_state_table`)."""
+    states = build_state_table(model, ops, max_model_calls)
+    return None if states is None else TabulatedSteps(states, ops)
 
 
-def states_of(model: Model, tasks: Tasks, most_asked: int = MOST_ENTRIES) -> States | None:
+def build_state_table(
+    model: Model, ops: OperationTable, max_model_calls: int = MAX_TABLE_ENTRIES
+) -> StateArrays | None:
     """The states that the tasks can reach. None if their table would have more than MOST_ENTRIES,
-    or more than `most_asked` if the model must be asked for each."""
-    classes = tasks.classes
-    if type(model) is KvAppend:
-        return texts(classes, MOST_ENTRIES)
-    if type(model) in (Register, CasRegister):
-        numbers = numbers_of(model, tasks)
-        entries = numbers.written * len(classes)
-        if entries > MOST_ENTRIES:
+    or more than `max_model_calls` if the model must be asked for each."""
+    classes = ops.classes
+    if type(model) is KvAppendModel:
+        return build_string_table(classes, MAX_TABLE_ENTRIES)
+    if type(model) in (RegisterModel, CasRegisterModel):
+        numbers = get_class_info(model, ops)
+        entries = numbers.written_count * len(classes)
+        if entries > MAX_TABLE_ENTRIES:
             return None
         columns = map(as_array, (numbers.kind, numbers.old, numbers.new))
-        states: States = compiled(_register_states, entries)(*columns, numbers.written)
+        states: StateArrays = maybe_compile(_register_table_kernel, entries)(
+            *columns, numbers.written_count
+        )
         return states
-    most = min(most_asked, MOST_ENTRIES)
-    if len(classes) > most or not (table := Table(model, classes)).close(most, most):
+    max_entries = min(max_model_calls, MAX_TABLE_ENTRIES)
+    if len(classes) > max_entries or not (table := StateTable(model, classes)).expand_all(
+        max_entries, max_entries
+    ):
         return None
-    return table.arrays()
+    return table.to_arrays()
 
 
-def open_at(key: Key, k: int, called: int) -> Any:
+def open_ops_at(tables: SearchTables, k: int, called: int) -> Any:
     """Those of the first `called` tasks that have not returned before step k, by return."""
-    tasks = np.flatnonzero(key.order[:called] >= k)
-    return tasks[np.argsort(key.order[tasks])]
+    ops = np.flatnonzero(tables.order[:called] >= k)
+    return ops[np.argsort(tables.order[ops])]
 
 
-def _register_states(kind: Any, old: Any, new: Any, values: int) -> States:
+def _register_table_kernel(kind: Any, old: Any, new: Any, value_count: int) -> StateArrays:
     """A register's States, from its Numbers. They are the values that it may be given, though no
     order may lead to some of them."""
-    kinds, landing = np.empty(len(kind), np.int32), np.empty(len(kind), np.int32)
-    table = np.empty((values, len(kind)), np.int32)
+    kinds, targets = np.empty(len(kind), np.int32), np.empty(len(kind), np.int32)
+    table = np.empty((value_count, len(kind)), np.int32)
     for c in range(len(kind)):
         is_cas = kind[c] == CAS and old[c] != new[c]
         kinds[c] = BLIND if kind[c] == WRITE else UPDATE if is_cas else OBSERVER
-        landing[c] = new[c]
-        for state in range(values):
-            if kind[c] == WRITE or kind[c] == NOTHING:
+        targets[c] = new[c]
+        for state in range(value_count):
+            if kind[c] == WRITE or kind[c] == NO_OP:
                 is_legal = True
-            elif kind[c] == REFUSED:
+            elif kind[c] == FAILED_CAS:
                 is_legal = state != old[c]
             else:
-                is_legal = state == old[c] and kind[c] != NEVER
+                is_legal = state == old[c] and kind[c] != IMPOSSIBLE_FAILURE
             table[state, c] = ILLEGAL if not is_legal else state if new[c] < 0 else new[c]
-    return States(kinds, landing, table)
+    return StateArrays(kinds, targets, table)
 
 
-def lay_out(call: Any, ret: Any, class_of: Any, events: int, states: States) -> tuple[Key, Any]:
-    """The Key of some tasks, and the places of those that it has. No return has a rank of `events`
+def layout_kernel(
+    call: Any, ret: Any, class_of: Any, event_count: int, states: StateArrays
+) -> tuple[SearchTables, Any]:
+    """The Key of some tasks, and the places of those that it has. No return has a rank of `event_count`
     or more."""
     kinds, size = states.kinds, len(call)
-    sure, lost = np.zeros(len(kinds), np.int32), np.zeros(len(kinds), np.int32)
+    completed, indeterminate = np.zeros(len(kinds), np.int32), np.zeros(len(kinds), np.int32)
     for i in range(size):
-        sure[class_of[i]] |= ret[i] != FOREVER
-        lost[class_of[i]] |= ret[i] == FOREVER
-    drop_idle(kinds, states.landing, states.next, sure, lost, np.empty(len(kinds), np.int32))
-    kept, own, must = np.empty(size, np.int32), np.empty(size, np.int32), np.empty(size, np.int32)
-    who = np.zeros(events, np.int32)  # the task that returns at each rank, counted from 1
+        completed[class_of[i]] |= ret[i] != FOREVER
+        indeterminate[class_of[i]] |= ret[i] == FOREVER
+    drop_unobservable(
+        kinds,
+        states.target_states,
+        states.next,
+        completed,
+        indeterminate,
+        np.empty(len(kinds), np.int32),
+    )
+    kept, op_class, must = (
+        np.empty(size, np.int32),
+        np.empty(size, np.int32),
+        np.empty(size, np.int32),
+    )
+    # the task that returns at each rank, counted from 1
+    op_at_rank = np.zeros(event_count, np.int32)
     n = 0
     for i in range(size):
-        if ret[i] != FOREVER or lost[class_of[i]]:
-            kept[n], own[n], must[n] = i, class_of[i], MAY if ret[i] == FOREVER else MUST
+        if ret[i] != FOREVER or indeterminate[class_of[i]]:
+            kept[n], op_class[n], must[n] = i, class_of[i], MAY if ret[i] == FOREVER else MUST
             n += 1
             if ret[i] != FOREVER:
-                who[ret[i]] = n
+                op_at_rank[ret[i]] = n
     slot, order, free = np.empty(n, np.int32), np.empty(n, np.int32), np.empty(n, np.int32)
     returns, called = np.empty(n + 1, np.int32), np.empty(n, np.int32)
-    k = task = opened = bits = 0
-    for rank in range(events):
-        returns[k] = who[rank] - 1
-        k += who[rank] > 0
+    k = op = open_count = bits = 0
+    for rank in range(event_count):
+        returns[k] = op_at_rank[rank] - 1
+        k += op_at_rank[rank] > 0
     for step in range(k):
-        x = returns[step]
-        rank = ret[kept[x]]
-        while task < n and call[kept[task]] < rank:
-            slot[task] = free[opened] if opened < bits else bits  # free are those from `opened` on
-            opened += must[task] == MUST
-            bits = max(bits, opened)
-            task += 1
-        opened -= 1
-        called[step], order[x], free[opened] = task, step, slot[x]
+        returning = returns[step]
+        rank = ret[kept[returning]]
+        while op < n and call[kept[op]] < rank:
+            # free are those from `opened` on
+            slot[op] = free[open_count] if open_count < bits else bits
+            open_count += must[op] == MUST
+            bits = max(bits, open_count)
+            op += 1
+        open_count -= 1
+        called[step], order[returning], free[open_count] = op, step, slot[returning]
     returns, called = returns[:k], called[:k]
-    for task in range(n):
-        if must[task] == MAY:
-            slot[task], order[task] = bits, k
+    for op in range(n):
+        if must[op] == MAY:
+            slot[op], order[op] = bits, k
             bits += 1
             k += 1
     table = states.next
-    key = Key(own[:n], slot, order, must[:n], returns, called, kinds, states.landing, table, bits)
-    return key, kept
+    tables = SearchTables(
+        op_class[:n],
+        slot,
+        order,
+        must[:n],
+        returns,
+        called,
+        kinds,
+        states.target_states,
+        table,
+        bits,
+    )
+    return tables, kept

@@ -14,82 +14,93 @@ from collections.abc import Sequence
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.nemesis import Crash, FillDisk, Nemesis, SlowDisk
+from weaklink.harness.contracts.nemesis import FillDisk, Nemesis, PowerFailure, SlowDisk
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.control_file import words
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.control_file import read_slots
 from weaklink.harness.drivers.live.disks import fuse, seccomp, simulated
-from weaklink.harness.drivers.live.disks.wal import FILE, REFUSED
-from weaklink.harness.drivers.live.hosts.host import STOP_LIMIT, Host, Running, Task
+from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
+from weaklink.harness.drivers.live.hosts.host import (
+    SIGNAL_TIMEOUT_S,
+    Host,
+    ProcessHandle,
+    ProcessSpec,
+)
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
-from weaklink.harness.drivers.live.member import Member
 from weaklink.harness.drivers.live.options import DiskBackend
 from weaklink.harness.history.node_state import NodeId
 
-SIMULATED = SimulatedHosts.kind
-MODULES = {  # the first is taken that is there
+SIMULATED_BACKEND = SimulatedHosts.kind
+BACKEND_MODULES = {  # the first is taken that is there
     DiskBackend.FUSE: fuse,
     DiskBackend.SYSCALLS: seccomp,
-    SIMULATED: simulated,
+    SIMULATED_BACKEND: simulated,
 }
-IN_PLACE = (DiskBackend.SYSCALLS, SIMULATED)  # without a file system of their own
-LOOKS = 1000  # times that is looked whether a file system is there: 20 s
-LOOK_EVERY = 0.02  # seconds
+IN_PLACE_BACKENDS = (DiskBackend.SYSCALLS, SIMULATED_BACKEND)  # without a file system of their own
+MAX_MOUNT_POLLS = 1000  # times that is looked whether a file system is there: 20 s
+MOUNT_POLL_INTERVAL_S = 0.02  # seconds
 
 
-class ProgramDisks:
-    """The disks of one run's nodes. `kind` is one of MODULES, or "" for none."""
+class ExternalDisks:
+    """The disks of one run's nodes. `backend` is one of MODULES, or "" for none."""
 
-    def __init__(self, nemesis: Nemesis, asked: str) -> None:
-        self.kind = ""
-        self._breaks = nemesis.needs & {Crash, SlowDisk, FillDisk}
-        self._asked = asked
-        self._served: dict[NodeId, Running] = {}  # by whom
-        self._undone: set[NodeId] = set()  # whose are taken away at the end, however that comes
+    def __init__(self, nemesis: Nemesis, requested_backend: str) -> None:
+        self.backend = ""
+        self._disk_actions = nemesis.required_actions & {PowerFailure, SlowDisk, FillDisk}
+        self._requested_backend = requested_backend
+        self._fuse_processes: dict[NodeId, ProcessHandle] = {}  # by whom
+        # whose are taken away at the end, however that comes
+        self._cleanup_registered: set[NodeId] = set()
 
-    async def choose(self, hosts: Sequence[Host]) -> None:
+    async def select_backend(self, hosts: Sequence[Host]) -> None:
         """Decide what it is: for power cuts alone the first that every host has. What lacks where
         another was asked for is said when a node starts."""
-        if not self._breaks:
+        if not self._disk_actions:
             return
-        self.kind = DiskBackend.FUSE if self._asked == DiskBackend.AUTO else self._asked
-        if self._asked == DiskBackend.AUTO and self._breaks == {Crash}:
-            for kind, module in MODULES.items():
+        self.backend = (
+            DiskBackend.FUSE
+            if self._requested_backend == DiskBackend.AUTO
+            else self._requested_backend
+        )
+        if self._requested_backend == DiskBackend.AUTO and self._disk_actions == {PowerFailure}:
+            for backend, module in BACKEND_MODULES.items():
                 if not any([await host.call(module.why_not) for host in hosts]):
-                    self.kind = kind
+                    self.backend = backend
                     break
 
-    async def mount(self, member: Member) -> Sequence[str]:
+    async def mount(self, member: ClusterMember) -> Sequence[str]:
         """Before a node starts: see to it that its data is on such a disk, if any is to be. Returns
         what its command is put behind. Raises InfrastructureError that says what is missing."""
-        if not self.kind or member.name in self._served:
+        if not self.backend or member.name in self._fuse_processes:
             return ()
-        call, folder = member.host.call, member.folder
-        module = MODULES[self.kind]
+        call, directory = member.host.call, member.directory
+        module = BACKEND_MODULES[self.backend]
         try:
-            command = await call(module.prepare, folder)
+            command = await call(module.prepare_disk, directory)
         except InfrastructureError as error:
             raise error.with_context(f"node {member.name}", node=member.name) from None
-        log = f"{folder}/disk.log"
+        log_path = f"{directory}/disk.log"
         name = f"{member.name}-disk"
-        if member.name not in self._undone:  # who serves it may be killed while it mounts
-            self._undone.add(member.name)
-            litter = [f"{folder}/{name}" for name in module.LITTER]
-            member.host.undo(["rm", "-r", "-f", *litter])
-            if self.kind not in IN_PLACE:
-                member.host.undo(["fusermount3", "-u", "-z", "-q", f"{folder}/data"])
-        if self.kind in IN_PLACE:
+        # who serves it may be killed while it mounts
+        if member.name not in self._cleanup_registered:
+            self._cleanup_registered.add(member.name)
+            temporary_paths = [f"{directory}/{name}" for name in module.LITTER]
+            member.host.register_cleanup(["rm", "-r", "-f", *temporary_paths])
+            if self.backend not in IN_PLACE_BACKENDS:
+                member.host.register_cleanup(["fusermount3", "-u", "-z", "-q", f"{directory}/data"])
+        if self.backend in IN_PLACE_BACKENDS:
             return tuple(command)
-        disk = await member.host.start(
-            Task(name=name, folder=folder, log=log, argv=tuple(command), mounts=True)
+        fuse_process = await member.host.start(
+            ProcessSpec(name=name, directory=directory, log_path=log_path, argv=tuple(command), mounts_filesystem=True)
         )  # fmt: skip
-        self._served[member.name] = disk
-        for _ in range(LOOKS):
-            if await call(fuse.is_mounted, folder):
+        self._fuse_processes[member.name] = fuse_process
+        for _ in range(MAX_MOUNT_POLLS):
+            if await call(fuse.is_mounted, directory):
                 return ()
-            if disk.ended.is_set():
+            if fuse_process.exited.is_set():
                 break
-            await asyncio.sleep(LOOK_EVERY)
-        last_lines = await call(host_files.tail, log)
+            await asyncio.sleep(MOUNT_POLL_INTERVAL_S)
+        last_lines = await call(host_files.read_tail, log_path)
         raise InfrastructureError(
             f"node {member.name}: its file system cannot be mounted: {last_lines}",
             code=ErrorCode.MOUNT_FAILED,
@@ -97,29 +108,31 @@ class ProgramDisks:
             output=last_lines,
         )
 
-    async def lose(self, member: Member, *, torn: bool, share: float) -> dict[str, int]:
+    async def discard_unsynced(
+        self, member: ClusterMember, *, torn: bool, fraction: float
+    ) -> dict[str, int]:
         """Take from a node that is down all that was not synced, or all but a part if `torn`;
         returns how many files lost something, and how many bytes."""
-        if self.kind == DiskBackend.FUSE:
+        if self.backend == DiskBackend.FUSE:
             await self._unmount(member)
-        lose = MODULES[self.kind].lose
-        lost: dict[str, int] = await member.host.call(lose, member.folder, torn, share)
+        discard = BACKEND_MODULES[self.backend].discard_unsynced
+        lost: dict[str, int] = await member.host.call(discard, member.directory, torn, fraction)
         return {"lost": lost.pop("files"), **lost}
 
-    async def has_refused(self, member: Member) -> bool:
+    async def has_rejected_write(self, member: ClusterMember) -> bool:
         """Whether a node's disk is full and has refused it something."""
-        control = f"{member.folder}/{FILE}"
-        counters = await member.host.call(words, control, REFUSED + 1)
-        return bool(counters[REFUSED])
+        control_path = f"{member.directory}/{DISK_CONTROL_FILE}"
+        counters = await member.host.call(read_slots, control_path, REJECTED_WRITES_SLOT + 1)
+        return bool(counters[REJECTED_WRITES_SLOT])
 
-    async def _unmount(self, member: Member) -> None:
+    async def _unmount(self, member: ClusterMember) -> None:
         """Unmount the disk of a node that is down."""
-        disk = self._served.pop(member.name)
-        disk.signal(signal.SIGTERM)
-        async with asyncio.timeout(STOP_LIMIT):
-            await disk.ended.wait()
-        await disk.reap()
-        for _ in range(LOOKS):
-            if not await member.host.call(fuse.is_mounted, member.folder):
+        fuse_process = self._fuse_processes.pop(member.name)
+        fuse_process.signal(signal.SIGTERM)
+        async with asyncio.timeout(SIGNAL_TIMEOUT_S):
+            await fuse_process.exited.wait()
+        await fuse_process.reap()
+        for _ in range(MAX_MOUNT_POLLS):
+            if not await member.host.call(fuse.is_mounted, member.directory):
                 break
-            await asyncio.sleep(LOOK_EVERY)
+            await asyncio.sleep(MOUNT_POLL_INTERVAL_S)

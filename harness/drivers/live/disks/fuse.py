@@ -3,7 +3,7 @@
 
 It is told to be slow, or to have no room, by the control file that the disks of our own nodes have
 (log.py). A node's folder has `work` (the files as they are), `safe` (as they would be
-without what was not synced) and `data`, where the node sees `work` through the file system. `lose`
+without what was not synced) and `data`, where the node sees `work` through the file system. `discard_unsynced`
 is for a node that is down and a file system that is not mounted. All of it is files, so it runs on
 the node's own host.
 """
@@ -16,38 +16,41 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.file_names import DATA, DISK_DIRECTORIES, SAFE, WORK
-from weaklink.harness.drivers.live.disks.power_loss import cut
-from weaklink.harness.drivers.live.disks.wal import FILE
-from weaklink.harness.drivers.live.hosts.probe import which
-from weaklink.harness.drivers.live.native_build import built
+from weaklink.harness.base.file_names import DATA_DIR, DISK_DIRECTORIES, SYNCED_DIR, WORK_DIR
+from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
+from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE
+from weaklink.harness.drivers.live.hosts.capability_probe import which
+from weaklink.harness.drivers.live.native_build import ensure_built
 
-SOURCE, PACKAGES = "fuse_fs.c", ("fuse3",)
-LITTER = (SAFE,)  # what is of use to nobody after a run
+C_SOURCE, PKG_CONFIG_PACKAGES = "fuse_fs.c", ("fuse3",)
+TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # what is of use to nobody after a run
 
 
-def why_not() -> str:
+def unavailable_reason() -> str:
     """Why this machine cannot do it; "" where it can."""
     try:
-        look_for_fuse()
-        built(SOURCE, packages=PACKAGES)
+        require_fuse()
+        ensure_built(C_SOURCE, packages=PKG_CONFIG_PACKAGES)
     except InfrastructureError as error:
         return str(error)
     return ""
 
 
-def prepare(folder: str) -> list[str]:
+def prepare_disk(node_dir: str) -> list[str]:
     """Make the folders, build the file system where that was not done yet, and return the command
     that serves it until it is ended by SIGTERM. Raises InfrastructureError that says what is
     missing."""
-    look_for_fuse()
-    program = built(SOURCE, packages=PACKAGES)
-    for part in DISK_DIRECTORIES:
-        (Path(folder) / part).mkdir(parents=True, exist_ok=True)
-    return [str(program), *(str(Path(folder) / part) for part in (*DISK_DIRECTORIES, FILE))]
+    require_fuse()
+    program = ensure_built(C_SOURCE, packages=PKG_CONFIG_PACKAGES)
+    for name in DISK_DIRECTORIES:
+        (Path(node_dir) / name).mkdir(parents=True, exist_ok=True)
+    return [
+        str(program),
+        *(str(Path(node_dir) / name) for name in (*DISK_DIRECTORIES, DISK_CONTROL_FILE)),
+    ]
 
 
-def look_for_fuse() -> None:
+def require_fuse() -> None:
     """Raises InfrastructureError where nobody can mount a file system of his own."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
         raise InfrastructureError(
@@ -62,21 +65,21 @@ def look_for_fuse() -> None:
         )
 
 
-def is_mounted(folder: str) -> bool:
+def is_mounted(node_dir: str) -> bool:
     """Whether the file system is mounted on the node's `data`."""
     try:
-        return os.path.ismount(Path(folder) / DATA)
+        return os.path.ismount(Path(node_dir) / DATA_DIR)
     except OSError:  # whoever served it has died
         return False
 
 
-def lose(folder: str, torn: bool = False, share: float = 0.0) -> dict[str, int]:
-    """Take away all that was not synced, or all but a part; what was lost (see `cut`). Raises
+def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
+    """Take away all that was not synced, or all but a part; what was lost (see `apply_power_loss`). Raises
     InfrastructureError where the file system is mounted."""
-    if is_mounted(folder):
-        raise InfrastructureError(f"{folder}: data is still in use", code=ErrorCode.MOUNT_BUSY)
-    work, safe = Path(folder) / WORK, Path(folder) / SAFE
-    lost = cut(work, safe, torn, share)
-    shutil.rmtree(work)
-    shutil.copytree(safe, work, symlinks=True)
+    if is_mounted(node_dir):
+        raise InfrastructureError(f"{node_dir}: data is still in use", code=ErrorCode.MOUNT_BUSY)
+    current_dir, synced_dir = Path(node_dir) / WORK_DIR, Path(node_dir) / SYNCED_DIR
+    lost = apply_power_loss(current_dir, synced_dir, torn, fraction)
+    shutil.rmtree(current_dir)
+    shutil.copytree(synced_dir, current_dir, symlinks=True)
     return lost

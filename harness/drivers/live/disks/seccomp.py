@@ -27,228 +27,265 @@ from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.disks.power_loss import cut
+from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
 from weaklink.harness.drivers.live.hosts import libc
 
-DATA, SYNCED, LEFT = "data", "synced", "left"
-LITTER = (SYNCED,)  # what is of use to nobody after a run
-THROUGH = ".through"  # after the number of a file whose every write is a sync
+DATA_DIR, SYNCED_DIR, SURVIVING_DIR = "data", "synced", "left"
+TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # what is of use to nobody after a run
+WRITE_THROUGH_SUFFIX = ".through"  # after the number of a file whose every write is a sync
 
 # By machine: its name for the kernel; the number of seccomp; the calls that sync a file, and those
 # that sync several; openat and open; io_uring_setup and openat2, by which syncs would come past us,
 # and which programs do without where the kernel has none.
-CALLS = {
+SYSCALLS_BY_ARCH = {
     "x86_64": (0xC000003E, 317, (74, 75), (26, 162, 306), (257, 2), (425, 437)),
     "aarch64": (0xC00000B7, 277, (82, 83), (227, 81, 267), (56,), (425, 437)),
 }
-ALLOW, TELL, NONE = 0x7FFF0000, 0x7FC00000, 0x00050000 | errno.ENOSYS
-LOAD, IS, HAS, RETURN = 0x20, 0x15, 0x45, 0x06  # instructions of the kernel's filters
-NO_NEW_PRIVILEGES, PTRACER = 38, 0x59616D61
-LISTEN, PATIENT = 1 << 3, 1 << 5  # patient: a signal does not take back what we have been told of
-RECEIVE, SEND, GIVE = 0xC0502100, 0xC0182101, 0x40182103
-HERE = 0xFFFFFF9C  # AT_FDCWD
-PIECE = 1 << 20  # bytes that are copied at a time
+SECCOMP_RET_ALLOW, SECCOMP_RET_USER_NOTIF, SECCOMP_RET_ENOSYS = (
+    0x7FFF0000,
+    0x7FC00000,
+    0x00050000 | errno.ENOSYS,
+)
+# instructions of the kernel's filters
+BPF_LOAD, BPF_JEQ, BPF_JSET, BPF_RET = (0x20, 0x15, 0x45, 0x06)
+PR_SET_NO_NEW_PRIVS, PR_SET_PTRACER = 38, 0x59616D61
+# patient: a signal does not take back what we have been told of
+FLAG_NEW_LISTENER, FLAG_WAIT_KILLABLE_RECV = (1 << 3, 1 << 5)
+NOTIF_RECV, NOTIF_SEND, NOTIF_ADDFD = 0xC0502100, 0xC0182101, 0x40182103
+AT_FDCWD = 0xFFFFFF9C  # AT_FDCWD
+COPY_CHUNK_BYTES = 1 << 20  # bytes that are copied at a time
 
 
-def why_not() -> str:
+def unavailable_reason() -> str:
     """Why this machine cannot do it; "" where it can."""
-    if sys.platform != "linux" or platform.machine() not in CALLS:
+    if sys.platform != "linux" or platform.machine() not in SYSCALLS_BY_ARCH:
         return f"there is no seccomp on {platform.system()}, {platform.machine()}"
     try:
-        _seccomp(2, 0, ctypes.byref(ctypes.c_uint32(TELL)))
+        _call_seccomp(2, 0, ctypes.byref(ctypes.c_uint32(SECCOMP_RET_USER_NOTIF)))
     except OSError as error:
         return f"seccomp: {error.strerror}"
     return ""
 
 
-def prepare(folder: str) -> list[str]:
+def prepare_disk(node_dir: str) -> list[str]:
     """What a node's command is put behind. Raises InfrastructureError that says why that cannot
     be."""
-    if why := why_not():
+    if reason := unavailable_reason():
         raise InfrastructureError(
-            f"syncs cannot be watched here: {why}", code=ErrorCode.DISK_FAULTS_UNAVAILABLE
+            f"syncs cannot be watched here: {reason}", code=ErrorCode.DISK_FAULTS_UNAVAILABLE
         )
-    return [sys.executable, "-P", "-m", __name__, folder]
+    return [sys.executable, "-P", "-m", __name__, node_dir]
 
 
-def lose(folder: str, torn: bool = False, share: float = 0.0) -> dict[str, int]:
+def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
     """Take from a node that is down all that was not synced, or all but a part; what was lost
     (cut.cut)."""
-    data, synced, left = (Path(folder) / name for name in (DATA, SYNCED, LEFT))
+    data_dir, synced_dir, surviving_dir = (
+        Path(node_dir) / name for name in (DATA_DIR, SYNCED_DIR, SURVIVING_DIR)
+    )
 
-    def copy(file: str, to: str) -> None:
-        if not os.path.isfile(file):  # a socket or a pipe, which has nothing to lose
-            return os.link(file, to)
-        copied = synced / str(os.stat(file).st_ino)
-        if copied.with_suffix(THROUGH).exists():
-            copied = Path(file)
-        shutil.copyfile(copied if copied.exists() else os.devnull, to)
-        shutil.copymode(file, to)
+    def copy_synced(source: str, target: str) -> None:
+        if not os.path.isfile(source):  # a socket or a pipe, which has nothing to lose
+            return os.link(source, target)
+        snapshot = synced_dir / str(os.stat(source).st_ino)
+        if snapshot.with_suffix(WRITE_THROUGH_SUFFIX).exists():
+            snapshot = Path(source)
+        shutil.copyfile(snapshot if snapshot.exists() else os.devnull, target)
+        shutil.copymode(source, target)
 
-    shutil.copytree(data, left, symlinks=True, copy_function=copy)
-    lost = cut(data, left, torn, share)
-    shutil.rmtree(data)
-    left.rename(data)
-    shutil.rmtree(synced)
+    shutil.copytree(data_dir, surviving_dir, symlinks=True, copy_function=copy_synced)
+    lost = apply_power_loss(data_dir, surviving_dir, torn, fraction)
+    shutil.rmtree(data_dir)
+    surviving_dir.rename(data_dir)
+    shutil.rmtree(synced_dir)
     return lost
 
 
-class Watcher:
+class SyncTracker:
     """Keeps what a program syncs in this node's folder, as the kernel tells it by `listener`."""
 
-    def __init__(self, folder: Path, listener: int) -> None:
-        self._data, self._synced, self._listener = folder / DATA, folder / SYNCED, listener
-        _, _, self._syncs, self._sync_all, *_ = CALLS[platform.machine()]
-        self._held: dict[int, int] = {}  # open files by number, which would be another's else
-        if not self._synced.exists():  # the program is new, or what was not synced is gone
-            self._synced.mkdir()
-            self._keep_all()
-        there = {str(path.stat().st_ino): path for path in self._files()}
-        for kept in self._synced.iterdir():
-            if kept.stem in there:
-                self._hold(os.open(there[kept.stem], os.O_RDONLY))
+    def __init__(self, node_dir: Path, notify_fd: int) -> None:
+        self._data_dir, self._synced_dir, self._notify_fd = (
+            node_dir / DATA_DIR,
+            node_dir / SYNCED_DIR,
+            notify_fd,
+        )
+        _, _, self._file_sync_calls, self._global_sync_calls, *_ = SYSCALLS_BY_ARCH[
+            platform.machine()
+        ]
+        # open files by number, which would be another's else
+        self._fd_by_inode: dict[int, int] = {}
+        if not self._synced_dir.exists():  # the program is new, or what was not synced is gone
+            self._synced_dir.mkdir()
+            self._snapshot_all()
+        path_by_inode = {str(path.stat().st_ino): path for path in self._list_files()}
+        for snapshot in self._synced_dir.iterdir():
+            if snapshot.stem in path_by_inode:
+                self._pin_inode(os.open(path_by_inode[snapshot.stem], os.O_RDONLY))
             else:
-                kept.unlink()
+                snapshot.unlink()
 
-    def watch(self) -> None:
+    def serve(self) -> None:
         """Answer the program's calls until it has ended."""
-        calls = select.poll()
-        calls.register(self._listener, select.POLLIN)
-        while not calls.poll()[0][1] & select.POLLHUP:
-            notice = bytearray(80)
+        poller = select.poll()
+        poller.register(self._notify_fd, select.POLLIN)
+        while not poller.poll()[0][1] & select.POLLHUP:
+            notification = bytearray(80)
             try:
-                ioctl(self._listener, RECEIVE, notice)
-                token, thread, _, call, _, _, *words = struct.unpack("=QIIiIQ6Q", notice)
-                self._answer(token, thread, call, words)
+                ioctl(self._notify_fd, NOTIF_RECV, notification)
+                notify_id, tid, _, syscall, _, _, *args = struct.unpack("=QIIiIQ6Q", notification)
+                self._handle_syscall(notify_id, tid, syscall, args)
             except OSError as error:
                 if error.errno != errno.ENOENT:  # the call was taken back: its thread was killed
                     raise
 
-    def _answer(self, token: int, thread: int, call: int, words: list[int]) -> None:
+    def _handle_syscall(self, notify_id: int, tid: int, syscall: int, args: list[int]) -> None:
         """Let a call go on, once that is kept which it syncs."""
-        if call in self._syncs:
-            self._keep(f"/proc/{thread}/fd/{words[0]}")
-        elif call in self._sync_all:
-            self._keep_all()
+        if syscall in self._file_sync_calls:
+            self._snapshot_file(f"/proc/{tid}/fd/{args[0]}")
+        elif syscall in self._global_sync_calls:
+            self._snapshot_all()
         else:
-            path, *how = self._opened(thread, words if call != 2 else [HERE, *words])
-            if self._data in Path(path).parents:
-                return self._open(token, path, *how)
-        ioctl(self._listener, SEND, struct.pack("=QqiI", token, 0, 0, 1))
+            path, *flags_and_mode = self._decode_open_args(
+                tid, args if syscall != 2 else [AT_FDCWD, *args]
+            )
+            if self._data_dir in Path(path).parents:
+                return self._open_write_through(notify_id, path, *flags_and_mode)
+        ioctl(self._notify_fd, NOTIF_SEND, struct.pack("=QqiI", notify_id, 0, 0, 1))
 
-    def _opened(self, thread: int, words: list[int]) -> tuple[str, int, int]:
+    def _decode_open_args(self, tid: int, args: list[int]) -> tuple[str, int, int]:
         """The path, flags and mode of a file that is to be opened."""
-        folder, name, flags, mode = words[0] & 0xFFFFFFFF, words[1], words[2], words[3]
-        with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:
-            path = os.fsdecode(os.pread(memory.fileno(), 4096, name).partition(b"\0")[0])
-        start = "cwd" if folder == HERE else f"fd/{folder}"
-        umask = Path(f"/proc/{thread}/status").read_text().partition("Umask:")[2].split()[0]
-        path = os.path.join(os.readlink(f"/proc/{thread}/{start}"), path)
+        dir_fd, path_pointer, flags, mode = args[0] & 0xFFFFFFFF, args[1], args[2], args[3]
+        with open(f"/proc/{tid}/mem", "rb", buffering=0) as memory:
+            path = os.fsdecode(os.pread(memory.fileno(), 4096, path_pointer).partition(b"\0")[0])
+        base = "cwd" if dir_fd == AT_FDCWD else f"fd/{dir_fd}"
+        umask = Path(f"/proc/{tid}/status").read_text().partition("Umask:")[2].split()[0]
+        path = os.path.join(os.readlink(f"/proc/{tid}/{base}"), path)
         return os.path.realpath(path), flags & 0xFFFFFFFF, mode & 0o7777 & ~int(umask, 8)
 
-    def _open(self, token: int, path: str, flags: int, mode: int) -> None:
+    def _open_write_through(self, notify_id: int, path: str, flags: int, mode: int) -> None:
         """Open a file for the program whose every write is a sync, so that we know which it is."""
         try:
             fd = os.open(path, flags, mode)
         except OSError as error:
-            ioctl(self._listener, SEND, struct.pack("=QqiI", token, 0, -(error.errno or 5), 0))
+            ioctl(
+                self._notify_fd,
+                NOTIF_SEND,
+                struct.pack("=QqiI", notify_id, 0, -(error.errno or 5), 0),
+            )
             return
-        (self._synced / f"{os.fstat(fd).st_ino}{THROUGH}").touch()
-        gift = struct.pack("=QIIII", token, 2, fd, 0, flags & os.O_CLOEXEC)
+        (self._synced_dir / f"{os.fstat(fd).st_ino}{WRITE_THROUGH_SUFFIX}").touch()
+        addfd_request = struct.pack("=QIIII", notify_id, 2, fd, 0, flags & os.O_CLOEXEC)
         try:
-            ioctl(self._listener, GIVE, gift)
+            ioctl(self._notify_fd, NOTIF_ADDFD, addfd_request)
         finally:
-            self._hold(fd)
+            self._pin_inode(fd)
 
-    def _files(self) -> list[Path]:
-        return [path for path in self._data.rglob("*") if path.is_file() and not path.is_symlink()]
+    def _list_files(self) -> list[Path]:
+        return [
+            path for path in self._data_dir.rglob("*") if path.is_file() and not path.is_symlink()
+        ]
 
-    def _keep_all(self) -> None:
-        for path in self._files():
-            self._keep(str(path))
+    def _snapshot_all(self) -> None:
+        for path in self._list_files():
+            self._snapshot_file(str(path))
 
-    def _keep(self, path: str) -> None:
+    def _snapshot_file(self, path: str) -> None:
         """Keep a file of the node's data as it is now."""
-        if self._data not in Path(os.path.realpath(path)).parents or not os.path.isfile(path):
+        if self._data_dir not in Path(os.path.realpath(path)).parents or not os.path.isfile(path):
             return
         fd = os.open(path, os.O_RDONLY)
-        new = self._synced / "new"  # until it is whole: the program may be killed meanwhile
-        with new.open("wb") as file:
-            _copy(fd, file.fileno())
-        new.replace(self._synced / str(os.fstat(fd).st_ino))
-        self._hold(fd)
+        # until it is whole: the program may be killed meanwhile
+        temporary = self._synced_dir / "new"
+        with temporary.open("wb") as file:
+            _copy_sparse(fd, file.fileno())
+        temporary.replace(self._synced_dir / str(os.fstat(fd).st_ino))
+        self._pin_inode(fd)
 
-    def _hold(self, fd: int) -> None:
+    def _pin_inode(self, fd: int) -> None:
         """Keep a file open, or close it if it is held already."""
-        if self._held.setdefault(os.fstat(fd).st_ino, fd) != fd:
+        if self._fd_by_inode.setdefault(os.fstat(fd).st_ino, fd) != fd:
             os.close(fd)
 
 
-def _copy(file: int, to: int) -> None:
+def _copy_sparse(source_fd: int, target_fd: int) -> None:
     """Copy a file, but for what was never written of it: databases make room for their logs."""
-    at, size = 0, os.fstat(file).st_size
-    os.truncate(to, size)
-    while at < size:
+    offset, size = 0, os.fstat(source_fd).st_size
+    os.truncate(target_fd, size)
+    while offset < size:
         try:
-            at = os.lseek(file, at, os.SEEK_DATA)
+            offset = os.lseek(source_fd, offset, os.SEEK_DATA)
         except OSError:  # there is no more
             return
-        end = os.lseek(file, at, os.SEEK_HOLE)
-        while at < end and (count := os.pwrite(to, os.pread(file, min(end - at, PIECE), at), at)):
-            at += count
+        end = os.lseek(source_fd, offset, os.SEEK_HOLE)
+        while offset < end and (
+            count := os.pwrite(
+                target_fd, os.pread(source_fd, min(end - offset, COPY_CHUNK_BYTES), offset), offset
+            )
+        ):
+            offset += count
 
 
-def _seccomp(*words: object) -> int:
-    return libc.call("syscall", CALLS[platform.machine()][1], *words)
+def _call_seccomp(*args: object) -> int:
+    return libc.call_libc("syscall", SYSCALLS_BY_ARCH[platform.machine()][1], *args)
 
 
-def _listener() -> int:
+def _install_filter() -> int:
     """Have the kernel tell of this process's syncs, whatever program it becomes; where it does."""
-    machine, _, syncs, sync_all, opens, missing = CALLS[platform.machine()]
-    program = [(LOAD, 0, 0, 4), (IS, 1, 0, machine), (RETURN, 0, 0, ALLOW), (LOAD, 0, 0, 0)]
-    for call in (*syncs, *sync_all):
-        program += [(IS, 0, 1, call), (RETURN, 0, 0, TELL)]
-    for call in missing:
-        program += [(IS, 0, 1, call), (RETURN, 0, 0, NONE)]
-    for call in opens:
-        flags = 16 + 8 * (1 if call == 2 else 2)
-        program += [(IS, 0, 4, call), (LOAD, 0, 0, flags), (HAS, 0, 1, os.O_DSYNC)]
-        program += [(RETURN, 0, 0, TELL), (RETURN, 0, 0, ALLOW)]
-    program.append((RETURN, 0, 0, ALLOW))
-    code = b"".join(struct.pack("=HBBI", *line) for line in program)
-    text = ctypes.create_string_buffer(code)
-    filters = struct.pack("@HP", len(program), ctypes.addressof(text))
-    libc.LIBRARY.prctl(NO_NEW_PRIVILEGES, 1, 0, 0, 0)
-    libc.LIBRARY.prctl(PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # the watcher reads names of files
+    audit_arch, _, file_syncs, global_syncs, opens, blocked = SYSCALLS_BY_ARCH[platform.machine()]
+    program = [
+        (BPF_LOAD, 0, 0, 4),
+        (BPF_JEQ, 1, 0, audit_arch),
+        (BPF_RET, 0, 0, SECCOMP_RET_ALLOW),
+        (BPF_LOAD, 0, 0, 0),
+    ]
+    for syscall in (*file_syncs, *global_syncs):
+        program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF)]
+    for syscall in blocked:
+        program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_ENOSYS)]
+    for syscall in opens:
+        flags_offset = 16 + 8 * (1 if syscall == 2 else 2)
+        program += [
+            (BPF_JEQ, 0, 4, syscall),
+            (BPF_LOAD, 0, 0, flags_offset),
+            (BPF_JSET, 0, 1, os.O_DSYNC),
+        ]
+        program += [(BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF), (BPF_RET, 0, 0, SECCOMP_RET_ALLOW)]
+    program.append((BPF_RET, 0, 0, SECCOMP_RET_ALLOW))
+    code = b"".join(struct.pack("=HBBI", *instruction) for instruction in program)
+    buffer = ctypes.create_string_buffer(code)
+    sock_fprog = struct.pack("@HP", len(program), ctypes.addressof(buffer))
+    libc.LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    libc.LIBC.prctl(PR_SET_PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # the watcher reads names of files
     try:
-        return _seccomp(1, LISTEN | PATIENT, filters)
+        return _call_seccomp(1, FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV, sock_fprog)
     except OSError:  # before Linux 5.19
-        return _seccomp(1, LISTEN, filters)
+        return _call_seccomp(1, FLAG_NEW_LISTENER, sock_fprog)
 
 
-def main(folder: str, *command: str) -> None:
+def main(node_dir: str, *command: str) -> None:
     """Become this command, watched."""
-    ours, theirs = socket.socketpair()
-    program = os.getpid()
+    tracker_socket, program_socket = socket.socketpair()
+    program_pid = os.getpid()
     if not os.fork():
         signal.signal(signal.SIGTERM, signal.SIG_IGN)  # the program still syncs when it is to end
-        theirs.close()
+        program_socket.close()
         try:
-            _, (listener,), _, _ = socket.recv_fds(ours, 1, 1)
-            most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-            resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-            watcher = Watcher(Path(folder).resolve(), listener)
-            ours.send(b".")
-            watcher.watch()
+            _, (notify_fd,), _, _ = socket.recv_fds(tracker_socket, 1, 1)
+            hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+            tracker = SyncTracker(Path(node_dir).resolve(), notify_fd)
+            tracker_socket.send(b".")
+            tracker.serve()
         finally:
-            if os.getppid() == program:  # nobody answers it any more
-                os.kill(program, signal.SIGKILL)
+            if os.getppid() == program_pid:  # nobody answers it any more
+                os.kill(program_pid, signal.SIGKILL)
         return
-    ours.close()
-    listener = _listener()
-    socket.send_fds(theirs, [b"."], [listener])
-    os.close(listener)
-    theirs.recv(1)
+    tracker_socket.close()
+    notify_fd = _install_filter()
+    socket.send_fds(program_socket, [b"."], [notify_fd])
+    os.close(notify_fd)
+    program_socket.recv(1)
     os.execvp(command[0], command)
 
 

@@ -6,25 +6,25 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from weaklink.harness.drivers.live.hosts.simulated import ask
+from weaklink.harness.drivers.live.hosts.simulated import call_simulator
 
-LITTER = ()
+TEMPORARY_DIRECTORIES = ()
 
 
-def why_not() -> str:
+def unavailable_reason() -> str:
     """Outside of such a world nobody can do it."""
     return "these files are not in a simulated world"
 
 
-def prepare(folder: str) -> list[str]:
+def prepare_disk(node_dir: str) -> list[str]:
     """Keep from now on what is synced below a node's data. Raises InfrastructureError that says
     what is missing."""
-    ask("keep", Path(folder).name, folder)
+    call_simulator("keep", Path(node_dir).name, node_dir)
     return []
 
 
-def lose(folder: str, torn: bool = False, share: float = 0.0) -> dict[str, int]:
+def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
     """Take from a node that is down all that was not synced, or all but a part; what was lost
     (cut.cut)."""
-    lost: dict[str, int] = ask("lose", Path(folder).name, torn, share)
+    lost: dict[str, int] = call_simulator("lose", Path(node_dir).name, torn, fraction)
     return lost

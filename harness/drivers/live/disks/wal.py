@@ -32,34 +32,37 @@ from msgspec import Struct
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.contracts.state_machine import Record
-from weaklink.harness.drivers.live.control_file import mapped, set_words, words
+from weaklink.harness.contracts.state_machine import WalRecord
+from weaklink.harness.drivers.live.control_file import map_slots, read_slots, write_slots
 
-HEAD = struct.Struct(">II")
-PART = 1 << 20  # bytes of a large file that are made durable at a time
+RECORD_HEADER = struct.Struct(">II")
+SYNC_CHUNK_BYTES = 1 << 20  # bytes of a large file that are made durable at a time
 
-FILE = "disk"  # the name of the control file, in a node's folder
-DELAY, FULL, INODE, SYNCED, SLOWED, REFUSED = range(6)  # places of its words
-NO_ROOM = errno.ENOSPC  # how a node's process ends that finds no room
+DISK_CONTROL_FILE = "disk"  # the name of the control file, in a node's folder
+# places of its words
+DELAY_SLOT, FULL_SLOT, INODE_SLOT, SYNCED_SIZE_SLOT, DELAYED_SYNCS_SLOT, REJECTED_WRITES_SLOT = (
+    range(6)
+)
+DISK_FULL_EXIT_CODE = errno.ENOSPC  # how a node's process ends that finds no room
 
 
-class Aside(Struct, frozen=True):
+class StagedWalFile(Struct, frozen=True):
     """A file that is to take the place of another: its records so far are durable."""
 
     path: Path
     fd: int
 
 
-class WriteAheadFile:
+class WalFile:
     """The file itself; every method returns when its change is durable."""
 
-    def __init__(self, path: Path, faults: DiskFaults | None = None) -> None:
+    def __init__(self, path: Path, faults: WalFaultInjector | None = None) -> None:
         self._path = path
-        self._faults = faults or DiskFaults()
+        self._faults = faults or WalFaultInjector()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)
-        self.dropped = 0  # bytes of a torn tail that loading dropped
-        _clear(path)
-        _sync_folder(path.parent)
+        self.torn_bytes = 0  # bytes of a torn tail that loading dropped
+        _remove_staged_files(path)
+        _sync_directory(path.parent)
 
     def load(self) -> list[bytes]:
         """The bodies of the records, oldest first, durable from now on: who was killed may have
@@ -67,71 +70,71 @@ class WriteAheadFile:
         file and the byte."""
         data = self._path.read_bytes()
         try:
-            bodies = intact(data)
-        except Damaged as damage:
-            raise Damaged(f"{self._path}: {damage}", code=ErrorCode.WAL_DAMAGED) from None
-        good = sum(len(body) + HEAD.size for body in bodies)
-        self.dropped = len(data) - good
-        if self.dropped:
-            os.ftruncate(self._fd, good)
+            bodies = parse_records(data)
+        except WalCorruptionError as error:
+            raise WalCorruptionError(f"{self._path}: {error}", code=ErrorCode.WAL_DAMAGED) from None
+        valid_bytes = sum(len(body) + RECORD_HEADER.size for body in bodies)
+        self.torn_bytes = len(data) - valid_bytes
+        if self.torn_bytes:
+            os.ftruncate(self._fd, valid_bytes)
         os.fsync(self._fd)
-        self._faults.is_synced(self._fd)
+        self._faults.record_synced(self._fd)
         return bodies
 
     def append(self, data: bytes) -> None:
         """Add framed records."""
-        self._write(self._fd, data)
+        self._write_all(self._fd, data)
         self._faults.sync(self._fd)
-        self._faults.is_synced(self._fd)
+        self._faults.record_synced(self._fd)
 
     def replace(self, data: bytes) -> None:
         """Put framed records in place of all there were; a crash leaves either the old or the
         new."""
-        self.switch(self.write_aside(data, "new"), b"")
+        self.commit_staged(self.write_staged(data, "new"), b"")
 
-    def write_aside(self, data: bytes, suffix: str) -> Aside:
+    def write_staged(self, data: bytes, suffix: str) -> StagedWalFile:
         """Write framed records to a file beside this one, a part at a time, so that an append to
         this one meanwhile need not wait for all of it."""
         path = self._path.with_name(f"{self._path.name}.{suffix}")
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o644)
-        for start in range(0, len(data), PART):
-            self._write(fd, memoryview(data)[start : start + PART])
+        for start in range(0, len(data), SYNC_CHUNK_BYTES):
+            self._write_all(fd, memoryview(data)[start : start + SYNC_CHUNK_BYTES])
             self._faults.sync(fd)
-        return Aside(path, fd)
+        return StagedWalFile(path, fd)
 
-    def switch(self, aside: Aside, data: bytes) -> None:
+    def commit_staged(self, staged: StagedWalFile, data: bytes) -> None:
         """Add framed records to a file written aside, and put it in this one's place."""
-        self._write(aside.fd, data)
-        self._faults.sync(aside.fd)
-        os.replace(aside.path, self._path)
-        _sync_folder(self._path.parent)
+        self._write_all(staged.fd, data)
+        self._faults.sync(staged.fd)
+        os.replace(staged.path, self._path)
+        _sync_directory(self._path.parent)
         os.close(self._fd)
-        self._fd = aside.fd
-        self._faults.is_synced(self._fd)
+        self._fd = staged.fd
+        self._faults.record_synced(self._fd)
 
-    def drop(self, aside: Aside) -> None:
+    def discard_staged(self, staged: StagedWalFile) -> None:
         """A file written aside is not wanted any more."""
-        os.close(aside.fd)
-        aside.path.unlink()
+        os.close(staged.fd)
+        staged.path.unlink()
 
-    def _write(self, fd: int, data: bytes | memoryview) -> None:
-        self._faults.find_room()
+    def _write_all(self, fd: int, data: bytes | memoryview) -> None:
+        self._faults.check_space()
         view = memoryview(data)
         while view:
             view = view[os.write(fd, view) :]
 
 
-class Job(Struct, frozen=True):
-    """Work for the disk's thread: bodies to append; or to put in place of all there is (`afresh`);
+class WalWriteBatch(Struct, frozen=True):
+    """Work for the disk's thread: bodies to append; or to put in place of all there is (`replaces_log`);
     or to add to what was written aside, which then takes the file's place."""
 
     bodies: list[bytes]
-    mark: int
-    afresh: bool = False
-    aside: Aside | None = None
+    sequence: int
+    replaces_log: bool = False
+    staged: StagedWalFile | None = None
 
 
-class Disk:
+class WalWriter:
     """Makes records durable in a thread of its own, all that have come in the meantime with one
     fsync, and calls `durable(mark)` in the loop: every record up to that mark is in the file.
 
@@ -143,160 +146,161 @@ class Disk:
     def __init__(
         self,
         path: Path,
-        record: Any,
+        record_type: Any,
         loop: AbstractEventLoop,
-        durable: Callable[[int], None],
-        faults: DiskFaults | None = None,
+        on_durable: Callable[[int], None],
+        faults: WalFaultInjector | None = None,
     ) -> None:
-        self._file = WriteAheadFile(path, faults)
+        self._file = WalFile(path, faults)
         self._encode = msgspec.msgpack.Encoder().encode
-        self._decode = msgspec.msgpack.Decoder(record).decode
+        self._decode = msgspec.msgpack.Decoder(record_type).decode
         self._loop = loop
-        self._durable = durable
-        self._waiting: list[bytes] = []  # bodies; the checksum of a large one is the thread's work
-        self._afresh = False  # the records that wait begin with a snapshot
-        self._busy = self._due = False
-        self._jobs: SimpleQueue[Job] = SimpleQueue()
-        self._since: list[bytes] | None = None  # bodies since a compaction that is under way
-        self._aside: Aside | None = None  # its file, when that is ready
-        self._compaction = 0
-        self.mark = 0  # of the last record that was handed in
-        self.syncs = 0
+        self._on_durable = on_durable
+        self._pending: list[bytes] = []  # bodies; the checksum of a large one is the thread's work
+        self._pending_replaces_log = False  # the records that wait begin with a snapshot
+        self._is_writing = self._is_flush_scheduled = False
+        self._batches: SimpleQueue[WalWriteBatch] = SimpleQueue()
+        # bodies since a compaction that is under way
+        self._since_compaction: list[bytes] | None = None
+        self._staged: StagedWalFile | None = None  # its file, when that is ready
+        self._compaction_id = 0
+        self.last_sequence = 0  # of the last record that was handed in
+        self.sync_count = 0
 
-    def load(self) -> list[Record]:
+    def load(self) -> list[WalRecord]:
         """What earlier incarnations persisted, oldest first. Raises Damaged."""
         records = [self._decode(body) for body in self._file.load()]
-        threading.Thread(target=self._work, name="disk", daemon=True).start()
+        threading.Thread(target=self._run_writer_thread, name="disk", daemon=True).start()
         return records
 
     @property
-    def dropped(self) -> int:
+    def torn_bytes(self) -> int:
         """Bytes of a torn record that loading dropped."""
-        return self._file.dropped
+        return self._file.torn_bytes
 
-    def append(self, record: Record) -> int:
+    def append(self, record: WalRecord) -> int:
         """Take a record to be made durable at the end of this turn of the loop; its mark."""
         body = self._encode(record)
-        self._waiting.append(body)
-        if self._since is not None:
-            self._since.append(body)
-        return self._taken()
+        self._pending.append(body)
+        if self._since_compaction is not None:
+            self._since_compaction.append(body)
+        return self._schedule_flush()
 
-    def replace(self, record: Record) -> int:
+    def replace(self, record: WalRecord) -> int:
         """Write a record that replaces everything before it; returns its mark."""
-        self._waiting = [self._encode(record)]
-        self._afresh = True
-        self._since = None  # a compaction that is under way is not wanted any more
-        if self._aside is not None:
-            self._file.drop(self._aside)
-            self._aside = None
-        return self._taken()
+        self._pending = [self._encode(record)]
+        self._pending_replaces_log = True
+        self._since_compaction = None  # a compaction that is under way is not wanted any more
+        if self._staged is not None:
+            self._file.discard_staged(self._staged)
+            self._staged = None
+        return self._schedule_flush()
 
-    def compact(self, record: Record) -> int:
+    def compact(self, record: WalRecord) -> int:
         """Take a record that says what all before it say. Nobody need wait for it (0), unless
         another such record is still being written: then for this mark."""
-        if self._since is not None or self._afresh:
+        if self._since_compaction is not None or self._pending_replaces_log:
             return self.replace(record)
-        self._since = []
-        self._compaction += 1
-        work = (self._encode(record), self._compaction)
+        self._since_compaction = []
+        self._compaction_id += 1
+        args = (self._encode(record), self._compaction_id)
         threading.Thread(
-            target=self._write_aside, args=work, name="compaction", daemon=True
+            target=self._write_compacted, args=args, name="compaction", daemon=True
         ).start()
         return 0
 
-    def _write_aside(self, body: bytes, compaction: int) -> None:
-        with _or_end():
-            aside = self._file.write_aside(framed(body), str(compaction))
-        self._loop.call_soon_threadsafe(self._written, aside, compaction)
+    def _write_compacted(self, body: bytes, compaction_id: int) -> None:
+        with _exit_on_write_error():
+            staged = self._file.write_staged(frame_record(body), str(compaction_id))
+        self._loop.call_soon_threadsafe(self._on_compacted, staged, compaction_id)
 
-    def _written(self, aside: Aside, compaction: int) -> None:
-        if self._since is None or compaction != self._compaction:
-            self._file.drop(aside)
+    def _on_compacted(self, staged: StagedWalFile, compaction_id: int) -> None:
+        if self._since_compaction is None or compaction_id != self._compaction_id:
+            self._file.discard_staged(staged)
             return
-        self._aside = aside
-        if not self._due and not self._busy:
-            self._hand_over()
+        self._staged = staged
+        if not self._is_flush_scheduled and not self._is_writing:
+            self._submit_batch()
 
-    def _taken(self) -> int:
-        self.mark += 1
-        if not self._due and not self._busy:
-            self._due = True
-            self._loop.call_soon(self._hand_over)  # after all inputs of this turn
-        return self.mark
+    def _schedule_flush(self) -> int:
+        self.last_sequence += 1
+        if not self._is_flush_scheduled and not self._is_writing:
+            self._is_flush_scheduled = True
+            self._loop.call_soon(self._submit_batch)  # after all inputs of this turn
+        return self.last_sequence
 
-    def _hand_over(self) -> None:
-        self._due, self._busy = False, True
-        if self._aside is not None:
-            assert self._since is not None
-            job = Job(self._since, self.mark, aside=self._aside)
-            self._aside = self._since = None
+    def _submit_batch(self) -> None:
+        self._is_flush_scheduled, self._is_writing = False, True
+        if self._staged is not None:
+            assert self._since_compaction is not None
+            batch = WalWriteBatch(self._since_compaction, self.last_sequence, staged=self._staged)
+            self._staged = self._since_compaction = None
         else:
-            job = Job(self._waiting, self.mark, self._afresh)
-        self._jobs.put(job)
-        self._waiting, self._afresh = [], False
+            batch = WalWriteBatch(self._pending, self.last_sequence, self._pending_replaces_log)
+        self._batches.put(batch)
+        self._pending, self._pending_replaces_log = [], False
 
-    def _work(self) -> None:
+    def _run_writer_thread(self) -> None:
         while True:
-            job = self._jobs.get()
-            data = b"".join([framed(body) for body in job.bodies])
-            with _or_end():
-                if job.aside is not None:
-                    self._file.switch(job.aside, data)
-                elif job.afresh:
+            batch = self._batches.get()
+            data = b"".join([frame_record(body) for body in batch.bodies])
+            with _exit_on_write_error():
+                if batch.staged is not None:
+                    self._file.commit_staged(batch.staged, data)
+                elif batch.replaces_log:
                     self._file.replace(data)
                 else:
                     self._file.append(data)
-            self._loop.call_soon_threadsafe(self._done, job.mark)
+            self._loop.call_soon_threadsafe(self._on_batch_written, batch.sequence)
 
-    def _done(self, mark: int) -> None:
-        self._busy = False
-        self.syncs += 1
-        if self._waiting or self._aside is not None:
-            self._hand_over()
-        self._durable(mark)
+    def _on_batch_written(self, sequence: int) -> None:
+        self._is_writing = False
+        self.sync_count += 1
+        if self._pending or self._staged is not None:
+            self._submit_batch()
+        self._on_durable(sequence)
 
 
 @contextmanager
-def _or_end() -> Iterator[None]:
+def _exit_on_write_error() -> Iterator[None]:
     """A node that cannot write must not go on as if it had. How its process ends says why."""
     try:
         yield
     except OSError as error:
         os.write(2, f"cannot write the write-ahead file: {error}\n".encode())
-        os._exit(NO_ROOM if error.errno == errno.ENOSPC else 1)
+        os._exit(DISK_FULL_EXIT_CODE if error.errno == errno.ENOSPC else 1)
 
 
-def _clear(path: Path) -> None:
+def _remove_staged_files(path: Path) -> None:
     """Take away what was written aside and never took the file's place."""
-    for left in path.parent.glob(f"{path.name}.*"):
-        left.unlink()
+    for staged_path in path.parent.glob(f"{path.name}.*"):
+        staged_path.unlink()
 
 
-def _sync_folder(folder: Path) -> None:
-    fd = os.open(folder, os.O_RDONLY)
+def _sync_directory(directory: Path) -> None:
+    fd = os.open(directory, os.O_RDONLY)
     os.fsync(fd)
     os.close(fd)
 
 
-def framed(body: bytes) -> bytes:
+def frame_record(body: bytes) -> bytes:
     """A record as bytes of the file."""
-    return HEAD.pack(len(body), crc32(body)) + body
+    return RECORD_HEADER.pack(len(body), crc32(body)) + body
 
 
-class Damaged(InfrastructureError):
+class WalCorruptionError(InfrastructureError):
     """A record that was durable cannot be read any more."""
 
 
-def intact(data: bytes) -> list[bytes]:
+def parse_records(data: bytes) -> list[bytes]:
     """The bodies of the records in `data`, without a torn one at the end. Raises Damaged, which
     says at which byte, where a record that does not match its checksum has others behind it."""
     bodies, start = [], 0
     while start < len(data):
-        body, end = _record(data, start)
+        body, end = _read_record(data, start)
         if body is None:
-            if end < len(data) or _is_any_behind(data, start):
-                raise Damaged(
+            if end < len(data) or _has_record_after(data, start):
+                raise WalCorruptionError(
                     f"the record at byte {start} is damaged, and others follow it",
                     code=ErrorCode.WAL_DAMAGED,
                 )
@@ -306,136 +310,143 @@ def intact(data: bytes) -> list[bytes]:
     return bodies
 
 
-def _record(data: bytes, start: int) -> tuple[bytes | None, int]:
+def _read_record(data: bytes, start: int) -> tuple[bytes | None, int]:
     """The body of the record at this byte, None where it is cut short or does not match; and where
     it ends."""
-    if start + HEAD.size > len(data):
+    if start + RECORD_HEADER.size > len(data):
         return None, len(data)
-    length, check = HEAD.unpack_from(data, start)
-    end = start + HEAD.size + length
-    body = data[start + HEAD.size : end]
-    return (body if len(body) == length and crc32(body) == check else None), min(end, len(data))
+    length, checksum = RECORD_HEADER.unpack_from(data, start)
+    end = start + RECORD_HEADER.size + length
+    body = data[start + RECORD_HEADER.size : end]
+    return (body if len(body) == length and crc32(body) == checksum else None), min(end, len(data))
 
 
-def _is_any_behind(data: bytes, start: int) -> bool:
+def _has_record_after(data: bytes, start: int) -> bool:
     """Whether a whole record begins anywhere behind this byte: then it is not the file that ends
     here, but a length that is wrong. (No record is empty; one of 16 MB or more, whose length does
     not begin with a zero, is a snapshot, and those only stand at the beginning.)"""
-    at = start
-    while 0 <= (at := data.find(b"\0", at + 1)) <= len(data) - HEAD.size:
-        length = HEAD.unpack_from(data, at)[0]
-        if 0 < length <= len(data) - at - HEAD.size and _record(data, at)[0] is not None:
+    offset = start
+    while 0 <= (offset := data.find(b"\0", offset + 1)) <= len(data) - RECORD_HEADER.size:
+        length = RECORD_HEADER.unpack_from(data, offset)[0]
+        if (
+            0 < length <= len(data) - offset - RECORD_HEADER.size
+            and _read_record(data, offset)[0] is not None
+        ):
             return True
     return False
 
 
-class DiskFaults:
+class WalFaultInjector:
     """The faults of a node's disk, in the node's own process: slow syncs, and no room for its
     write-ahead file."""
 
     def __init__(self, path: Path | None = None) -> None:
-        self._words = memoryview(bytearray(48)).cast("q") if path is None else mapped(path, 6)
+        self._slots = memoryview(bytearray(48)).cast("q") if path is None else map_slots(path, 6)
 
-    def find_room(self) -> None:
+    def check_space(self) -> None:
         """Raise OSError where the disk is full."""
-        if self._words[FULL]:
-            self._words[REFUSED] += 1
-            raise OSError(NO_ROOM, os.strerror(NO_ROOM))
+        if self._slots[FULL_SLOT]:
+            self._slots[REJECTED_WRITES_SLOT] += 1
+            raise OSError(DISK_FULL_EXIT_CODE, os.strerror(DISK_FULL_EXIT_CODE))
 
     def sync(self, fd: int) -> None:
         """Make what was written to this file durable, in its time."""
-        delay = self._words[DELAY]
+        delay = self._slots[DELAY_SLOT]
         if delay:
             time.sleep(delay / SECOND)
-            self._words[SLOWED] += 1
+            self._slots[DELAYED_SYNCS_SLOT] += 1
         os.fsync(fd)
 
-    def is_synced(self, fd: int) -> None:
+    def record_synced(self, fd: int) -> None:
         """Note that all data written to the file at its final place is durable."""
         status = os.fstat(fd)
-        self._words[INODE], self._words[SYNCED] = status.st_ino, status.st_size
+        self._slots[INODE_SLOT], self._slots[SYNCED_SIZE_SLOT] = status.st_ino, status.st_size
 
 
 # --- on the host of a node, whether or not it runs; paths are of its write-ahead file
 
 
-def remove(file: str) -> int:
+def remove_wal(wal_path: str) -> int:
     """Take away a write-ahead file; how many records it held."""
-    path = Path(file)
+    path = Path(wal_path)
     try:
-        held = len(intact(path.read_bytes()))
-    except (FileNotFoundError, Damaged):
-        held = 0
+        record_count = len(parse_records(path.read_bytes()))
+    except (FileNotFoundError, WalCorruptionError):
+        record_count = 0
     path.unlink(missing_ok=True)
-    _clear(path)
-    return held
+    _remove_staged_files(path)
+    return record_count
 
 
-def slow(wal: str, delay: Nanos) -> dict[str, int]:
+def set_sync_delay(wal_path: str, delay: Nanos) -> dict[str, int]:
     """Delay each sync by so much (ns); returns how many syncs were delayed since the last call."""
-    return _set(wal, DELAY, delay, SLOWED, "slowed")
+    return _set_fault(wal_path, DELAY_SLOT, delay, DELAYED_SYNCS_SLOT, "slowed")
 
 
-def fill(wal: str, full: bool) -> dict[str, int]:
+def set_disk_full(wal_path: str, full: bool) -> dict[str, int]:
     """Make the disk full, or free it again; returns how many writes failed since the last call."""
-    return _set(wal, FULL, int(full), REFUSED, "refused")
+    return _set_fault(wal_path, FULL_SLOT, int(full), REJECTED_WRITES_SLOT, "refused")
 
 
-def _set(wal: str, place: int, value: int, counter: int, name: str) -> dict[str, int]:
-    path = str(Path(wal).with_name(FILE))
-    count = words(path, 6)[counter]
-    set_words(path, [(place, value), (counter, 0)])
-    return {name: count} if count else {}
+def _set_fault(
+    wal_path: str, slot: int, value: int, counter_slot: int, counter_name: str
+) -> dict[str, int]:
+    path = str(Path(wal_path).with_name(DISK_CONTROL_FILE))
+    count = read_slots(path, 6)[counter_slot]
+    write_slots(path, [(slot, value), (counter_slot, 0)])
+    return {counter_name: count} if count else {}
 
 
-def lose_unsynced(wal: str, torn: bool, share: float) -> dict[str, int]:
-    """Cut off what was not synced; or, if `torn`, some of it (a `share` from 0 to 1), within a
+def discard_unsynced(wal_path: str, torn: bool, fraction: float) -> dict[str, int]:
+    """Cut off what was not synced; or, if `torn`, some of it (a `fraction` from 0 to 1), within a
     record. How many records are lost, and whether one is torn. (A file that was about to take this
     one's place stands there with all that it has, or not at all.)"""
-    path = Path(wal)
+    path = Path(wal_path)
     try:
         data = path.read_bytes()
     except FileNotFoundError:
         return {"lost": 0}
-    state = words(str(path.with_name(FILE)), 6)
+    slots = read_slots(str(path.with_name(DISK_CONTROL_FILE)), 6)
     end = synced = (
-        min(state[SYNCED], len(data)) if path.stat().st_ino == state[INODE] else len(data)
+        min(slots[SYNCED_SIZE_SLOT], len(data))
+        if path.stat().st_ino == slots[INODE_SLOT]
+        else len(data)
     )
-    ends = _ends(data)
+    record_ends = _find_record_ends(data)
     if torn and synced < len(data):
-        end = synced + int(share * (len(data) - synced))
-        end += end in ends or end == synced
+        end = synced + int(fraction * (len(data) - synced))
+        end += end in record_ends or end == synced
     os.truncate(path, end)
-    lost = sum(whole > end for whole in ends)
+    lost = sum(record_end > end for record_end in record_ends)
     return {"lost": lost, **({"torn": 1} if end > synced else {})}
 
 
-def corrupt(wal: str, place: float, last: bool) -> dict[str, int]:
+def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]:
     """Change a byte in the middle of a record: of the one at this place among all but the last, or
     of the last. Raises InfrastructureError where there are too few."""
-    path = Path(wal)
+    path = Path(wal_path)
     data = path.read_bytes() if path.exists() else b""
-    ends = _ends(data)
-    count = len(ends) - (not last)
+    record_ends = _find_record_ends(data)
+    count = len(record_ends) - (not last)
     if count < 1:
         raise InfrastructureError("it has too few records", code=ErrorCode.TOO_FEW_RECORDS)
-    number = count - 1 if last else int(place * count)
-    start = ends[number - 1] if number else 0
-    at = (start + HEAD.size + ends[number]) // 2
+    index = count - 1 if last else int(position * count)
+    start = record_ends[index - 1] if index else 0
+    offset = (start + RECORD_HEADER.size + record_ends[index]) // 2
     with path.open("r+b") as file:
-        file.seek(at)
-        file.write(bytes([data[at] ^ 0xFF]))
+        file.seek(offset)
+        file.write(bytes([data[offset] ^ 0xFF]))
     return {"damaged": 1}
 
 
-def _ends(data: bytes) -> list[int]:
+def _find_record_ends(data: bytes) -> list[int]:
     """The offset at which each whole record ends."""
     try:
-        bodies = intact(data)
-    except Damaged:
+        bodies = parse_records(data)
+    except WalCorruptionError:
         return []
     ends, end = [], 0
     for body in bodies:
-        end += HEAD.size + len(body)
+        end += RECORD_HEADER.size + len(body)
         ends.append(end)
     return ends

@@ -20,233 +20,254 @@ from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
-from weaklink.harness.drivers.live.control_channel import Channel
-from weaklink.harness.drivers.live.hosts.host import Task
+from weaklink.harness.drivers.live.control_channel import ControlChannel
+from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 
 T = TypeVar("T")
 
 MAGIC = b"\nweaklink agent\n"  # the agent's first word: what a login shell says before is no matter
-BEAT = 1.0  # seconds between two beats of either side
-SILENCE = 15.0  # seconds without a word after which the other side is taken to be gone
-PIECE = 64 << 10  # bytes that are read at a time
-ALL = 1 << 20  # bytes of complaints that are kept
+HEARTBEAT_INTERVAL_S = 1.0  # seconds between two beats of either side
+HEARTBEAT_TIMEOUT_S = 15.0  # seconds without a word after which the other side is taken to be gone
+READ_CHUNK_BYTES = 64 << 10  # bytes that are read at a time
+MAX_STDERR_BYTES = 1 << 20  # bytes of complaints that are kept
 
 
-class Begin(Struct, frozen=True, tag=True):
-    """Start a process, which is called `process` from now on; answered with its pid."""
+class StartProcess(Struct, frozen=True, tag=True):
+    """Start a process, which is called `process_id` from now on; answered with its pid."""
 
-    number: int
-    process: int
-    task: Task
-    is_controlled: bool
+    request_id: int
+    process_id: int
+    spec: ProcessSpec
+    has_control_pipe: bool
 
 
-class Feed(Struct, frozen=True, tag=True):
+class PipeData(Struct, frozen=True, tag=True):
     """A value for a process's control pipe, either way; not answered."""
 
-    process: int
+    process_id: int
     value: msgspec.Raw
 
 
-class Hang(Struct, frozen=True, tag=True):
+class ClosePipe(Struct, frozen=True, tag=True):
     """Close a process's control pipe; not answered."""
 
-    process: int
+    process_id: int
 
 
-class Signal(Struct, frozen=True, tag=True):
+class SignalProcess(Struct, frozen=True, tag=True):
     """Send a signal to a process's group; not answered."""
 
-    process: int
+    process_id: int
     signal: int
 
 
-class Make(Struct, frozen=True, tag=True):
+class SetProcessState(Struct, frozen=True, tag=True):
     """Have a process and all its descendants be "stopped", "running" or "gone"; answered with
     nothing once all are."""
 
-    number: int
-    process: int
+    request_id: int
+    process_id: int
     state: str
 
 
-class Reap(Struct, frozen=True, tag=True):
+class ReapProcess(Struct, frozen=True, tag=True):
     """Kill a process if it is there, and forget it; answered with how it ended."""
 
-    number: int
-    process: int
+    request_id: int
+    process_id: int
 
 
-class Run(Struct, frozen=True, tag=True):
+class RunHostCommand(Struct, frozen=True, tag=True):
     """Run a short command; answered with (code, output, complaints)."""
 
-    number: int
+    request_id: int
     command: tuple[str, ...]
     input: bytes
-    limit: float
+    timeout_s: float
 
 
-class Call(Struct, frozen=True, tag=True):
+class CallFunction(Struct, frozen=True, tag=True):
     """Call a function, "module:name"; answered with its result."""
 
-    number: int
+    request_id: int
     function: str
     args: tuple[msgspec.Raw, ...]
 
 
-class Undo(Struct, frozen=True, tag=True):
+class RegisterCleanup(Struct, frozen=True, tag=True):
     """Run this command at the end, however that comes; not answered."""
 
     command: tuple[str, ...]
 
 
-class Close(Struct, frozen=True, tag=True):
+class CloseAgent(Struct, frozen=True, tag=True):
     """End all that was started, undo all that was done; answered when that is so."""
 
-    number: int
+    request_id: int
 
 
-class Beat(Struct, frozen=True, tag=True):
+class AgentHeartbeat(Struct, frozen=True, tag=True):
     """I am here; not answered."""
 
 
-class Hello(Struct, frozen=True, tag=True):
+class AgentHello(Struct, frozen=True, tag=True):
     """From the agent, first: of the connection the controller's address and the port of the SSH
     server, as this host sees them ("" and 0 if it cannot say)."""
 
-    controller: str
-    port: int
+    controller_address: str
+    ssh_port: int
 
 
-class Ended(Struct, frozen=True, tag=True):
+class AgentProcessExited(Struct, frozen=True, tag=True):
     """From the agent: a process has ended; it is still to be reaped."""
 
-    process: int
+    process_id: int
 
 
-class Answer(Struct, frozen=True, tag=True):
+class AgentResponse(Struct, frozen=True, tag=True):
     """From the agent: the result of a request."""
 
-    number: int
+    request_id: int
     value: msgspec.Raw
 
 
-class Refused(Struct, frozen=True, tag=True):
-    """From the agent: a request failed. `is_late` means that it timed out."""
+class AgentErrorResponse(Struct, frozen=True, tag=True):
+    """From the agent: a request failed. `timed_out` means that it timed out."""
 
-    number: int
+    request_id: int
     error: ErrorInfo
-    is_late: bool = False
+    timed_out: bool = False
 
 
-ToAgent = Begin | Feed | Hang | Signal | Make | Reap | Run | Call | Undo | Close | Beat
-FromAgent = Hello | Feed | Ended | Answer | Refused | Beat
+ToAgent = (
+    StartProcess
+    | PipeData
+    | ClosePipe
+    | SignalProcess
+    | SetProcessState
+    | ReapProcess
+    | RunHostCommand
+    | CallFunction
+    | RegisterCleanup
+    | CloseAgent
+    | AgentHeartbeat
+)
+FromAgent = (
+    AgentHello | PipeData | AgentProcessExited | AgentResponse | AgentErrorResponse | AgentHeartbeat
+)
 
 
 class AgentClient:
     """One agent. `told` is given what is no answer (Feed, Ended); `lost` is told, once, why the
     agent is out of reach, unless that is what was wanted."""
 
-    def __init__(self, name: str, told: Callable[[Any], None], lost: Callable[[str], None]) -> None:
+    def __init__(
+        self, name: str, on_event: Callable[[Any], None], on_lost: Callable[[str], None]
+    ) -> None:
         self._name = name
-        self._received = told
-        self._lost = lost
+        self._on_event = on_event
+        self._on_lost = on_lost
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[int, asyncio.Future[Any]] = {}
-        self._count = 0
-        self._heard = time.monotonic()
-        self._beating: asyncio.Task[None] | None = None
-        self.gone = ""  # why the agent is out of reach
-        self.hello: asyncio.Future[Hello] = self._loop.create_future()
-        self.channel = Channel(FromAgent, self._heard_of, lambda: None)
+        self._pending: dict[int, asyncio.Future[Any]] = {}
+        self._last_request_id = 0
+        self._last_received_at = time.monotonic()
+        self._heartbeat_task: asyncio.Task[None] | None = None
+        self.lost_reason = ""  # why the agent is out of reach
+        self.hello: asyncio.Future[AgentHello] = self._loop.create_future()
+        self.channel = ControlChannel(FromAgent, self._on_message, lambda: None)
 
-    def begin(self) -> None:
+    def start_heartbeat(self) -> None:
         """Begin to beat, and to listen for beats."""
-        self._beating = self._loop.create_task(self._beat())
+        self._heartbeat_task = self._loop.create_task(self._heartbeat_loop())
 
-    def tell(self, order: Any) -> None:
+    def send(self, message: Any) -> None:
         """Send an order that has no answer."""
-        self.channel.send(order)
+        self.channel.send(message)
 
-    async def ask(self, make: Callable[[int], Any]) -> Any:
+    async def request(self, make_request: Callable[[int], Any]) -> Any:
         """The answer to a request, which is made from its number. Raises InfrastructureError where
         it is refused or the agent is gone, TimeoutError where time was up there."""
-        if self.gone:
-            raise InfrastructureError(self.gone, code=ErrorCode.AGENT_LOST, host=self._name)
-        self._count += 1
-        number = self._count
-        answer = self._waiting[number] = self._loop.create_future()
-        self.channel.send(make(number))
+        if self.lost_reason:
+            raise InfrastructureError(self.lost_reason, code=ErrorCode.AGENT_LOST, host=self._name)
+        self._last_request_id += 1
+        request_id = self._last_request_id
+        response = self._pending[request_id] = self._loop.create_future()
+        self.channel.send(make_request(request_id))
         try:
-            return await answer
+            return await response
         finally:
-            del self._waiting[number]
+            del self._pending[request_id]
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
         """The result of a function there, which the agent imports by its name. Raises
         InfrastructureError."""
         name = f"{function.__module__}:{function.__qualname__}"
-        packed = tuple(msgspec.Raw(msgspec.msgpack.encode(arg)) for arg in args)
-        result: T = await self.ask(lambda n: Call(n, name, packed))
+        encoded_args = tuple(msgspec.Raw(msgspec.msgpack.encode(arg)) for arg in args)
+        result: T = await self.request(
+            lambda request_id: CallFunction(request_id, name, encoded_args)
+        )
         return result
 
-    def lose(self, why: str) -> None:
+    def mark_lost(self, reason: str) -> None:
         """Give up the agent: all requests that wait for it fail, and `lost` is told."""
-        if self.gone:
+        if self.lost_reason:
             return
-        self.gone = why
-        self.end()
-        for waiting in [self.hello, *self._waiting.values()]:
-            if not waiting.done():
-                waiting.set_exception(
-                    InfrastructureError(why, code=ErrorCode.AGENT_LOST, host=self._name)
+        self.lost_reason = reason
+        self.stop_heartbeat()
+        for future in [self.hello, *self._pending.values()]:
+            if not future.done():
+                future.set_exception(
+                    InfrastructureError(reason, code=ErrorCode.AGENT_LOST, host=self._name)
                 )
         self.hello.exception()  # perhaps nobody waits for it any more
-        self._lost(why)
+        self._on_lost(reason)
 
-    def end(self) -> None:
+    def stop_heartbeat(self) -> None:
         """Stop beating."""
-        if self._beating is not None:
-            self._beating.cancel()
+        if self._heartbeat_task is not None:
+            self._heartbeat_task.cancel()
 
-    async def _beat(self) -> None:
+    async def _heartbeat_loop(self) -> None:
         while True:
-            self.channel.send(Beat())
-            await asyncio.sleep(BEAT)
-            if time.monotonic() - self._heard > SILENCE:
-                self.lose(f"{self._name} has said nothing for {SILENCE:.0f} s")
+            self.channel.send(AgentHeartbeat())
+            await asyncio.sleep(HEARTBEAT_INTERVAL_S)
+            if time.monotonic() - self._last_received_at > HEARTBEAT_TIMEOUT_S:
+                self.mark_lost(f"{self._name} has said nothing for {HEARTBEAT_TIMEOUT_S:.0f} s")
 
-    def _heard_of(self, message: Any) -> None:
-        self._heard = time.monotonic()
-        if isinstance(message, Answer):
-            self._settle(
-                message.number, lambda w: w.set_result(msgspec.msgpack.decode(message.value))
+    def _on_message(self, message: Any) -> None:
+        self._last_received_at = time.monotonic()
+        if isinstance(message, AgentResponse):
+            self._resolve(
+                message.request_id,
+                lambda future: future.set_result(msgspec.msgpack.decode(message.value)),
             )
-        elif isinstance(message, Refused):
-            self._settle(message.number, lambda w: w.set_exception(self._error(message)))
-        elif isinstance(message, Hello):
+        elif isinstance(message, AgentErrorResponse):
+            self._resolve(
+                message.request_id, lambda future: future.set_exception(self._to_exception(message))
+            )
+        elif isinstance(message, AgentHello):
             if not self.hello.done():
                 self.hello.set_result(message)
-        elif not isinstance(message, Beat):
-            self._received(message)
+        elif not isinstance(message, AgentHeartbeat):
+            self._on_event(message)
 
-    def _settle(self, number: int, how: Callable[[asyncio.Future[Any]], None]) -> None:
-        waiting = self._waiting.get(number)
-        if waiting is not None and not waiting.done():
-            how(waiting)
+    def _resolve(self, request_id: int, resolve: Callable[[asyncio.Future[Any]], None]) -> None:
+        future = self._pending.get(request_id)
+        if future is not None and not future.done():
+            resolve(future)
 
-    def _error(self, refused: Refused) -> Exception:
-        error = refused.error
+    def _to_exception(self, response: AgentErrorResponse) -> Exception:
+        error = response.error
         if "host" not in error.fields:
             error = error.with_context(self._name, host=self._name)
-        if refused.is_late:
+        if response.timed_out:
             return TimeoutError(str(error))
         if error.code == ErrorCode.INTERNAL_ERROR:  # Handlers of host failures must not catch it.
             return RuntimeError(str(error))
         return InfrastructureError.from_info(error)
 
 
-class Line:
+class SshChannelTransport:
     """A line to a program on a remote host: an SSH channel in threads, a transport to asyncio.
 
     Bytes go both ways. What comes before `magic`, a login shell's greetings, is dropped. `received`
@@ -256,58 +277,58 @@ class Line:
         self,
         channel: Any,
         magic: bytes,
-        received: Callable[[bytes], None],
-        ended: Callable[[str], None],
+        on_data: Callable[[bytes], None],
+        on_close: Callable[[str], None],
     ) -> None:
         self._channel = channel
         self._magic = magic
-        self._received = received
-        self._ended = ended
+        self._on_data = on_data
+        self._on_close = on_close
         self._loop = asyncio.get_running_loop()
-        self._out: SimpleQueue[bytes | None] = SimpleQueue()
-        self._complaints = b""
+        self._outbox: SimpleQueue[bytes | None] = SimpleQueue()
+        self._stderr = b""
         self._threads = [
-            threading.Thread(target=work, daemon=True)
-            for work in (self._read, self._write, self._listen)
+            threading.Thread(target=target, daemon=True)
+            for target in (self._read_stdout, self._write_stdin, self._read_stderr)
         ]
         for thread in self._threads:
             thread.start()
 
     def write(self, data: bytes) -> None:
         """Send these bytes."""
-        self._out.put(data)
+        self._outbox.put(data)
 
     def close(self) -> None:
         """End it; returns when its threads are over."""
-        self._out.put(None)
+        self._outbox.put(None)
         with suppress(Exception):
             self._channel.close()
         for thread in self._threads:
             thread.join(1)
 
-    def _read(self) -> None:
-        begun, before = False, b""
+    def _read_stdout(self) -> None:
+        started, preamble = False, b""
         with suppress(Exception):  # whatever it is, the line has ended
-            while data := self._channel.recv(PIECE):
-                if not begun:
-                    before += data
-                    _, begun_by, data = before.partition(self._magic)
-                    begun = bool(begun_by)
-                if begun and data:
-                    self._tell(self._received, data)
+            while data := self._channel.recv(READ_CHUNK_BYTES):
+                if not started:
+                    preamble += data
+                    _, marker, data = preamble.partition(self._magic)
+                    started = bool(marker)
+                if started and data:
+                    self._call_in_loop(self._on_data, data)
         self._threads[2].join(1)
-        self._tell(self._ended, self._complaints.decode(errors="replace").strip())
+        self._call_in_loop(self._on_close, self._stderr.decode(errors="replace").strip())
 
-    def _listen(self) -> None:
+    def _read_stderr(self) -> None:
         with suppress(Exception):
-            while data := self._channel.recv_stderr(PIECE):
-                self._complaints = (self._complaints + data)[-ALL:]
+            while data := self._channel.recv_stderr(READ_CHUNK_BYTES):
+                self._stderr = (self._stderr + data)[-MAX_STDERR_BYTES:]
 
-    def _write(self) -> None:
+    def _write_stdin(self) -> None:
         with suppress(Exception):  # the reader will find out
-            while (data := self._out.get()) is not None:
+            while (data := self._outbox.get()) is not None:
                 self._channel.sendall(data)
 
-    def _tell(self, whom: Callable[[Any], None], what: Any) -> None:
+    def _call_in_loop(self, callback: Callable[[Any], None], argument: Any) -> None:
         with suppress(RuntimeError):  # the loop is over
-            self._loop.call_soon_threadsafe(whom, what)
+            self._loop.call_soon_threadsafe(callback, argument)

@@ -16,11 +16,11 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any
 
-from weaklink.harness.drivers.live.hosts.probe import modules, path
-from weaklink.harness.drivers.live.hosts.process_tree import MARK, open_mark
+from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables, search_path
+from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE, open_mark
 
-INHERITED = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
-CONSTANT = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
+INHERITED_VARIABLES = ("PATH", "PYTHONPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
+FIXED_VARIABLES = {"LANG": "C.UTF-8", "TZ": "UTC", "USER": "user", "LOGNAME": "user"}
 
 
 class _CurrentRun(threading.local):
@@ -33,26 +33,26 @@ _current_run = _CurrentRun()
 
 
 def child_environment(
-    command: Sequence[str] = (), named: Mapping[str, str] | None = None
+    command: Sequence[str] = (), variables: Mapping[str, str] | None = None
 ) -> dict[str, str]:
     """Build the complete environment of a child process.
 
     Args:
         command: The child's command line. It determines where the child finds Python modules.
-        named: The variables that the plan or the driver sets. They take precedence.
+        variables: The variables that the plan or the driver sets. They take precedence.
     """
     return {
-        **{name: os.environ[name] for name in INHERITED if name in os.environ},
-        "PATH": path(),
-        **CONSTANT,
+        **{name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ},
+        "PATH": search_path(),
+        **FIXED_VARIABLES,
         **_current_run.variables,
-        **(modules(command) if command else {}),
-        **(named or {}),
+        **(python_path_variables(command) if command else {}),
+        **(variables or {}),
     }
 
 
 async def start_command(
-    command: Sequence[str], named: Mapping[str, str] | None = None, **options: Any
+    command: Sequence[str], variables: Mapping[str, str] | None = None, **options: Any
 ) -> asyncio.subprocess.Process:
     """Start a command of the current run on the controller's machine.
 
@@ -61,18 +61,22 @@ async def start_command(
 
     Args:
         command: The program and its arguments.
-        named: The variables that the plan sets.
+        variables: The variables that the plan sets.
         options: Passed to `asyncio.create_subprocess_exec`.
 
     Raises:
         OSError: If the command cannot be started.
     """
-    environment = child_environment(command, named)
-    with open_mark(environment[MARK]) if MARK in environment else nullcontext(()) as marked:
+    environment = child_environment(command, variables)
+    with (
+        open_mark(environment[MARK_VARIABLE])
+        if MARK_VARIABLE in environment
+        else nullcontext(()) as mark_fds
+    ):
         if not isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop):
-            options["preexec_fn"] = partial(_inherit_only, marked)
+            options["preexec_fn"] = partial(_inherit_only, mark_fds)
         return await asyncio.create_subprocess_exec(
-            *command, env=environment, pass_fds=marked, start_new_session=True, **options
+            *command, env=environment, pass_fds=mark_fds, start_new_session=True, **options
         )
 
 
@@ -88,7 +92,7 @@ def _inherit_only(descriptors: Sequence[int]) -> None:
                 os.set_inheritable(descriptor, False)
 
 
-def private_home(directory: str) -> dict[str, str]:
+def private_home_variables(directory: str) -> dict[str, str]:
     """Return the variables that make `directory` a child's home and temporary directory.
 
     The real home directory holds credentials too, such as ~/.pgpass and ~/.aws. Packages that were

@@ -5,13 +5,13 @@ from __future__ import annotations
 import ctypes
 import os
 
-LIBRARY = ctypes.CDLL(None, use_errno=True)
+LIBC = ctypes.CDLL(None, use_errno=True)
 PIDFD_SEND_SIGNAL, PIDFD_OPEN = 424, 434  # on every architecture
 
 
-def call(name: str, *given: object) -> int:
+def call_libc(name: str, *args: object) -> int:
     """What a function of the C library returns. Raises OSError."""
-    result: int = getattr(LIBRARY, name)(*given)
+    result: int = getattr(LIBC, name)(*args)
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), name)
     return result
@@ -19,9 +19,9 @@ def call(name: str, *given: object) -> int:
 
 def pidfd_open(pid: int) -> int:
     """A file that stands for a process, and is readable once that has ended. Raises OSError."""
-    return call("syscall", PIDFD_OPEN, pid, 0)
+    return call_libc("syscall", PIDFD_OPEN, pid, 0)
 
 
-def pidfd_send_signal(pidfd: int, number: int) -> None:
+def pidfd_send_signal(pidfd: int, signum: int) -> None:
     """Send a signal to the process of a pidfd. Raises ProcessLookupError if it is gone."""
-    call("syscall", PIDFD_SEND_SIGNAL, pidfd, number, None, 0)
+    call_libc("syscall", PIDFD_SEND_SIGNAL, pidfd, signum, None, 0)

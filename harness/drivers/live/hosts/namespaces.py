@@ -21,94 +21,114 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.hosts import unshare
+from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
-from weaklink.harness.drivers.live.hosts.local import LocalHost, Reaper
-from weaklink.harness.drivers.live.hosts.probe import which
+from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.drivers.live.network import loopback_nat
 from weaklink.harness.history.node_state import NodeId
 
-OWN = 254  # the controller's number in the network
-ASIDE = "169.254.77"  # how addresses begin at which the controller reaches nodes past all faults
+CONTROLLER_HOST_NUMBER = 254  # the controller's number in the network
+# how addresses begin at which the controller reaches nodes past all faults
+MANAGEMENT_SUBNET_PREFIX = "169.254.77"
 # The kernel backs off for up to two minutes from a peer that does not answer; a link that is mended
 # is to be found again soon. Not every kernel has the word.
-BACK_OFF = Path("/proc/sys/net/ipv4/tcp_rto_max_ms"), "1000"
+MAX_RTO_SYSCTL = Path("/proc/sys/net/ipv4/tcp_rto_max_ms"), "1000"
 
 
-def why_not() -> str:
+def namespaces_unavailable_reason() -> str:
     """Why this process cannot make networks, in words that say what would help; "" if it can."""
-    if not unshare.has_rights():
+    if not unshare.has_admin_capability():
         return "the kernel lets only root make networks here (`weaklink doctor` says more)"
     if which("ip") is None:
         return "there is no program 'ip': apt-get install iproute2"
     return ""
 
 
-def why_not_as_local() -> str:
+def loopback_nat_unavailable_reason() -> str:
     """Why nodes in networks of their own could not do all that they can where they share this
     machine's; "" if they can."""
-    if why := why_not():
-        return why
+    if reason := namespaces_unavailable_reason():
+        return reason
     if which("nft") is None:
         return "there is no program 'nft': apt-get install nftables"
-    table = loopback_nat.table(["127.0.0.1"], {1: ("127.0.0.1", 1)})
+    table = loopback_nat.format_nat_table(["127.0.0.1"], {1: ("127.0.0.1", 1)})
 
-    def tried() -> subprocess.CompletedProcess[str]:
-        unshare.leave()
-        command = ["sh", "-c", f"ip link set lo up; {shlex.join(loopback_nat.lay('127.0.0.1'))}"]
+    def try_nat() -> subprocess.CompletedProcess[str]:
+        unshare.leave_host_network()
+        command = [
+            "sh",
+            "-c",
+            f"ip link set lo up; {shlex.join(loopback_nat.build_install_command('127.0.0.1'))}",
+        ]
         log_command("local", command)
-        with unshare.shared_rights():
+        with unshare.ambient_capabilities():
             return subprocess.run(
                 command, input=table, capture_output=True, text=True, env=child_environment()
             )
 
     try:
         with ThreadPoolExecutor(1) as pool:  # whose thread does not come back
-            done = pool.submit(tried).result()
+            result = pool.submit(try_nat).result()
     except OSError as error:
         return f"{error.filename}: {error.strerror}"
-    return done.stderr.strip().partition("\n")[0] if done.returncode else ""
+    return result.stderr.strip().partition("\n")[0] if result.returncode else ""
 
 
-class Namespaces:
+class NamespaceHosts:
     """Every node in a network of its own on this machine. `open` must be called in the thread of
     the run, which never comes back to the machine's network."""
 
     kind = "namespaces"
     capabilities = HostCapabilities()
 
-    def __init__(self, names: Sequence[NodeId], folder: Path, reaper: Reaper, network: str) -> None:
+    def __init__(
+        self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, subnet: str
+    ) -> None:
         self.token = reaper.token
-        self._network = next(IPv4Network(network).subnets(new_prefix=24))
-        self._here = LocalHost(folder, reaper)
-        self._nodes = {name: LocalHost(folder, reaper, name=f"namespace {name}") for name in names}
-        self.aside = {name: f"{ASIDE}.{i}" for i, name in enumerate(names, 1)}
-        self.own: Host = self._here
-        self.of: Mapping[NodeId, Host] = dict(self._nodes)
+        self._subnet = next(IPv4Network(subnet).subnets(new_prefix=24))
+        self._controller = LocalHost(directory, reaper)
+        self._node_hosts = {
+            name: LocalHost(directory, reaper, name=f"namespace {name}") for name in names
+        }
+        self.management_addresses = {
+            name: f"{MANAGEMENT_SUBNET_PREFIX}.{i}" for i, name in enumerate(names, 1)
+        }
+        self.controller_host: Host = self._controller
+        self.by_node: Mapping[NodeId, Host] = dict(self._node_hosts)
 
     async def open(self) -> None:
         """Make the networks, the bridge and the cables. Raises InfrastructureError."""
-        if why := why_not():
+        if reason := namespaces_unavailable_reason():
             raise InfrastructureError(
-                f"hosts: namespaces: {why}", code=ErrorCode.NETWORK_SETUP_FAILED
+                f"hosts: namespaces: {reason}", code=ErrorCode.NETWORK_SETUP_FAILED
             )
-        if len(self._nodes) >= OWN:
+        if len(self._node_hosts) >= CONTROLLER_HOST_NUMBER:
             raise InfrastructureError(
-                f"hosts: namespaces: {len(self._nodes)} nodes are more than a /24 has",
+                f"hosts: namespaces: {len(self._node_hosts)} nodes are more than a /24 has",
                 code=ErrorCode.NETWORK_SETUP_FAILED,
             )
-        self._here.address = self._here.controller = str(self._network[OWN])
+        self._controller.address = self._controller.controller_address = str(
+            self._subnet[CONTROLLER_HOST_NUMBER]
+        )
         lines = ["link set lo up", "link add bridge type bridge", "link set bridge up"]
         lines += [
-            f"addr add {here}/24 dev bridge" for here in (self._here.address, f"{ASIDE}.{OWN}")
+            f"addr add {address}/24 dev bridge"
+            for address in (
+                self._controller.address,
+                f"{MANAGEMENT_SUBNET_PREFIX}.{CONTROLLER_HOST_NUMBER}",
+            )
         ]
         try:
-            unshare.leave()
-            for i, host in enumerate(self._nodes.values(), 1):
-                host.address, host.controller = str(self._network[i]), self._here.address
-                host.network = unshare.network()
-                there = f"/proc/{os.getpid()}/fd/{host.network}"
-                lines += [f"link add node{i} type veth peer name eth0 netns {there}"]
+            unshare.leave_host_network()
+            for i, host in enumerate(self._node_hosts.values(), 1):
+                host.address, host.controller_address = (
+                    str(self._subnet[i]),
+                    self._controller.address,
+                )
+                host.netns_fd = unshare.create_netns()
+                netns_path = f"/proc/{os.getpid()}/fd/{host.netns_fd}"
+                lines += [f"link add node{i} type veth peer name eth0 netns {netns_path}"]
                 lines += [f"link set node{i} master bridge", f"link set node{i} up"]
         except OSError as error:
             raise InfrastructureError(
@@ -116,44 +136,55 @@ class Namespaces:
                 code=ErrorCode.NETWORK_SETUP_FAILED,
                 errno=error.errno,
             ) from None
-        await self._ip(self._here, lines)
-        nodes = zip(self._nodes.values(), self.aside.values(), strict=True)
-        await asyncio.gather(*(self._plug_in(node, aside) for node, aside in nodes))
+        await self._run_ip_batch(self._controller, lines)
+        nodes = zip(self._node_hosts.values(), self.management_addresses.values(), strict=True)
+        await asyncio.gather(
+            *(
+                self._configure_interface(node, management_address)
+                for node, management_address in nodes
+            )
+        )
 
     @property
-    def networks(self) -> list[int | None]:
+    def netns_fds(self) -> list[int | None]:
         """The controller's and the nodes' networks (unshare.within)."""
-        return [None, *(node.network for node in self._nodes.values())]
+        return [None, *(node.netns_fd for node in self._node_hosts.values())]
 
     async def close(self) -> None:
         """End every process, and let go of the networks."""
-        await asyncio.gather(self._here.close(), *(node.close() for node in self._nodes.values()))
-        for node in self._nodes.values():
-            if node.network is not None:
-                os.close(node.network)
-                node.network = None
+        await asyncio.gather(
+            self._controller.close(), *(node.close() for node in self._node_hosts.values())
+        )
+        for node in self._node_hosts.values():
+            if node.netns_fd is not None:
+                os.close(node.netns_fd)
+                node.netns_fd = None
 
-    async def _plug_in(self, node: LocalHost, aside: str) -> None:
-        file, milliseconds = BACK_OFF
-        with unshare.within(node.network):
-            if file.exists():
-                file.write_text(milliseconds)
-        lines = [f"addr add {here}/24 dev eth0" for here in (node.address, aside)]
+    async def _configure_interface(self, node: LocalHost, management_address: str) -> None:
+        sysctl_path, milliseconds = MAX_RTO_SYSCTL
+        with unshare.in_netns(node.netns_fd):
+            if sysctl_path.exists():
+                sysctl_path.write_text(milliseconds)
+        lines = [
+            f"addr add {address}/24 dev eth0" for address in (node.address, management_address)
+        ]
         lines += ["link set eth0 up", "link set lo up"]
-        await self._ip(node, lines)
+        await self._run_ip_batch(node, lines)
 
-    async def _ip(self, host: LocalHost, lines: Sequence[str]) -> None:
+    async def _run_ip_batch(self, host: LocalHost, lines: Sequence[str]) -> None:
         """Run these lines of `ip`. Raises InfrastructureError at the first that fails."""
         text = "".join(f"{line}\n" for line in lines)
         result = await host.run(["ip", "-batch", "-"], input=text.encode())
-        if result.code:
+        if result.exit_code:
             raise InfrastructureError(
-                f"hosts: namespaces: {result.complaint}",
+                f"hosts: namespaces: {result.first_line}",
                 code=ErrorCode.NETWORK_SETUP_FAILED,
-                output=result.complaint,
+                output=result.first_line,
             )
 
 
 if __name__ == "__main__":  # in a process that has one thread so far
-    unshare.take_rights()
-    sys.stdout.write(why_not_as_local() if sys.argv[1:] else why_not())
+    unshare.enter_user_namespace()
+    sys.stdout.write(
+        loopback_nat_unavailable_reason() if sys.argv[1:] else namespaces_unavailable_reason()
+    )

@@ -22,28 +22,28 @@ import select
 import signal
 import sys
 
-LOOK_EVERY = 0.5  # seconds between looks at the parent
-COMMAND_LIMIT = 5  # seconds for a command
+PARENT_POLL_INTERVAL_S = 0.5  # seconds between looks at the parent
+COMMAND_TIMEOUT_S = 5  # seconds for a command
 
 
 def main() -> None:
     """Watch standard input until its end, then kill and undo."""
-    for name in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(name, signal.SIG_IGN)
+    for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(signum, signal.SIG_IGN)
     # Import now: the file may be gone by the time the controller exits.
     from weaklink.harness.drivers.live.hosts import process_tree, shared_memory
 
-    controller, session, *flags = sys.argv[1:]
-    cleanup = watch(int(controller))
+    controller_pid, session, *flags = sys.argv[1:]
+    cleanup = read_until_controller_exits(int(controller_pid))
     if cleanup.roots:
         try:
-            cleanup.mapped |= process_tree.end(list(cleanup.roots.items()), int(session))
+            cleanup.mapped |= process_tree.kill_trees(list(cleanup.roots.items()), int(session))
         except TimeoutError:
             pass  # one that the machine does not let go of, even so
     if "--shared-memory" in flags and (leaked := cleanup.mapped - cleanup.preexisting):
         shared_memory.remove_segments(leaked)
     if cleanup.commands:
-        undo(cleanup.commands[::-1])
+        run_cleanup_commands(cleanup.commands[::-1])
 
 
 class PendingCleanup:
@@ -73,27 +73,27 @@ class PendingCleanup:
             self.commands.remove(argument)
 
 
-def watch(controller: int) -> PendingCleanup:
+def read_until_controller_exits(controller_pid: int) -> PendingCleanup:
     """Read standard input until the controller is gone."""
     cleanup = PendingCleanup()
-    rest = b""
+    partial_line = b""
     while True:
         # A fork of the controller could hold the pipe open: hence the look at the parent as well.
         # What it wrote before it died is still read.
-        orphaned = os.getppid() != controller
-        if not select.select([0], [], [], 0 if orphaned else LOOK_EVERY)[0]:
+        orphaned = os.getppid() != controller_pid
+        if not select.select([0], [], [], 0 if orphaned else PARENT_POLL_INTERVAL_S)[0]:
             if orphaned:
                 return cleanup
             continue
         data = os.read(0, 4096)
         if not data:
             return cleanup
-        *lines, rest = (rest + data).split(b"\n")
+        *lines, partial_line = (partial_line + data).split(b"\n")
         for line in lines:
             cleanup.apply(line)
 
 
-def undo(commands: list[bytes]) -> None:
+def run_cleanup_commands(commands: list[bytes]) -> None:
     """Run these commands, even where one fails."""
     import json  # not needed by most, who end long before they are up
     import subprocess
@@ -105,7 +105,7 @@ def undo(commands: list[bytes]) -> None:
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-                timeout=COMMAND_LIMIT,
+                timeout=COMMAND_TIMEOUT_S,
                 check=False,
             )
         except (OSError, subprocess.SubprocessError):

@@ -14,7 +14,7 @@ import os
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 
-DIRECTORY = "/dev/shm"
+SHM_DIRECTORY = "/dev/shm"
 IPC_RMID = 0
 
 
@@ -29,7 +29,7 @@ def mapped_segments(pids: Iterable[int]) -> set[str]:
     for pid in pids:
         with suppress(OSError), open(f"/proc/{pid}/maps", errors="replace") as maps:
             for line in maps:
-                if f" {DIRECTORY}/" in line:
+                if f" {SHM_DIRECTORY}/" in line:
                     found.add(f"posix:{line.split()[4]}")
                 elif " /SYSV" in line:
                     found.add(f"sysv:{line.split()[4]}")
@@ -47,12 +47,12 @@ def remove_segments(segments: Collection[str]) -> None:
     for segment, identifier in _sysv_segments().items():
         if segment in segments:
             with suppress(OSError):
-                libc.call("shmctl", identifier, IPC_RMID, None)
+                libc.call_libc("shmctl", identifier, IPC_RMID, None)
 
 
 def _posix_segments() -> dict[str, str]:
     try:
-        with os.scandir(DIRECTORY) as entries:
+        with os.scandir(SHM_DIRECTORY) as entries:
             return {f"posix:{entry.inode()}": entry.path for entry in entries}
     except OSError:
         return {}

@@ -20,65 +20,70 @@ import msgspec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
-from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Shape
+from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, ShapeLinks
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.control_channel import Channel
+from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.hosts.child_env import (
-    private_home,
+    private_home_variables,
     set_run_variables,
     start_command,
 )
 from weaklink.harness.drivers.live.hosts.host import (
-    GONE,
+    KILLED,
     CommandResult,
-    Here,
+    ControlPipe,
     Host,
     HostCapabilities,
-    Pipe,
-    Task,
+    LocalCallMixin,
+    ProcessSpec,
 )
-from weaklink.harness.drivers.live.hosts.process_tree import MARK
-from weaklink.harness.drivers.live.network.fabric import Fabric
-from weaklink.harness.faults.injection import Roles
+from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.faults.injection import RoleTracker
 from weaklink.harness.history.node_state import NodeId
 
-DOOMED = 0.5  # seconds that a node has left to send or to change its files, and to be killed then
+# seconds that a node has left to send or to change its files, and to be killed then
+KILL_POINT_TIMEOUT_S = 0.5
 
 T = TypeVar("T")
 
 
-def ask(*question: Any) -> Any:
+def call_simulator(*request: Any) -> Any:
     """The world's answer. Raises InfrastructureError where it says why something cannot be done."""
     from weaklink_guest import channel as line
 
-    answer = line.ask(*question)
-    if isinstance(answer, tuple) and answer[:1] == ("error",):
-        raise pickle.loads(answer[1])
-    return answer
+    response = line.request(*request)
+    if isinstance(response, tuple) and response[:1] == ("error",):
+        raise pickle.loads(response[1])
+    return response
 
 
-class SimulatedHost(Here):
+class SimulatedHost(LocalCallMixin):
     """One machine of the world."""
 
-    offset = spared = 0
+    clock_offset = protected_port = 0
 
-    def __init__(self, name: str, folder: Path) -> None:
-        self.name, self._folder = name, folder
-        self.address = self.controller = "127.0.0.1"
+    def __init__(self, name: str, directory: Path) -> None:
+        self.name, self._directory = name, directory
+        self.address = self.controller_address = "127.0.0.1"
 
-    def folder(self, node: NodeId) -> str:
+    def node_directory(self, node: NodeId) -> str:
         """A folder in the run's own."""
-        return str(self._folder.absolute() / node)
+        return str(self._directory.absolute() / node)
 
-    async def start(self, task: Task, pipe: Pipe | None = None) -> SimulatedRunning:
+    async def start(
+        self, spec: ProcessSpec, pipe: ControlPipe | None = None
+    ) -> SimulatedProcessHandle:
         """Start a program. Raises InfrastructureError."""
-        assert pipe is None and task.argv, "only programs of others are simulated so"
-        await self.call(host_files.make, task.folder)
-        log_command(f"simulated {self.name}", task.argv)
-        return SimulatedRunning(self.name, ask("start", self.name, msgspec.structs.asdict(task)))
+        assert pipe is None and spec.argv, "only programs of others are simulated so"
+        await self.call(host_files.make_directory, spec.directory)
+        log_command(f"simulated {self.name}", spec.argv)
+        return SimulatedProcessHandle(
+            self.name, call_simulator("start", self.name, msgspec.structs.asdict(spec))
+        )
 
     async def run(
-        self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
+        self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
     ) -> CommandResult:
         """Run a command as a child of the controller: Python takes part in the world, anything
         else has no network. Raises InfrastructureError."""
@@ -93,20 +98,20 @@ class SimulatedHost(Here):
                 errno=error.errno,
             ) from None
         try:
-            async with asyncio.timeout(limit):
-                said = await child.communicate(input)
+            async with asyncio.timeout(timeout_s):
+                output = await child.communicate(input)
         except TimeoutError:
             child.kill()
-            what = f"`{' '.join(command)}` was not done in {limit:.0f} s"
+            problem = f"`{' '.join(command)}` was not done in {timeout_s:.0f} s"
             raise InfrastructureError(
-                f"{self.name}: {what}",
+                f"{self.name}: {problem}",
                 code=ErrorCode.COMMAND_TIMEOUT,
                 host=self.name,
                 program=command[0],
             ) from None
-        return CommandResult(await child.wait(), *said)
+        return CommandResult(await child.wait(), *output)
 
-    def undo(self, command: Sequence[str]) -> None:
+    def register_cleanup(self, command: Sequence[str]) -> None:
         """Nothing that is done here outlives the world."""
 
     async def close(self) -> None:
@@ -126,100 +131,109 @@ class SimulatedHosts:
     )
     token = ""
 
-    def __init__(self, names: Sequence[NodeId], folder: Path) -> None:
+    def __init__(self, names: Sequence[NodeId], directory: Path) -> None:
         # The simulator provides both variables.
-        set_run_variables({**private_home(os.environ["TMPDIR"]), MARK: os.environ[MARK]})
-        self.own: Host = SimulatedHost(CLIENTS, folder)
-        self.of: Mapping[NodeId, Host] = {name: SimulatedHost(name, folder) for name in names}
+        set_run_variables(
+            {
+                **private_home_variables(os.environ["TMPDIR"]),
+                MARK_VARIABLE: os.environ[MARK_VARIABLE],
+            }
+        )
+        self.controller_host: Host = SimulatedHost(CLIENTS, directory)
+        self.by_node: Mapping[NodeId, Host] = {
+            name: SimulatedHost(name, directory) for name in names
+        }
 
     async def open(self) -> None:
         """The world is there."""
 
-    def lead(self, ports: Mapping[int, NodeId]) -> None:
+    def route_ports(self, ports: Mapping[int, NodeId]) -> None:
         """At 127.0.0.1 these ports are those of these nodes, wherever somebody connects."""
         for port, node in ports.items():
-            ask("lead", port, node)
+            call_simulator("lead", port, node)
 
-    def watch(self, node: NodeId, roles: Roles) -> bool:
+    def watch_triggers(self, node: NodeId, roles: RoleTracker) -> bool:
         """Whether the world sees what this node logs and writes. It then tells `roles` of each
         moment that a fault waits for, while the node stands still."""
         from weaklink_guest import sockets
 
         loop = asyncio.get_running_loop()
-        sockets.items["moment"] = lambda *said: loop.call_soon_threadsafe(roles.begins, *said)
-        return bool(ask("watch", node))
+        sockets.event_handlers["moment"] = lambda *event: loop.call_soon_threadsafe(
+            roles.report_trigger, *event
+        )
+        return bool(call_simulator("watch", node))
 
     async def close(self) -> None:
         """The world ends all."""
 
 
-class SimulatedRunning:
+class SimulatedProcessHandle:
     """A process of the world, by its number there."""
 
-    def __init__(self, host: str, number: int) -> None:
+    def __init__(self, host: str, pid: int) -> None:
         from weaklink_guest import sockets
 
-        self._host, self.pid = host, number
-        self.ended = asyncio.Event()
+        self._host, self.pid = host, pid
+        self.exited = asyncio.Event()
         loop = asyncio.get_running_loop()
-        gone = sockets.items.setdefault("gone", _Gone())
-        assert isinstance(gone, _Gone)
-        gone.waiting[number] = lambda: loop.call_soon_threadsafe(self.ended.set)
+        notifier = sockets.event_handlers.setdefault("gone", _ExitNotifier())
+        assert isinstance(notifier, _ExitNotifier)
+        notifier.callbacks[pid] = lambda: loop.call_soon_threadsafe(self.exited.set)
 
     @property
-    def channel(self) -> Channel:
+    def channel(self) -> ControlChannel:
         """There is none."""
         raise AssertionError("programs have no control pipe")
 
-    def signal(self, number: int) -> None:
+    def signal(self, signum: int) -> None:
         """Send a signal."""
-        ask("signal", self.pid, int(number))
+        call_simulator("signal", self.pid, int(signum))
 
-    async def make(self, state: str) -> str:
+    async def set_state(self, state: str) -> str:
         """Have its host stand still, or go on; or end it. Often the end comes between two requests
         or two changes of its files, if it makes them soon."""
-        if state == GONE and ask("doom", self.pid):
+        if state == KILLED and call_simulator("doom", self.pid):
             with suppress(TimeoutError):
-                async with asyncio.timeout(DOOMED):
-                    await self.ended.wait()
-        point: str = ask("make", self._host, self.pid, state)
-        return point
+                async with asyncio.timeout(KILL_POINT_TIMEOUT_S):
+                    await self.exited.wait()
+        kill_point: str = call_simulator("make", self._host, self.pid, state)
+        return kill_point
 
     async def reap(self) -> int:
         """End it, and say how it ended."""
-        code: int = ask("reap", self.pid)
-        return code
+        exit_code: int = call_simulator("reap", self.pid)
+        return exit_code
 
-    async def peak_mb(self) -> float:
+    async def peak_memory_mb(self) -> float:
         """Nobody measures it."""
         return 0.0
 
 
-class _Gone:
+class _ExitNotifier:
     """Tells who waits for the ends of processes."""
 
     def __init__(self) -> None:
-        self.waiting: dict[int, Callable[[], object]] = {}
+        self.callbacks: dict[int, Callable[[], object]] = {}
 
-    def __call__(self, number: int) -> None:
-        if tell := self.waiting.pop(number, None):
-            tell()
+    def __call__(self, pid: int) -> None:
+        if callback := self.callbacks.pop(pid, None):
+            callback()
 
 
-class SimulatedFabric(Fabric):
+class SimulatedFabric(NetworkFabric):
     """The links of the world."""
 
     kind = "simulated"
 
-    async def disturb(self, action: Cut | Shape) -> None:
+    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Put it in force."""
-        ask("disturb", msgspec.msgpack.encode(action))
+        call_simulator("disturb", msgspec.msgpack.encode(action))
 
-    async def mend(self, tag: str) -> dict[str, int]:
+    async def heal_fault(self, tag: str) -> dict[str, int]:
         """End it; its counts."""
-        counts: dict[str, int] = ask("mend", tag)
+        counts: dict[str, int] = call_simulator("mend", tag)
         return counts
 
-    async def traffic(self) -> dict[str, int]:
+    async def collect_traffic(self) -> dict[str, int]:
         """What went over it."""
-        return {"passed": ask("passed")}
+        return {"passed": call_simulator("passed")}

@@ -15,110 +15,121 @@ import msgspec
 import paramiko
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, shortened
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live import host_files
-from weaklink.harness.drivers.live.control_channel import Channel
-from weaklink.harness.drivers.live.hosts import agent_protocol, upload
-from weaklink.harness.drivers.live.hosts.agent_protocol import AgentClient, Line
+from weaklink.harness.drivers.live.control_channel import ControlChannel
+from weaklink.harness.drivers.live.hosts import agent_protocol, ssh_upload
+from weaklink.harness.drivers.live.hosts.agent_protocol import AgentClient, SshChannelTransport
 from weaklink.harness.drivers.live.hosts.host import (
     CommandResult,
+    ControlPipe,
     Host,
     HostCapabilities,
-    Pipe,
-    Task,
+    ProcessSpec,
 )
-from weaklink.harness.drivers.live.hosts.local import TOKEN, LocalHost, Reaper, peak_mb
-from weaklink.harness.drivers.live.hosts.ssh_auth import LIMIT, log_in, place
+from weaklink.harness.drivers.live.hosts.local import (
+    RUN_TOKEN_VARIABLE,
+    LocalHost,
+    RunReaper,
+    read_peak_memory_mb,
+)
+from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S, log_in, resolve_host_config
 from weaklink.harness.drivers.live.network.connections import LOOPBACK
-from weaklink.harness.history import assertions
+from weaklink.harness.history import antithesis_assertions
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.plan.ssh_target import Remote, SshOptions, remote
+from weaklink.harness.plan.ssh_target import SshOptions, SshTarget, parse_ssh_target
 
 T = TypeVar("T")
 
-KILLED = -9  # how a process is taken to have ended whose host is out of reach: its agent kills it
-START_LIMIT = 60.0  # seconds for an agent to begin; a busy machine takes ten for a Python to import
-READINGS = 8  # of the other clock; the quickest counts
-FOLLOW_EVERY = 0.2  # seconds between fetches of what nodes write, which gives it its time
-SAID = ("*/node.log", f"*/{assertions.FILES}")
-ALL = ("**/*.log", SAID[1])
+# how a process is taken to have ended whose host is out of reach: its agent kills it
+KILLED_EXIT_CODE = -9
+# seconds for an agent to begin; a busy machine takes ten for a Python to import
+AGENT_START_TIMEOUT_S = 60.0
+CLOCK_SAMPLES = 8  # of the other clock; the quickest counts
+LOG_FETCH_INTERVAL_S = 0.2  # seconds between fetches of what nodes write, which gives it its time
+NODE_LOG_GLOBS = ("*/node.log", f"*/{antithesis_assertions.ASSERTION_FILE_GLOB}")
+ALL_LOG_GLOBS = ("**/*.log", NODE_LOG_GLOBS[1])
 
 
-class RemoteRunning:
+class RemoteProcess:
     """A process on a remote host, and this end of its control pipe."""
 
-    def __init__(self, number: int, agent: AgentClient, pipe: Pipe | None) -> None:
-        self._number = number
+    def __init__(self, process_id: int, agent: AgentClient, pipe: ControlPipe | None) -> None:
+        self._process_id = process_id
         self._agent = agent
-        self._channel: Channel | None = None
+        self._channel: ControlChannel | None = None
         self.name = ""
         self.pid = 0
-        self.ended = asyncio.Event()
+        self.exited = asyncio.Event()
         if pipe is not None:
-            self._channel = Channel(pipe.expects, pipe.received, self.ended.set)
-            self._channel.connection_made(_Feeding(number, agent))
+            self._channel = ControlChannel(pipe.message_type, pipe.on_message, self.exited.set)
+            self._channel.connection_made(_AgentPipeTransport(process_id, agent))
 
     @property
-    def channel(self) -> Channel:
+    def channel(self) -> ControlChannel:
         """The controller's end of the process's control pipe."""
         assert self._channel is not None, "it has no control pipe"
         return self._channel
 
-    def signal(self, number: int) -> None:
+    def signal(self, signum: int) -> None:
         """Send a signal to its group; to nobody if it has ended."""
-        self._agent.tell(agent_protocol.Signal(self._number, number))
+        self._agent.send(agent_protocol.SignalProcess(self._process_id, signum))
 
-    async def make(self, state: str) -> None:
+    async def set_state(self, state: str) -> None:
         """Have it and all its descendants be STOPPED, RUNNING or GONE."""
-        await self._agent.ask(lambda n: agent_protocol.Make(n, self._number, state))
+        await self._agent.request(
+            lambda n: agent_protocol.SetProcessState(n, self._process_id, state)
+        )
 
     async def reap(self) -> int:
         """Kill all that is still there, wait for its end, and return how it ended (-9: SIGKILL)."""
         try:
-            code: int = await self._agent.ask(lambda n: agent_protocol.Reap(n, self._number))
+            exit_code: int = await self._agent.request(
+                lambda n: agent_protocol.ReapProcess(n, self._process_id)
+            )
         except InfrastructureError:
-            if not self._agent.gone:
+            if not self._agent.lost_reason:
                 raise
-            code = KILLED
-        self.end()
-        return code
+            exit_code = KILLED_EXIT_CODE
+        self.mark_exited()
+        return exit_code
 
-    async def peak_mb(self) -> float:
+    async def peak_memory_mb(self) -> float:
         """The process's largest resident memory so far, in MB (10^6 bytes); 0 where the machine
         cannot say."""
-        if self._agent.gone:
+        if self._agent.lost_reason:
             return 0.0
-        return await self._agent.call(peak_mb, self.pid)
+        return await self._agent.call(read_peak_memory_mb, self.pid)
 
-    def fed(self, value: msgspec.Raw) -> None:
+    def on_pipe_data(self, value: msgspec.Raw) -> None:
         """Take a value that the process sent through its control pipe."""
         if self._channel is not None:
             body = bytes(value)
             self._channel.data_received(len(body).to_bytes(4, "big") + body)
 
-    def end(self) -> None:
+    def mark_exited(self) -> None:
         """Note that the process has ended."""
         if self._channel is not None:
             self._channel.connection_lost(None)
-        self.ended.set()
+        self.exited.set()
 
 
-class _Feeding(asyncio.Transport):
+class _AgentPipeTransport(asyncio.Transport):
     """The transport of a control pipe whose other end is behind an agent."""
 
-    def __init__(self, number: int, agent: AgentClient) -> None:
+    def __init__(self, process_id: int, agent: AgentClient) -> None:
         super().__init__()
-        self._number = number
+        self._process_id = process_id
         self._agent = agent
 
     def write(self, data: Any) -> None:
         """One frame: an agent is given what is in it."""
-        self._agent.tell(agent_protocol.Feed(self._number, msgspec.Raw(data[4:])))
+        self._agent.send(agent_protocol.PipeData(self._process_id, msgspec.Raw(data[4:])))
 
     def close(self) -> None:
         """Close the pipe there."""
-        self._agent.tell(agent_protocol.Hang(self._number))
+        self._agent.send(agent_protocol.ClosePipe(self._process_id))
 
 
 class SshHost:
@@ -126,139 +137,155 @@ class SshHost:
 
     def __init__(
         self,
-        remote: Remote,
-        access: SshOptions,
-        folder: Path,
+        target: SshTarget,
+        ssh_options: SshOptions,
+        directory: Path,
         token: str,
-        lost: Callable[[str], None],
+        on_lost: Callable[[str], None],
     ) -> None:
-        self.name = str(remote)
-        self.address = self.controller = LOOPBACK
-        self.offset = self.spared = 0
-        self._remote, self._access, self._lost = remote, access, lost
-        self._folder, self._token = folder, token
-        self._there = f"/tmp/weaklink-{token[:12]}-{uuid.uuid4().hex[:8]}"
+        self.name = str(target)
+        self.address = self.controller_address = LOOPBACK
+        self.clock_offset = self.protected_port = 0
+        self._target, self._ssh_options, self._on_lost = target, ssh_options, on_lost
+        self._local_directory, self._token = directory, token
+        self._remote_directory = f"/tmp/weaklink-{token[:12]}-{uuid.uuid4().hex[:8]}"
         self._transport: paramiko.Transport | None = None
-        self._line: Line | None = None
-        self._agent = AgentClient(self.name, self._received, self._is_lost)
-        self._running: dict[int, RemoteRunning] = {}
-        self._count = 0
-        self._opened = 0.0
+        self._agent_transport: SshChannelTransport | None = None
+        self._agent = AgentClient(self.name, self._on_agent_event, self._on_agent_lost)
+        self._processes: dict[int, RemoteProcess] = {}
+        self._last_process_id = 0
+        self._opened_at = 0.0
         self._closing = False
 
-    async def prepare(self, archives: Sequence[upload.Archive]) -> None:
+    async def connect(self, archives: Sequence[ssh_upload.CodeArchive]) -> None:
         """Log in, send what is missing, start the agent. Raises InfrastructureError."""
         channel = await asyncio.to_thread(self._open_channel, archives)
         agent = self._agent
-        self._line = Line(channel, agent_protocol.MAGIC, agent.channel.data_received, self._hung_up)
-        agent.channel.connection_made(self._line)  # type: ignore[arg-type]
+        self._agent_transport = SshChannelTransport(
+            channel, agent_protocol.MAGIC, agent.channel.data_received, self._on_channel_closed
+        )
+        agent.channel.connection_made(self._agent_transport)  # type: ignore[arg-type]
         try:
-            hello = await asyncio.wait_for(asyncio.shield(agent.hello), START_LIMIT)
+            hello = await asyncio.wait_for(asyncio.shield(agent.hello), AGENT_START_TIMEOUT_S)
         except TimeoutError:
-            why = f"the agent there did not start in {START_LIMIT:.0f} s"
+            reason = f"the agent there did not start in {AGENT_START_TIMEOUT_S:.0f} s"
             raise InfrastructureError(
-                f"{self.name}: {why}", code=ErrorCode.AGENT_START_FAILED, host=self.name
+                f"{self.name}: {reason}", code=ErrorCode.AGENT_START_FAILED, host=self.name
             ) from None
-        agent.begin()
-        self.controller = hello.controller or self.controller
-        self.spared = hello.port or self.spared
-        self.offset = await self._measure()
-        self._opened = time.monotonic()
+        agent.start_heartbeat()
+        self.controller_address = hello.controller_address or self.controller_address
+        self.protected_port = hello.ssh_port or self.protected_port
+        self.clock_offset = await self._measure_clock_offset()
+        self._opened_at = time.monotonic()
 
-    def folder(self, node: NodeId) -> str:
+    def node_directory(self, node: NodeId) -> str:
         """A node's folder on this host, in the run's own."""
-        return f"{self._there}/{node}"
+        return f"{self._remote_directory}/{node}"
 
-    async def start(self, task: Task, pipe: Pipe | None = None) -> RemoteRunning:
+    async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> RemoteProcess:
         """Start a process. Raises InfrastructureError."""
-        self._count += 1
-        number = self._count
-        running = self._running[number] = RemoteRunning(number, self._agent, pipe)
-        running.name = task.name
-        controlled = pipe is not None
-        log_command(self.name, task.argv or ("python", "-m", task.module, task.name))
+        self._last_process_id += 1
+        process_id = self._last_process_id
+        process = self._processes[process_id] = RemoteProcess(process_id, self._agent, pipe)
+        process.name = spec.name
+        has_pipe = pipe is not None
+        log_command(self.name, spec.argv or ("python", "-m", spec.module, spec.name))
         try:
-            running.pid = await self._agent.ask(
-                lambda n: agent_protocol.Begin(n, number, task, controlled)
+            process.pid = await self._agent.request(
+                lambda n: agent_protocol.StartProcess(n, process_id, spec, has_pipe)
             )
         except BaseException:
-            del self._running[number]
+            del self._processes[process_id]
             raise
-        return running
+        return process
 
     async def run(
-        self, command: Sequence[str], *, input: bytes = b"", limit: float = 10.0
+        self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
     ) -> CommandResult:
         """Run a short command to its end. Raises InfrastructureError."""
-        words = tuple(command)
-        log_command(self.name, words)
+        argv = tuple(command)
+        log_command(self.name, argv)
         return CommandResult(
-            *await self._agent.ask(lambda n: agent_protocol.Run(n, words, input, limit))
+            *await self._agent.request(
+                lambda n: agent_protocol.RunHostCommand(n, argv, input, timeout_s)
+            )
         )
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
         """Call a function on this host. Raises InfrastructureError."""
         return await self._agent.call(function, *args)
 
-    def undo(self, command: Sequence[str]) -> None:
+    def register_cleanup(self, command: Sequence[str]) -> None:
         """Have this run there at the end, however that comes."""
-        self._agent.tell(agent_protocol.Undo(tuple(command)))
+        self._agent.send(agent_protocol.RegisterCleanup(tuple(command)))
 
-    async def fetch(self, *, only_news: bool = False) -> None:
-        """Bring all logs there into the run's folder; with `only_news`, what nodes have added to
+    async def fetch_logs(self, *, incremental: bool = False) -> None:
+        """Bring all logs there into the run's folder; with `incremental`, what nodes have added to
         their own since the last time. Raises InfrastructureError."""
-        if not self._opened or self._agent.gone:
+        if not self._opened_at or self._agent.lost_reason:
             return
         for path, size in await self.call(
-            host_files.logs, self._there, *(SAID if only_news else ALL)
+            host_files.list_files,
+            self._remote_directory,
+            *(NODE_LOG_GLOBS if incremental else ALL_LOG_GLOBS),
         ):
-            where = PurePosixPath(path)
-            if where.is_absolute() or ".." in where.parts:
+            relative = PurePosixPath(path)
+            if relative.is_absolute() or ".." in relative.parts:
                 continue
-            if len(where.parts) == 1:  # the agent's own
-                where = PurePosixPath(f"{where.stem}-{self._remote.host}{where.suffix}")
+            if len(relative.parts) == 1:  # the agent's own
+                relative = PurePosixPath(f"{relative.stem}-{self._target.host}{relative.suffix}")
             if size:
-                await self._copy(path, size, self._folder / where, anew=not only_news)
+                await self._download(
+                    path, size, self._local_directory / relative, overwrite=not incremental
+                )
 
     async def close(self) -> None:
         """End all processes on this host."""
         self._closing = True
-        if self._line is not None and not self._agent.gone:
+        if self._agent_transport is not None and not self._agent.lost_reason:
             with suppress(InfrastructureError, TimeoutError):
-                await asyncio.wait_for(self._agent.ask(agent_protocol.Close), LIMIT)
-        self._agent.end()
-        if self._line is not None:
-            await asyncio.to_thread(self._line.close)
-            self._line = None
+                await asyncio.wait_for(
+                    self._agent.request(agent_protocol.CloseAgent), SSH_TIMEOUT_S
+                )
+        self._agent.stop_heartbeat()
+        if self._agent_transport is not None:
+            await asyncio.to_thread(self._agent_transport.close)
+            self._agent_transport = None
         if self._transport is not None:
             await asyncio.to_thread(self._transport.close)
             self._transport = None
-        for running in self._running.values():
-            running.end()
+        for process in self._processes.values():
+            process.mark_exited()
 
-    def _open_channel(self, archives: Sequence[upload.Archive]) -> paramiko.Channel:
+    def _open_channel(self, archives: Sequence[ssh_upload.CodeArchive]) -> paramiko.Channel:
         """Everything that blocks: a channel on which the agent starts."""
-        transport = log_in(place(self._remote, self._access), self._access)
+        transport = log_in(resolve_host_config(self._target, self._ssh_options), self._ssh_options)
         self._transport = transport
         self.address = str(transport.getpeername()[0])
-        installed = upload.upload(self.name, transport, archives, self._access.python)
-        words = ["env", f"{TOKEN}={self._token}", f"PYTHONPATH={':'.join(installed.paths)}"]
-        words += [
+        installed = ssh_upload.install_archives(
+            self.name, transport, archives, self._ssh_options.python
+        )
+        argv = [
+            "env",
+            f"{RUN_TOKEN_VARIABLE}={self._token}",
+            f"PYTHONPATH={':'.join(installed.paths)}",
+        ]
+        argv += [
             installed.python,
             "-P",
             "-m",
-            "weaklink.harness.drivers.live.hosts.agent",
+            "weaklink.harness.drivers.live.hosts.remote_agent",
             self.name,
-            self._there,
+            self._remote_directory,
         ]
-        log_command(self.name, words)
+        log_command(self.name, argv)
         try:
-            channel = transport.open_session(timeout=LIMIT)
-            channel.exec_command(shlex.join(words))
+            channel = transport.open_session(timeout=SSH_TIMEOUT_S)
+            channel.exec_command(shlex.join(argv))
         except (paramiko.SSHException, OSError, EOFError) as error:
-            why = error or "it hung up"
+            reason = error or "it hung up"
             raise InfrastructureError(
-                f"{self.name}: the agent there could not be started ({why})",
+                f"{self.name}: the agent there could not be started ({reason})",
                 code=ErrorCode.AGENT_START_FAILED,
                 host=self.name,
             ) from None
@@ -267,63 +294,70 @@ class SshHost:
                 transport.close()
         return channel
 
-    async def _measure(self) -> int:
+    async def _measure_clock_offset(self) -> int:
         """How far this host's monotonic clock is ahead of ours (ns), by the quickest of several
         answers."""
         samples = []
-        for _ in range(READINGS):
+        for _ in range(CLOCK_SAMPLES):
             before = time.monotonic_ns()
-            there = await self.call(time.monotonic_ns)
+            remote_time = await self.call(time.monotonic_ns)
             after = time.monotonic_ns()
-            samples.append((after - before, there - (before + after) // 2))
+            samples.append((after - before, remote_time - (before + after) // 2))
         return int(min(samples)[1])
 
-    async def _copy(self, path: str, size: int, to: Path, *, anew: bool) -> None:
-        to.parent.mkdir(parents=True, exist_ok=True)
-        with to.open("ab") as file:
-            done = file.truncate(0) if anew or size < file.tell() else file.tell()
-            while done < size:
-                part = await self.call(host_files.part, f"{self._there}/{path}", done)
-                if not part:
+    async def _download(self, path: str, size: int, destination: Path, *, overwrite: bool) -> None:
+        destination.parent.mkdir(parents=True, exist_ok=True)
+        with destination.open("ab") as file:
+            offset = file.truncate(0) if overwrite or size < file.tell() else file.tell()
+            while offset < size:
+                chunk = await self.call(
+                    host_files.read_chunk, f"{self._remote_directory}/{path}", offset
+                )
+                if not chunk:
                     break
-                file.write(part)
-                done += len(part)
+                file.write(chunk)
+                offset += len(chunk)
 
-    def _received(self, message: Any) -> None:
-        running = self._running.get(message.process)
-        if running is None:
+    def _on_agent_event(self, message: Any) -> None:
+        process = self._processes.get(message.process_id)
+        if process is None:
             return
-        if isinstance(message, agent_protocol.Feed):
-            running.fed(message.value)
-        elif isinstance(message, agent_protocol.Ended):
-            running.end()
+        if isinstance(message, agent_protocol.PipeData):
+            process.on_pipe_data(message.value)
+        elif isinstance(message, agent_protocol.AgentProcessExited):
+            process.mark_exited()
 
-    def _hung_up(self, complaints: str) -> None:
+    def _on_channel_closed(self, stderr: str) -> None:
         """Note that the line has ended, with the agent's last words if it had any."""
         if self._closing:
-            self._agent.lose("closed")
+            self._agent.mark_lost("closed")
             return
-        if not self._opened:
-            last = complaints.splitlines()[-1] if complaints else "it hung up"
-            self._agent.lose(f"{self.name}: the agent there did not start: {shortened(last)}")
+        if not self._opened_at:
+            last_line = stderr.splitlines()[-1] if stderr else "it hung up"
+            self._agent.mark_lost(
+                f"{self.name}: the agent there did not start: {truncate_middle(last_line)}"
+            )
             return
         assert self._transport is not None
-        what = (
+        cause = (
             "the agent there has ended" if self._transport.is_active() else "the connection ended"
         )
-        self._agent.lose(f"{self.name} was lost: {what}")
+        self._agent.mark_lost(f"{self.name} was lost: {cause}")
 
-    def _is_lost(self, why: str) -> None:
+    def _on_agent_lost(self, reason: str) -> None:
         """Out of reach: all that ran there has ended, as far as anybody here can know."""
-        alive = [running.name for running in self._running.values() if not running.ended.is_set()]
-        there = [name for name in alive if name not in self._there]  # not the harness's own
-        if not self._closing and self._opened:
-            after = time.monotonic() - self._opened
-            when = f"at {time.strftime('%H:%M:%S')}, {after:.1f} s after it was opened"
-            ran = ", ".join(dict.fromkeys(there)) or "nothing"
-            self._lost(f"{why}, {when}; there ran {ran}")
-        for running in self._running.values():
-            running.end()
+        alive = [
+            process.name for process in self._processes.values() if not process.exited.is_set()
+        ]
+        # not the harness's own
+        nodes = [name for name in alive if name not in self._remote_directory]
+        if not self._closing and self._opened_at:
+            elapsed_s = time.monotonic() - self._opened_at
+            when = f"at {time.strftime('%H:%M:%S')}, {elapsed_s:.1f} s after it was opened"
+            node_list = ", ".join(dict.fromkeys(nodes)) or "nothing"
+            self._on_lost(f"{reason}, {when}; there ran {node_list}")
+        for process in self._processes.values():
+            process.mark_exited()
 
 
 class SshHosts:
@@ -337,67 +371,69 @@ class SshHosts:
         self,
         addresses: Sequence[str],
         names: Iterable[NodeId],
-        folder: Path,
-        reaper: Reaper,
+        directory: Path,
+        reaper: RunReaper,
         system: str,
-        access: SshOptions,
+        ssh_options: SshOptions,
         failed: asyncio.Future[None],
     ) -> None:
         self.token = reaper.token
-        word = reaper.environment[TOKEN]
+        token = reaper.environment[RUN_TOKEN_VARIABLE]
         hosts = {
-            address: SshHost(remote(address), access, folder, word, self._lost)
+            address: SshHost(
+                parse_ssh_target(address), ssh_options, directory, token, self._on_host_lost
+            )
             for address in addresses
         }
-        live_on = [hosts[address] for address in addresses]
-        self.own: Host = LocalHost(folder, reaper)
-        self.of: Mapping[NodeId, Host] = {
-            name: live_on[i % len(live_on)] for i, name in enumerate(names)
+        placement = [hosts[address] for address in addresses]
+        self.controller_host: Host = LocalHost(directory, reaper)
+        self.by_node: Mapping[NodeId, Host] = {
+            name: placement[i % len(placement)] for i, name in enumerate(names)
         }
-        self._all = [host for host in hosts.values() if host in self.of.values()]
+        self._hosts = [host for host in hosts.values() if host in self.by_node.values()]
         self._system = system
         self._failed = failed
-        self._fetching = asyncio.Lock()
-        self._following: asyncio.Task[None] | None = None
+        self._fetch_lock = asyncio.Lock()
+        self._log_fetch_task: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
         """Log in on all hosts and start their agents. Raises InfrastructureError for the first that
         cannot be used."""
-        archives = await asyncio.to_thread(upload.archives, self._system)
-        ends = await asyncio.gather(
-            *(host.prepare(archives) for host in self._all), return_exceptions=True
+        archives = await asyncio.to_thread(ssh_upload.build_agent_archives, self._system)
+        results = await asyncio.gather(
+            *(host.connect(archives) for host in self._hosts), return_exceptions=True
         )
-        for end in ends:
-            if isinstance(end, BaseException):
-                raise end
-        self._following = asyncio.create_task(self._follow())
+        for result in results:
+            if isinstance(result, BaseException):
+                raise result
+        self._log_fetch_task = asyncio.create_task(self._fetch_logs_periodically())
 
-    async def _follow(self) -> None:
+    async def _fetch_logs_periodically(self) -> None:
         while True:
-            await asyncio.sleep(FOLLOW_EVERY)
-            await self.catch_up()
+            await asyncio.sleep(LOG_FETCH_INTERVAL_S)
+            await self.fetch_new_logs()
 
-    async def catch_up(self) -> None:
+    async def fetch_new_logs(self) -> None:
         """Fetch what nodes have written to their logs and of their assertions. A host that is lost
         says so elsewhere."""
-        async with self._fetching:
-            fetches = [host.fetch(only_news=True) for host in self._all]
+        async with self._fetch_lock:
+            fetches = [host.fetch_logs(incremental=True) for host in self._hosts]
             await asyncio.gather(*fetches, return_exceptions=True)
 
     async def close(self) -> None:
         """Fetch the logs of all hosts that can be reached, then end all agents."""
-        if self._following:
-            self._following.cancel()
-        await asyncio.gather(*map(_let_go, self._all))
-        await self.own.close()
+        if self._log_fetch_task:
+            self._log_fetch_task.cancel()
+        await asyncio.gather(*map(_fetch_logs_and_close, self._hosts))
+        await self.controller_host.close()
 
-    def _lost(self, why: str) -> None:
+    def _on_host_lost(self, reason: str) -> None:
         if not self._failed.done():
-            self._failed.set_exception(InfrastructureError(why, code=ErrorCode.AGENT_LOST))
+            self._failed.set_exception(InfrastructureError(reason, code=ErrorCode.AGENT_LOST))
             self._failed.exception()  # perhaps nobody waits for it
 
 
-async def _let_go(host: SshHost) -> None:
+async def _fetch_logs_and_close(host: SshHost) -> None:
     with suppress(InfrastructureError):  # it was lost in the middle of it, and is told as that
-        await host.fetch()
+        await host.fetch_logs()
     await host.close()

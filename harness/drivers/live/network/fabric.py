@@ -10,29 +10,29 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from weaklink.harness.contracts.nemesis import Cut, Shape
-from weaklink.harness.drivers.live.network.connections import Place
+from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
+from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
 
 
-class Fabric:
-    """The network between a run's nodes, and between nodes and clients. Every kind can `disturb`
-    and `mend`; where it has nothing to open, to tell or to count, it leaves that as it is here."""
+class NetworkFabric:
+    """The network between a run's nodes, and between nodes and clients. Every kind can `apply_fault`
+    and `heal_fault`; where it has nothing to open, to tell or to count, it leaves that as it is here."""
 
     kind: str
 
     async def open(self) -> None:
         """Lay the links between all nodes. Raises InfrastructureError."""
 
-    def ports(self, node: NodeId) -> tuple[int, int]:
+    def listen_ports(self, node: NodeId) -> tuple[int, int]:
         """The ports on which a node is to listen, for nodes and for clients; 0 for any."""
         return 0, 0
 
-    def peers(self, node: NodeId) -> Mapping[NodeId, Place]:
+    def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
         """The addresses at which a node reaches the others."""
         return {}
 
-    def clients(self) -> Mapping[NodeId, Place]:
+    def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
         """The addresses at which clients reach each node."""
         return {}
 
@@ -42,21 +42,21 @@ class Fabric:
     async def detach(self, node: NodeId) -> None:
         """Disconnect a node that is gone."""
 
-    def able(self, action: Cut | Shape) -> str:
+    def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
         """Why the fabric cannot carry out this action; "" if it can."""
         return ""
 
-    async def disturb(self, action: Cut | Shape) -> None:
+    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Put it in force, on all its links. Raises InfrastructureError."""
         raise NotImplementedError
 
-    async def mend(self, tag: str) -> dict[str, int]:
+    async def heal_fault(self, tag: str) -> dict[str, int]:
         """End what is in force under this tag; its counts. Raises InfrastructureError."""
         raise NotImplementedError
 
     async def close(self) -> None:
         """Leave no trace of itself on the hosts. What it started there is theirs to end."""
 
-    async def traffic(self) -> dict[str, int]:
+    async def collect_traffic(self) -> dict[str, int]:
         """The traffic so far, as figures of the run."""
         return {}

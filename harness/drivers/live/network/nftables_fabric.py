@@ -17,64 +17,66 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.install_hints import NETEM_CURE
-from weaklink.harness.contracts.nemesis import CLIENTS, Cut, Link, Shape
-from weaklink.harness.drivers.live.hosts.host import Host, Hosts, distinct
-from weaklink.harness.drivers.live.hosts.probe import NETEM
+from weaklink.harness.base.install_hints import NETEM_HINT
+from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, DropLinks, ShapeLinks
+from weaklink.harness.drivers.live.hosts.capability_probe import NETEM_SCRIPT
+from weaklink.harness.drivers.live.hosts.host import Host, HostGroup, distinct_hosts
 from weaklink.harness.drivers.live.network import tc_nft_commands
-from weaklink.harness.drivers.live.network.connections import BACK_OFF, Place
-from weaklink.harness.drivers.live.network.fabric import Fabric
+from weaklink.harness.drivers.live.network.connections import RECONNECT_DELAY_S, SocketAddress
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.history.node_state import NodeId
 
-FIRST_PORT = 7100  # where our own nodes listen, two each
+DEFAULT_BASE_PORT = 7100  # where our own nodes listen, two each
 
 
-async def why_not(hosts: Hosts) -> str:
+async def nft_unavailable_reason(hosts: HostGroup) -> str:
     """Why these hosts' packet filters cannot tell the nodes apart or cannot be used; "" if they
     can."""
-    names: dict[str, NodeId] = {}
-    for name, host in hosts.of.items():
-        if host.address in names:
-            return f"{names[host.address]} and {name} have one address, {host.address}"
-        names[host.address] = name
-    for host in distinct(hosts):
+    node_by_address: dict[str, NodeId] = {}
+    for name, host in hosts.by_node.items():
+        if host.address in node_by_address:
+            return f"{node_by_address[host.address]} and {name} have one address, {host.address}"
+        node_by_address[host.address] = name
+    for host in distinct_hosts(hosts):
         try:
             result = await host.run(["nft", "list", "tables"])
         except InfrastructureError as error:
             return f"{error}: apt-get install nftables"
-        if result.code:
-            return f"{host.name}: nft cannot be used: {result.complaint}; it takes root"
+        if result.exit_code:
+            return f"{host.name}: nft cannot be used: {result.first_line}; it takes root"
     return ""
 
 
-async def why_no_netem(hosts: Hosts) -> str:
+async def netem_unavailable_reason(hosts: HostGroup) -> str:
     """Why there can be no detours on these hosts, and what to do; "" if there can."""
-    looked_at = distinct(hosts)
+    probed_hosts = distinct_hosts(hosts)
     if hosts.kind == "namespaces":
-        looked_at = looked_at[:1]  # they have one kernel
-    for host in looked_at:
+        probed_hosts = probed_hosts[:1]  # they have one kernel
+    for host in probed_hosts:
         try:
-            result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM.encode())
-            taken = (
+            result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM_SCRIPT.encode())
+            filtered_devices = (
                 []
-                if result.code
-                else tc_nft_commands.strangers(await _do("tc", host, tc_nft_commands.LOOK))
+                if result.exit_code
+                else tc_nft_commands.parse_filtered_devices(
+                    await _run_batch("tc", host, tc_nft_commands.TC_SHOW_STATS)
+                )
             )
         except InfrastructureError as error:
-            return f"{error}: netem takes {NETEM_CURE}"
-        if result.code:
-            return f"{host.name} has no netem ({result.complaint}): it takes {NETEM_CURE}"
-        if taken:
-            return f"on {host.name} somebody else has filters at {taken[0]} (`tc qdisc`)"
+            return f"{error}: netem takes {NETEM_HINT}"
+        if result.exit_code:
+            return f"{host.name} has no netem ({result.first_line}): it takes {NETEM_HINT}"
+        if filtered_devices:
+            return f"on {host.name} somebody else has filters at {filtered_devices[0]} (`tc qdisc`)"
     return ""
 
 
-def without_netem(deeds: Sequence[str], why: str) -> str:
+def format_netem_required(effects: Sequence[str], reason: str) -> str:
     """Says that these faults of links take netem, and why there is none."""
-    return f"the packet filter can cut and lose, but knows no {', '.join(deeds)}; {why}"
+    return f"the packet filter can cut and lose, but knows no {', '.join(effects)}; {reason}"
 
 
-class Filtered(Fabric):
+class NftablesFabric(NetworkFabric):
     """A fabric of the hosts' packet filters, which know who is gone, and what to undo.
     Links of nodes of our own are known by ports, too; of those of others all packets are hit.
     `no_netem` says why the hosts have none, "" if they do."""
@@ -84,259 +86,299 @@ class Filtered(Fabric):
     def __init__(
         self,
         names: Sequence[NodeId],
-        hosts: Hosts,
+        hosts: HostGroup,
         base_port: int,
         *,
-        ours: bool,
-        no_netem: str = "",
+        match_ports: bool,
+        no_netem_reason: str = "",
     ) -> None:
         self._hosts = hosts
         self._table = f"weaklink_{hosts.token}"
-        first = base_port or FIRST_PORT
-        self._ports = {n: (first + 2 * i, first + 2 * i + 1) for i, n in enumerate(names)}
-        self._ours = ours
-        self._no_netem = no_netem
-        self._detours = Detours(hosts, self._packets)
-        self._in_force: dict[str, tuple[int, Cut | Shape]] = {}
-        self._laid: set[int] = set()
-        self._seen: set[NodeId] = set()
-        self._count = 0
+        first_port = base_port or DEFAULT_BASE_PORT
+        self._ports = {n: (first_port + 2 * i, first_port + 2 * i + 1) for i, n in enumerate(names)}
+        self._match_ports = match_ports
+        self._no_netem_reason = no_netem_reason
+        self._shaper = NetemShaper(hosts, self._match_link)
+        self._active_faults: dict[str, tuple[int, DropLinks | ShapeLinks]] = {}
+        self._hosts_with_table: set[int] = set()
+        self._attached_nodes: set[NodeId] = set()
+        self._last_fault_id = 0
 
-    def ports(self, node: NodeId) -> tuple[int, int]:
+    def listen_ports(self, node: NodeId) -> tuple[int, int]:
         """The ports on which a node is to listen."""
         return self._ports[node]
 
-    def peers(self, node: NodeId) -> Mapping[NodeId, Place]:
+    def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
         """The other nodes' own addresses."""
-        return {n: (self._address(n), ports[0]) for n, ports in self._ports.items() if n != node}
+        return {
+            n: (self._get_address(n), ports[0]) for n, ports in self._ports.items() if n != node
+        }
 
-    def clients(self) -> Mapping[NodeId, Place]:
+    def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
         """The nodes' own addresses."""
-        return {n: (self._address(n), ports[1]) for n, ports in self._ports.items()}
+        return {n: (self._get_address(n), ports[1]) for n, ports in self._ports.items()}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
         """Wait until the other nodes have tried to connect again, so that the first messages to a
         node that comes back are not lost."""
-        if node in self._seen:
-            await asyncio.sleep(2 * BACK_OFF)
-        self._seen.add(node)
+        if node in self._attached_nodes:
+            await asyncio.sleep(2 * RECONNECT_DELAY_S)
+        self._attached_nodes.add(node)
 
-    def able(self, action: Cut | Shape) -> str:
+    def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
         """Without netem nobody delays, doubles or reorders; and it doubles at once."""
-        if isinstance(action, Shape) and action.late:
+        if isinstance(action, ShapeLinks) and action.late:
             return "`duplicate_delay` requires `driver_options: {network_backend: proxy}`"
         if (
-            self._no_netem
-            and isinstance(action, Shape)
-            and (parts := tc_nft_commands.parts(action))
+            self._no_netem_reason
+            and isinstance(action, ShapeLinks)
+            and (effects := tc_nft_commands.list_netem_effects(action))
         ):
-            return without_netem(parts, self._no_netem)
+            return format_netem_required(effects, self._no_netem_reason)
         return ""
 
-    async def disturb(self, action: Cut | Shape) -> None:
+    async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Put a fault's rules in force, on each host those of the links that end there."""
-        if isinstance(action, Shape) and tc_nft_commands.parts(action):
-            await self._detours.begin(action)
+        if isinstance(action, ShapeLinks) and tc_nft_commands.list_netem_effects(action):
+            await self._shaper.apply_fault(action)
             return
-        self._count += 1
-        share = 1.0 if isinstance(action, Cut) else action.loss
-        rules: dict[int, list[tc_nft_commands.Rule]] = {}
+        self._last_fault_id += 1
+        probability = 1.0 if isinstance(action, DropLinks) else action.loss
+        rules: dict[int, list[tc_nft_commands.PacketMatch]] = {}
         for link in dict.fromkeys(action.links):
-            host, rule = self._packets(link)
-            rules.setdefault(id(host), []).append(replace(rule, share=share))
-        number, hosts = self._count, self._at(action)
-        begun = [self._begin(host, rules[id(host)], number) for host in hosts]
-        failed = [e for e in await asyncio.gather(*begun, return_exceptions=True) if e is not None]
-        if failed:
-            ends = [self._end(host, number) for host in hosts]
-            await asyncio.gather(*ends, return_exceptions=True)
-            raise failed[0]
-        self._in_force[action.tag] = number, action
+            host, rule = self._match_link(link)
+            rules.setdefault(id(host), []).append(replace(rule, probability=probability))
+        fault_id, hosts = self._last_fault_id, self._get_affected_hosts(action)
+        additions = [self._add_rules(host, rules[id(host)], fault_id) for host in hosts]
+        errors = [
+            e for e in await asyncio.gather(*additions, return_exceptions=True) if e is not None
+        ]
+        if errors:
+            removals = [self._remove_rules(host, fault_id) for host in hosts]
+            await asyncio.gather(*removals, return_exceptions=True)
+            raise errors[0]
+        self._active_faults[action.tag] = fault_id, action
 
-    async def mend(self, tag: str) -> dict[str, int]:
+    async def heal_fault(self, tag: str) -> dict[str, int]:
         """Take its rules away; how many packets they have hit."""
-        if tag in self._detours:
-            return await self._detours.end(tag)
-        number, action = self._in_force.pop(tag)
-        hit = await asyncio.gather(*(self._end(host, number) for host in self._at(action)))
-        name = "dropped" if isinstance(action, Cut) else "lost"
-        return {name: sum(hit)} if sum(hit) else {}
+        if tag in self._shaper:
+            return await self._shaper.heal_fault(tag)
+        fault_id, action = self._active_faults.pop(tag)
+        packet_counts = await asyncio.gather(
+            *(self._remove_rules(host, fault_id) for host in self._get_affected_hosts(action))
+        )
+        name = "dropped" if isinstance(action, DropLinks) else "lost"
+        return {name: sum(packet_counts)} if sum(packet_counts) else {}
 
-    def _address(self, node: NodeId) -> str:
-        return self._hosts.of[node].address
+    def _get_address(self, node: NodeId) -> str:
+        return self._hosts.by_node[node].address
 
-    def _host(self, link: Link) -> Host:
+    def _get_link_host(self, link: DirectedLink) -> Host:
         """The host where a link is cut."""
         source, target = link
-        return self._hosts.of[source if target == CLIENTS else target]
+        return self._hosts.by_node[source if target == CLIENTS else target]
 
-    def _at(self, action: Cut | Shape) -> list[Host]:
-        hosts = [self._host(link) for link in action.links]
+    def _get_affected_hosts(self, action: DropLinks | ShapeLinks) -> list[Host]:
+        hosts = [self._get_link_host(link) for link in action.links]
         return list({id(host): host for host in hosts}.values())
 
-    def _packets(self, link: Link) -> tuple[Host, tc_nft_commands.Rule]:
+    def _match_link(self, link: DirectedLink) -> tuple[Host, tc_nft_commands.PacketMatch]:
         """The host where a link is disturbed, and the rule that matches its packets there."""
         source, target = link
-        host = self._host(link)
-        way = tc_nft_commands.OUT if target == CLIENTS else tc_nft_commands.IN
-        is_of_clients = CLIENTS in link
-        address = host.controller if is_of_clients else self._address(source)
+        host = self._get_link_host(link)
+        direction = tc_nft_commands.OUTBOUND if target == CLIENTS else tc_nft_commands.INBOUND
+        is_client_link = CLIENTS in link
+        address = host.controller_address if is_client_link else self._get_address(source)
         node = source if target == CLIENTS else target
-        port = self._ports[node][is_of_clients] if self._ours else 0
-        return host, tc_nft_commands.Rule(way, address, port, host.spared if is_of_clients else 0)
+        port = self._ports[node][is_client_link] if self._match_ports else 0
+        return host, tc_nft_commands.PacketMatch(
+            direction, address, port, host.protected_port if is_client_link else 0
+        )
 
-    async def _begin(self, host: Host, rules: Sequence[tc_nft_commands.Rule], number: int) -> None:
-        if id(host) not in self._laid:
-            self._laid.add(id(host))
+    async def _add_rules(
+        self, host: Host, rules: Sequence[tc_nft_commands.PacketMatch], fault_id: int
+    ) -> None:
+        if id(host) not in self._hosts_with_table:
+            self._hosts_with_table.add(id(host))
             if self._hosts.kind != "namespaces":  # which take their tables with them
-                host.undo(["nft", "delete", "table", "inet", self._table])
-            await self._nft(host, tc_nft_commands.table(self._table))
-        await self._nft(host, tc_nft_commands.begin(self._table, number, rules))
+                host.register_cleanup(["nft", "delete", "table", "inet", self._table])
+            await self._run_nft(host, tc_nft_commands.format_create_table(self._table))
+        await self._run_nft(host, tc_nft_commands.format_add_rules(self._table, fault_id, rules))
 
-    async def _end(self, host: Host, number: int) -> int:
-        result = await host.run(tc_nft_commands.listing(self._table))
-        if result.code:
+    async def _remove_rules(self, host: Host, fault_id: int) -> int:
+        result = await host.run(tc_nft_commands.build_list_command(self._table))
+        if result.exit_code:
             raise InfrastructureError(
-                f"{host.name}: nft: {result.complaint}",
+                f"{host.name}: nft: {result.first_line}",
                 code=ErrorCode.NETWORK_SETUP_FAILED,
                 host=host.name,
-                output=result.complaint,
+                output=result.first_line,
             )
-        rules = tc_nft_commands.in_force(result.out, number)
-        await self._nft(host, tc_nft_commands.end(self._table, rules))
+        rules = tc_nft_commands.parse_installed_rules(result.stdout, fault_id)
+        await self._run_nft(host, tc_nft_commands.format_delete_rules(self._table, rules))
         return sum(rule.packets for rule in rules)
 
-    async def _nft(self, host: Host, script: str) -> None:
+    async def _run_nft(self, host: Host, script: str) -> None:
         result = await host.run(["nft", "--file", "-"], input=script.encode())
-        if result.code:
+        if result.exit_code:
             raise InfrastructureError(
-                f"{host.name}: nft: {result.complaint}",
+                f"{host.name}: nft: {result.first_line}",
                 code=ErrorCode.NETWORK_SETUP_FAILED,
                 host=host.name,
-                output=result.complaint,
+                output=result.first_line,
             )
 
 
-class Detour(Struct):
+class NetemDevice(Struct):
     """A link's device on a host, and by tag the shapes in force there, each with what the device
     had seen before it."""
 
-    device: str
-    shapes: dict[str, Shape] = {}
-    before: dict[str, tc_nft_commands.Counts] = {}
+    name: str
+    shapes: dict[str, ShapeLinks] = {}
+    baselines: dict[str, tc_nft_commands.NetemCounters] = {}
 
 
-class Detours:
+class NetemShaper:
     """Links that netem disturbs: each has a detour (kernel.py) on the host where it ends, laid when
     it is first needed, on which all Shapes are in force that the link has now. `place` says which
     host that is, and by what the link's packets are known there."""
 
     def __init__(
-        self, hosts: Hosts, place: Callable[[Link], tuple[Host, tc_nft_commands.Rule]]
+        self,
+        hosts: HostGroup,
+        match_link: Callable[[DirectedLink], tuple[Host, tc_nft_commands.PacketMatch]],
     ) -> None:
-        self._are_namespaces = hosts.kind == "namespaces"
+        self._uses_namespaces = hosts.kind == "namespaces"
         self._token = hosts.token
-        self._place = place
-        self._laid: dict[Link, Detour] = {}
-        self._hooked: set[tuple[int, str]] = set()
-        self._in_force: dict[str, Shape] = {}
-        self._turn = asyncio.Lock()
+        self._match_link = match_link
+        self._devices: dict[DirectedLink, NetemDevice] = {}
+        self._hooked_interfaces: set[tuple[int, str]] = set()
+        self._active_faults: dict[str, ShapeLinks] = {}
+        self._lock = asyncio.Lock()
 
     def __contains__(self, tag: str) -> bool:
-        return tag in self._in_force
+        return tag in self._active_faults
 
-    async def begin(self, action: Shape) -> None:
+    async def apply_fault(self, action: ShapeLinks) -> None:
         """Put a Shape in force, beside others on the same links. Raises InfrastructureError."""
-        async with self._turn:
-            begun = [self._begin(host, links, action) for host, links in self._at(action)]
-            ends = await asyncio.gather(*begun, return_exceptions=True)
-            failed = [end for end in ends if end is not None]
-            if failed:
-                undone = [self._end(host, links, action) for host, links in self._at(action)]
-                await asyncio.gather(*undone, return_exceptions=True)
-                raise failed[0]
-            self._in_force[action.tag] = action
+        async with self._lock:
+            additions = [
+                self._apply_on_host(host, links, action)
+                for host, links in self._group_links_by_host(action)
+            ]
+            results = await asyncio.gather(*additions, return_exceptions=True)
+            errors = [result for result in results if result is not None]
+            if errors:
+                rollbacks = [
+                    self._heal_on_host(host, links, action)
+                    for host, links in self._group_links_by_host(action)
+                ]
+                await asyncio.gather(*rollbacks, return_exceptions=True)
+                raise errors[0]
+            self._active_faults[action.tag] = action
 
-    async def end(self, tag: str) -> dict[str, int]:
+    async def heal_fault(self, tag: str) -> dict[str, int]:
         """End it; how many packets it has hit, and how. Raises InfrastructureError."""
-        async with self._turn:
-            action = self._in_force.pop(tag)
-            ended = [self._end(host, links, action) for host, links in self._at(action)]
-            return dict(sum(await asyncio.gather(*ended), Counter()))
+        async with self._lock:
+            action = self._active_faults.pop(tag)
+            removals = [
+                self._heal_on_host(host, links, action)
+                for host, links in self._group_links_by_host(action)
+            ]
+            return dict(sum(await asyncio.gather(*removals), Counter()))
 
-    def _at(self, action: Shape) -> list[tuple[Host, list[Link]]]:
+    def _group_links_by_host(self, action: ShapeLinks) -> list[tuple[Host, list[DirectedLink]]]:
         """The links of a Shape, by the hosts where their detours are."""
-        by_host: dict[int, tuple[Host, list[Link]]] = {}
+        by_host: dict[int, tuple[Host, list[DirectedLink]]] = {}
         for link in dict.fromkeys(action.links):
-            host, _ = self._place(link)
+            host, _ = self._match_link(link)
             by_host.setdefault(id(host), (host, []))[1].append(link)
         return list(by_host.values())
 
-    async def _begin(self, host: Host, links: Sequence[Link], action: Shape) -> None:
-        fresh = [link for link in links if link not in self._laid]
-        words = await self._lay(host, fresh) if fresh else ""
-        detours = [self._laid[link] for link in links]
-        for detour in detours:
-            detour.shapes[action.tag] = action
-        seen = await _change(host, detours, words)
-        for detour in detours:
-            detour.before[action.tag] = seen.get(detour.device, tc_nft_commands.Counts())
+    async def _apply_on_host(
+        self, host: Host, links: Sequence[DirectedLink], action: ShapeLinks
+    ) -> None:
+        new_links = [link for link in links if link not in self._devices]
+        script = await self._create_devices(host, new_links) if new_links else ""
+        devices = [self._devices[link] for link in links]
+        for device in devices:
+            device.shapes[action.tag] = action
+        counters = await _update_netem(host, devices, script)
+        for device in devices:
+            device.baselines[action.tag] = counters.get(
+                device.name, tc_nft_commands.NetemCounters()
+            )
 
-    async def _end(self, host: Host, links: Sequence[Link], action: Shape) -> Counter[str]:
-        detours = [self._laid[link] for link in links if link in self._laid]
-        for detour in detours:
-            detour.shapes.pop(action.tag, None)
-        seen = await _change(host, detours)
-        proofs = [seen[one.device].proof(action, one.before.pop(action.tag)) for one in detours]
-        return sum(map(Counter, proofs), Counter())
+    async def _heal_on_host(
+        self, host: Host, links: Sequence[DirectedLink], action: ShapeLinks
+    ) -> Counter[str]:
+        devices = [self._devices[link] for link in links if link in self._devices]
+        for device in devices:
+            device.shapes.pop(action.tag, None)
+        counters = await _update_netem(host, devices)
+        evidence = [
+            counters[device.name].compute_evidence(action, device.baselines.pop(action.tag))
+            for device in devices
+        ]
+        return sum(map(Counter, evidence), Counter())
 
-    async def _lay(self, host: Host, links: Sequence[Link]) -> str:
+    async def _create_devices(self, host: Host, links: Sequence[DirectedLink]) -> str:
         """Make the devices of these links. Returns the words of `tc` that send their packets
         there."""
-        rules = [self._place(link)[1] for link in links]
-        count = len(self._laid)
+        rules = [self._match_link(link)[1] for link in links]
+        count = len(self._devices)
         devices = [f"wl{self._token}{count + i}" for i in range(len(links))]
-        self._laid.update(zip(links, map(Detour, devices), strict=True))
-        self._undo(host, [["ip", "link", "del", device] for device in devices])
-        words = "".join(map(tc_nft_commands.add, devices)) + tc_nft_commands.ways(
-            [rule.address for rule in rules]
+        self._devices.update(zip(links, map(NetemDevice, devices), strict=True))
+        self._register_cleanup(host, [["ip", "link", "del", device] for device in devices])
+        script = "".join(
+            map(tc_nft_commands.format_add_ifb, devices)
+        ) + tc_nft_commands.format_route_queries([rule.address for rule in rules])
+        interfaces = tc_nft_commands.parse_route_devices(await _run_batch("ip", host, script))
+        unhooked = [
+            interface
+            for interface in dict.fromkeys(interfaces)
+            if (id(host), interface) not in self._hooked_interfaces
+        ]
+        self._hooked_interfaces.update((id(host), interface) for interface in unhooked)
+        self._register_cleanup(
+            host, [["tc", "qdisc", "del", "dev", interface, "clsact"] for interface in unhooked]
         )
-        throughs = tc_nft_commands.devices_of(await _do("ip", host, words))
-        hooks = [one for one in dict.fromkeys(throughs) if (id(host), one) not in self._hooked]
-        self._hooked.update((id(host), through) for through in hooks)
-        self._undo(host, [["tc", "qdisc", "del", "dev", through, "clsact"] for through in hooks])
         return "".join(
-            [*map(tc_nft_commands.hook, hooks), *map(tc_nft_commands.lay, devices, throughs, rules)]
+            [
+                *map(tc_nft_commands.format_add_clsact, unhooked),
+                *map(tc_nft_commands.format_redirect, devices, interfaces, rules),
+            ]
         )
 
-    def _undo(self, host: Host, commands: Sequence[Sequence[str]]) -> None:
-        if not self._are_namespaces:  # which take everything with them
+    def _register_cleanup(self, host: Host, commands: Sequence[Sequence[str]]) -> None:
+        if not self._uses_namespaces:  # which take everything with them
             for command in commands:
-                host.undo(command)
+                host.register_cleanup(command)
 
 
-async def _change(
-    host: Host, detours: Sequence[Detour], words: str = ""
-) -> dict[str, tc_nft_commands.Counts]:
-    """Put in force the shapes that these detours have now, after `words`; returns what the host's
+async def _update_netem(
+    host: Host, devices: Sequence[NetemDevice], script: str = ""
+) -> dict[str, tc_nft_commands.NetemCounters]:
+    """Put in force the shapes that these detours have now, after `script`; returns what the host's
     devices had counted until then. Raises InfrastructureError."""
     changes = [
-        tc_nft_commands.change(detour.device, list(detour.shapes.values())) for detour in detours
+        tc_nft_commands.format_change_netem(device.name, list(device.shapes.values()))
+        for device in devices
     ]
-    return tc_nft_commands.counts(
-        await _do("tc", host, "".join([tc_nft_commands.LOOK, words, *changes]))
+    return tc_nft_commands.parse_netem_counters(
+        await _run_batch("tc", host, "".join([tc_nft_commands.TC_SHOW_STATS, script, *changes]))
     )
 
 
-async def _do(program: str, host: Host, words: str) -> bytes:
+async def _run_batch(program: str, host: Host, script: str) -> bytes:
     """Run `ip` or `tc` with these words; returns its output, a line of JSON for each question.
     Raises InfrastructureError."""
-    result = await host.run([program, "-s", "-json", "-batch", "-"], input=words.encode())
-    if result.code:
+    result = await host.run([program, "-s", "-json", "-batch", "-"], input=script.encode())
+    if result.exit_code:
         raise InfrastructureError(
-            f"{host.name}: {program}: {result.complaint}",
+            f"{host.name}: {program}: {result.first_line}",
             code=ErrorCode.NETWORK_SETUP_FAILED,
             host=host.name,
-            output=result.complaint,
+            output=result.first_line,
         )
-    return result.out
+    return result.stdout

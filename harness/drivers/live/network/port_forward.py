@@ -12,58 +12,61 @@ from concurrent.futures import ThreadPoolExecutor
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
-from weaklink.harness.drivers.live.network.connections import Place as Address
+from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 
-PIECE = 1 << 16  # bytes that are passed on together
-ANY = 15  # IP_FREEBIND: an address that no device has
+CHUNK_BYTES = 1 << 16  # bytes that are passed on together
+IP_FREEBIND = 15  # IP_FREEBIND: an address that no device has
 
 
-class Reach:
+class HostServiceForwarder:
     """Made while its thread is still in the machine's network. `services` are "host:port"; raises
     InfrastructureError for one whose host nobody knows."""
 
     def __init__(self, services: Sequence[str]) -> None:
-        self._services = [_address(service) for service in services]
+        self._services = [_resolve_service(service) for service in services]
         self._servers: list[asyncio.Server] = []
-        self._streams: set[asyncio.Task[None]] = set()
-        self._machine = ThreadPoolExecutor(1, "machine")
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._host_executor = ThreadPoolExecutor(1, "machine")
         if services:
-            self._machine.submit(int).result()  # now its thread is there, and stays in that network
+            # now its thread is there, and stays in that network
+            self._host_executor.submit(int).result()
 
     async def open(self, networks: Iterable[int | None]) -> None:
         """Listen for all services in these networks (None: that of this thread)."""
         for network in networks:
             for service in self._services:
-                with unshare.within(network):
+                with unshare.in_netns(network):
                     listener = socket.socket()
-                    listener.setsockopt(socket.IPPROTO_IP, ANY, 1)
+                    listener.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
                     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                     listener.bind(service)
 
-                def took(
+                def on_connection(
                     reader: asyncio.StreamReader,
                     writer: asyncio.StreamWriter,
                     service: Address = service,
                 ) -> None:
-                    task = asyncio.create_task(self._connect(service, reader, writer))
-                    self._streams.add(task)
-                    task.add_done_callback(self._streams.discard)
+                    task = asyncio.create_task(self._forward_connection(service, reader, writer))
+                    self._tasks.add(task)
+                    task.add_done_callback(self._tasks.discard)
 
-                self._servers.append(await asyncio.start_server(took, sock=listener))
+                self._servers.append(await asyncio.start_server(on_connection, sock=listener))
 
-    async def _connect(
+    async def _forward_connection(
         self, service: Address, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Carry one connection, until either end closes it."""
         loop = asyncio.get_running_loop()
-        far = await loop.run_in_executor(self._machine, socket.socket)
-        far.setblocking(False)
+        upstream = await loop.run_in_executor(self._host_executor, socket.socket)
+        upstream.setblocking(False)
         try:
-            await loop.sock_connect(far, service)
-            far_reader, far_writer = await asyncio.open_connection(sock=far)
-            await asyncio.gather(_pass(reader, far_writer), _pass(far_reader, writer))
+            await loop.sock_connect(upstream, service)
+            upstream_reader, upstream_writer = await asyncio.open_connection(sock=upstream)
+            await asyncio.gather(
+                _copy_stream(reader, upstream_writer), _copy_stream(upstream_reader, writer)
+            )
         except OSError:
-            far.close()
+            upstream.close()
         finally:
             writer.transport.abort()
 
@@ -71,29 +74,29 @@ class Reach:
         """End all connections."""
         for server in self._servers:
             server.close()
-        for task in self._streams:
+        for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*self._streams, return_exceptions=True)
-        self._machine.shutdown()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._host_executor.shutdown()
 
 
-async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(PIECE):
+async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    while data := await reader.read(CHUNK_BYTES):
         writer.write(data)
         await writer.drain()
     with contextlib.suppress(RuntimeError):  # the other end has gone
         writer.write_eof()
 
 
-def _address(service: str) -> Address:
+def _resolve_service(service: str) -> Address:
     host, _, port = service.rpartition(":")
     try:
-        found = socket.getaddrinfo(host, int(port), socket.AF_INET, socket.SOCK_STREAM)
+        candidates = socket.getaddrinfo(host, int(port), socket.AF_INET, socket.SOCK_STREAM)
     except OSError as error:
         raise InfrastructureError(
             f"reach: {service}: {error.strerror}",
             code=ErrorCode.NETWORK_SETUP_FAILED,
             errno=error.errno,
         ) from None
-    address: Address = found[0][4]  # type: ignore[assignment]
+    address: Address = candidates[0][4]  # type: ignore[assignment]
     return address

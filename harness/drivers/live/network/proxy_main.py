@@ -18,72 +18,72 @@ from typing import Any
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.nemesis import CLIENTS, Mend
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.contracts.nemesis import CLIENTS, HealLinks
 from weaklink.harness.drivers.live import child_runtime, control_channel
-from weaklink.harness.drivers.live.clocks import Clock
+from weaklink.harness.drivers.live.clocks import MonotonicClock
 from weaklink.harness.drivers.live.network.connections import (
-    BACK_OFF,
-    MAX_BUFFER,
-    Door,
-    Place,
-    call,
-    split,
-    whole,
+    MAX_BUFFER_BYTES,
+    RECONNECT_DELAY_S,
+    AuthenticatingListener,
+    SocketAddress,
+    connect_authenticated,
+    scan_frames,
+    split_frames,
 )
-from weaklink.harness.drivers.live.open_files import allow_files
-from weaklink.harness.faults.link_rules import Disturbances, Rules, bent
+from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
+from weaklink.harness.faults.link_rules import LinkFaults, LinkRules, apply_link_faults
 from weaklink.harness.history.node_state import NodeId
 
-FILES, FILES_OF_A_LINK = 16, 3  # that are open at a time: what listens, and both ends
+BASE_OPEN_FILES, OPEN_FILES_PER_LINK = 16, 3  # that are open at a time: what listens, and both ends
 
 
-class Hose(asyncio.Protocol):
+class ProxyConnection(asyncio.Protocol):
     """One connection: frames read from it go on `reads`; it is the sink of `writes`."""
 
-    def __init__(self, reads: Link | None, writes: Link | None) -> None:
-        self._reads = reads
-        self._writes = writes
-        self._rest = b""
+    def __init__(self, read_link: ProxyLink | None, write_link: ProxyLink | None) -> None:
+        self._read_link = read_link
+        self._write_link = write_link
+        self._buffer = b""
         self.transport: Any = None
-        self.lost = asyncio.Event()
+        self.closed = asyncio.Event()
 
     def connection_made(self, transport: Any) -> None:
-        transport.set_write_buffer_limits(MAX_BUFFER)
+        transport.set_write_buffer_limits(MAX_BUFFER_BYTES)
         self.transport = transport
-        if self._writes is not None:
-            self._writes.sink = transport
-            self._writes.choked = False
+        if self._write_link is not None:
+            self._write_link.sink = transport
+            self._write_link.is_write_paused = False
 
     def data_received(self, data: bytes) -> None:
-        if self._rest:
-            data = self._rest + data
+        if self._buffer:
+            data = self._buffer + data
         try:
-            end, count = whole(data)
+            end, count = scan_frames(data)
         except InfrastructureError as error:
             sys.stderr.write(f"a connection is closed: {error}\n")
             self.transport.abort()
             return
-        self._rest = data[end:]
-        if count and self._reads is not None:
-            self._reads.carry(data[:end] if self._rest else data, count)
+        self._buffer = data[end:]
+        if count and self._read_link is not None:
+            self._read_link.receive_frames(data[:end] if self._buffer else data, count)
 
     def pause_writing(self) -> None:
-        if self._writes is not None and self._writes.sink is self.transport:
-            self._writes.choked = True
+        if self._write_link is not None and self._write_link.sink is self.transport:
+            self._write_link.is_write_paused = True
 
     def resume_writing(self) -> None:
-        if self._writes is not None and self._writes.sink is self.transport:
-            self._writes.choked = False
+        if self._write_link is not None and self._write_link.sink is self.transport:
+            self._write_link.is_write_paused = False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._writes is not None and self._writes.sink is self.transport:
-            self._writes.sink = None
-            self._writes.choked = False
-        self.lost.set()
+        if self._write_link is not None and self._write_link.sink is self.transport:
+            self._write_link.sink = None
+            self._write_link.is_write_paused = False
+        self.closed.set()
 
 
-class Target:
+class ProxyUpstream:
     """A node that links lead to, with a connection to it for each link."""
 
     def __init__(self, secret: bytes, address: str, ports: tuple[int, int]) -> None:
@@ -91,211 +91,224 @@ class Target:
         self._address = address
         self._ports = ports
         self._tasks: list[asyncio.Task[None]] = []
-        self._hoses: list[Hose] = []
+        self._connections: list[ProxyConnection] = []
 
-    async def connect(self, links: list[tuple[Link, Link | None]]) -> None:
+    async def connect(self, links: list[tuple[ProxyLink, ProxyLink | None]]) -> None:
         """Connect each link (and its way back, for clients); returns when all are."""
         ready = [asyncio.Event() for _ in links]
         self._tasks = [
-            asyncio.create_task(self._keep(link, back, event))
-            for (link, back), event in zip(links, ready, strict=True)
+            asyncio.create_task(self._keep_connected(link, reverse_link, event))
+            for (link, reverse_link), event in zip(links, ready, strict=True)
         ]
         await asyncio.gather(*(event.wait() for event in ready))
 
-    def leave(self) -> None:
+    def close(self) -> None:
         """Close all connections: the node is gone."""
         for task in self._tasks:
             task.cancel()
-        for hose in self._hoses:
-            hose.transport.abort()
+        for connection in self._connections:
+            connection.transport.abort()
 
-    async def _keep(self, link: Link, back: Link | None, ready: asyncio.Event) -> None:
+    async def _keep_connected(
+        self, link: ProxyLink, reverse_link: ProxyLink | None, ready: asyncio.Event
+    ) -> None:
         port = self._ports[1 if link.source == CLIENTS else 0]
         while True:
             with contextlib.suppress(OSError):
-                hose = await call(self._secret, lambda: Hose(back, link), (self._address, port))
-                self._hoses.append(hose)
+                connection = await connect_authenticated(
+                    self._secret, lambda: ProxyConnection(reverse_link, link), (self._address, port)
+                )
+                self._connections.append(connection)
                 ready.set()
-                await hose.lost.wait()
-                self._hoses.remove(hose)
-            await asyncio.sleep(BACK_OFF)
+                await connection.closed.wait()
+                self._connections.remove(connection)
+            await asyncio.sleep(RECONNECT_DELAY_S)
 
 
-class Proxy:
+class ProxyServer:
     """All links, and the controller's orders about them."""
 
     def __init__(self) -> None:
-        self._links: dict[tuple[NodeId, NodeId], Link] = {}
-        self._targets: dict[NodeId, Target] = {}
-        self._disturbances = Disturbances()
-        self._refused = 0
-        self._orders: asyncio.Queue[control_channel.ToProxy] = asyncio.Queue()
-        self.channel = control_channel.Channel(
-            control_channel.ToProxy, self._orders.put_nowait, child_runtime.leave
+        self._links: dict[tuple[NodeId, NodeId], ProxyLink] = {}
+        self._upstreams: dict[NodeId, ProxyUpstream] = {}
+        self._link_faults = LinkFaults()
+        self._rejected_connections = 0
+        self._requests: asyncio.Queue[control_channel.ToProxy] = asyncio.Queue()
+        self.channel = control_channel.ControlChannel(
+            control_channel.ToProxy, self._requests.put_nowait, child_runtime.exit_process
         )
 
     async def serve(self) -> None:
         """Carry out the controller's orders, one after another."""
         while True:
-            order = await self._orders.get()
-            if isinstance(order, control_channel.Lay):
-                self.channel.send(await self._lay(order))
+            request = await self._requests.get()
+            if isinstance(request, control_channel.OpenLinks):
+                self.channel.send(await self._open_links(request))
             else:
-                self.channel.send(control_channel.Done(await self._carry_out(order)))
+                self.channel.send(control_channel.ProxyAck(await self._handle_request(request)))
 
-    async def _carry_out(self, order: Any) -> dict[str, int]:
-        if isinstance(order, control_channel.Attach):
-            await self._attach(order)
-        elif isinstance(order, control_channel.Detach):
-            self._detach(order.node)
-        elif isinstance(order, control_channel.Disturb):
-            return self._disturb(order)
+    async def _handle_request(self, request: Any) -> dict[str, int]:
+        if isinstance(request, control_channel.AttachNode):
+            await self._attach(request)
+        elif isinstance(request, control_channel.DetachNode):
+            self._detach(request.node)
+        elif isinstance(request, control_channel.UpdateLinkFault):
+            return self._update_fault(request)
         else:
-            return self._traffic()
+            return self._count_traffic()
         return {}
 
-    async def _lay(self, lay: control_channel.Lay) -> control_channel.Laid | control_channel.Failed:
+    async def _open_links(
+        self, request: control_channel.OpenLinks
+    ) -> control_channel.LinksOpened | control_channel.ProcessFailed:
         """Listen for every link."""
         loop = asyncio.get_running_loop()
-        rng = stream(lay.seed, "network")
-        self._door = Door(lay.secret, self._refuse)
+        rng = random_stream(request.seed, "network")
+        self._listener = AuthenticatingListener(request.secret, self._on_rejected)
         try:
-            allow_files(len(lay.links) * FILES_OF_A_LINK + FILES)
+            ensure_open_file_limit(len(request.links) * OPEN_FILES_PER_LINK + BASE_OPEN_FILES)
         except InfrastructureError as error:
-            return control_channel.Failed(error.info)
-        for source, target, _ in lay.links:
-            ways = [(source, target), *([(target, source)] if source == CLIENTS else [])]
-            for way in ways:
-                self._links[way] = Link(*way, self._disturbances.rules(*way), rng, loop)
+            return control_channel.ProcessFailed(error.info)
+        for source, target, _ in request.links:
+            directions = [(source, target), *([(target, source)] if source == CLIENTS else [])]
+            for direction in directions:
+                self._links[direction] = ProxyLink(
+                    *direction, self._link_faults.rules_for(*direction), rng, loop
+                )
         ports = []
-        for source, target, port in lay.links:
+        for source, target, port in request.links:
             try:
-                ports.append(await self._listen(source, target, (lay.address, port)))
+                ports.append(await self._listen(source, target, (request.address, port)))
             except InfrastructureError as error:
-                return control_channel.Failed(error.info)
-        return control_channel.Laid(ports)
+                return control_channel.ProcessFailed(error.info)
+        return control_channel.LinksOpened(ports)
 
-    async def _listen(self, source: NodeId, target: NodeId, place: Place) -> int:
-        reads = self._links[source, target]
-        writes = self._links[target, source] if source == CLIENTS else None
-        who = f"the proxy asked for it for the link {source} -> {target}"
-        return await self._door.listen(lambda: Hose(reads, writes), place, who)
+    async def _listen(self, source: NodeId, target: NodeId, address: SocketAddress) -> int:
+        read_link = self._links[source, target]
+        write_link = self._links[target, source] if source == CLIENTS else None
+        purpose = f"the proxy asked for it for the link {source} -> {target}"
+        return await self._listener.listen(
+            lambda: ProxyConnection(read_link, write_link), address, purpose
+        )
 
-    async def _attach(self, order: control_channel.Attach) -> None:
-        self._detach(order.node)
+    async def _attach(self, request: control_channel.AttachNode) -> None:
+        self._detach(request.node)
         links = [
             (link, self._links[target, source] if source == CLIENTS else None)
             for (source, target), link in self._links.items()
-            if target == order.node
+            if target == request.node
         ]
-        target = self._targets[order.node] = Target(
-            self._door.secret, order.address, (order.nodes, order.clients)
+        target = self._upstreams[request.node] = ProxyUpstream(
+            self._listener.secret, request.address, (request.peer_port, request.client_port)
         )
         with contextlib.suppress(TimeoutError):  # a node that ends just now is news from elsewhere
             await asyncio.wait_for(target.connect(links), 5)
 
     def _detach(self, node: NodeId) -> None:
-        target = self._targets.pop(node, None)
-        if target is not None:
-            target.leave()
+        upstream = self._upstreams.pop(node, None)
+        if upstream is not None:
+            upstream.close()
 
-    def _disturb(self, order: control_channel.Disturb) -> dict[str, int]:
-        if isinstance(order.action, Mend):
-            return self._disturbances.mend(order.action.tag)
-        self._disturbances.disturb(order.action)
+    def _update_fault(self, request: control_channel.UpdateLinkFault) -> dict[str, int]:
+        if isinstance(request.action, HealLinks):
+            return self._link_faults.heal(request.action.tag)
+        self._link_faults.add(request.action)
         return {}
 
-    def _traffic(self) -> dict[str, int]:
+    def _count_traffic(self) -> dict[str, int]:
         links = self._links.values()
         names = ("forwarded", "unreachable", "overflowed")
         frames = {f"frames_{name}": sum(getattr(link, name) for link in links) for name in names}
-        return {**frames, "connections_refused": self._refused}
+        return {**frames, "connections_refused": self._rejected_connections}
 
-    def _refuse(self) -> None:
-        self._refused += 1
+    def _on_rejected(self) -> None:
+        self._rejected_connections += 1
 
 
 def main() -> None:
     """Run the proxy until killed, or until the control pipe closes."""
 
-    def serve() -> tuple[control_channel.Channel, Awaitable[None]]:
-        proxy = Proxy()
+    def create_server() -> tuple[control_channel.ControlChannel, Awaitable[None]]:
+        proxy = ProxyServer()
         return proxy.channel, proxy.serve()
 
-    child_runtime.run(serve, int(sys.argv[2]))
+    child_runtime.run_child_process(create_server, int(sys.argv[2]))
 
 
-class Link:
+class ProxyLink:
     """One directed link, disturbed by its `rules`. `sink` is the connection to its target; while
     there is none, or too much waits for it, frames are dropped, as they are on their way to a
     machine that is gone."""
 
     def __init__(
-        self, source: NodeId, target: NodeId, rules: Rules, rng: Random, loop: AbstractEventLoop
+        self, source: NodeId, target: NodeId, rules: LinkRules, rng: Random, loop: AbstractEventLoop
     ) -> None:
         self.source = source
         self.target = target
         self.sink: Any = None
-        self.choked = False
+        self.is_write_paused = False
         self.forwarded = self.unreachable = self.overflowed = 0
         self._random = rng.random
         self._loop = loop
-        self._clock = Clock()
+        self._clock = MonotonicClock()
         self._rules = rules
         self._queue: list[tuple[Nanos, int, bytes]] = []
         self._sequence = 0
-        self._last: dict[bytes, Nanos] = {}  # latest arrival so far, by the name in the frame
-        self._alarm: Any = None
+        # latest arrival so far, by the name in the frame
+        self._last_arrival: dict[bytes, Nanos] = {}
+        self._timer: Any = None
 
-    def carry(self, data: bytes, count: int) -> None:
+    def receive_frames(self, data: bytes, count: int) -> None:
         """Take `count` whole frames from the source."""
-        if self._rules.cuts:
-            self._rules.drop(count)
-        elif self._rules.shapes or self._queue:
-            for frame in split(data):
-                self._bend(frame)
+        if self._rules.drop_faults:
+            self._rules.count_dropped(count)
+        elif self._rules.shaping_faults or self._queue:
+            for frame in split_frames(data):
+                self._enqueue_with_faults(frame)
         else:
-            self._pass(data, count)
+            self._forward(data, count)
 
-    def _pass(self, data: bytes, count: int) -> None:
+    def _forward(self, data: bytes, count: int) -> None:
         if self.sink is None:
             self.unreachable += count
-        elif self.choked:
+        elif self.is_write_paused:
             self.overflowed += count
         else:
             self.forwarded += count
             self.sink.write(data)
 
-    def _bend(self, frame: bytes) -> None:
+    def _enqueue_with_faults(self, frame: bytes) -> None:
         """Lose a frame, or queue it to arrive once or twice, later, perhaps overtaken."""
-        at, copies, overtaken = bent(self._rules.shapes, self._clock.now(), self._random)
-        if not copies:
+        arrival, copy_delays, may_reorder = apply_link_faults(
+            self._rules.shaping_faults, self._clock.now(), self._random
+        )
+        if not copy_delays:
             return
-        if not overtaken:
+        if not may_reorder:
             # Nobody is overtaken without `reorder`, as in TCP. Each client has a place of its own.
             name = frame[5 : 5 + frame[4]]
-            self._last[name] = at = max(at, self._last.get(name, 0))
-        for late in copies:
+            self._last_arrival[name] = arrival = max(arrival, self._last_arrival.get(name, 0))
+        for delay in copy_delays:
             self._sequence += 1
-            heappush(self._queue, (at + late, self._sequence, frame))
-        self._deliver()
+            heappush(self._queue, (arrival + delay, self._sequence, frame))
+        self._deliver_due()
 
-    def _deliver(self) -> None:
+    def _deliver_due(self) -> None:
         """Pass on what is due, and look again when the next is."""
         now = self._clock.now()
         while self._queue and self._queue[0][0] <= now:
             _, _, frame = heappop(self._queue)
-            if self._rules.cuts:
-                self._rules.drop()
+            if self._rules.drop_faults:
+                self._rules.count_dropped()
             else:
-                self._pass(frame, 1)
-        if self._alarm is not None:
-            self._alarm.cancel()
-            self._alarm = None
+                self._forward(frame, 1)
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         if self._queue:
-            self._alarm = self._loop.call_later((self._queue[0][0] - now) / 1e9, self._deliver)
+            self._timer = self._loop.call_later((self._queue[0][0] - now) / 1e9, self._deliver_due)
         else:
-            self._last.clear()
+            self._last_arrival.clear()
 
 
 if __name__ == "__main__":

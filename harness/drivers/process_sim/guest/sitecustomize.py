@@ -12,15 +12,15 @@ if os.environ.get("WEAKLINK_WORLD"):
         import weaklink_guest
 
         if os.environ["WEAKLINK_WORLD"] != "template":  # whose forks come in
-            weaklink_guest.begin()
+            weaklink_guest.join_simulation()
     except BaseException:  # after which Python would run the program all the same
         sys.excepthook(*sys.exc_info())
         os._exit(70)
 
-_here = os.path.dirname(os.path.abspath(__file__))
-for _folder in sys.path:  # the sitecustomize that this one hides, if the environment has its own
-    _file = os.path.join(_folder or ".", "sitecustomize.py")
-    if os.path.abspath(_folder or ".") != _here and os.path.isfile(_file):
+_guest_dir = os.path.dirname(os.path.abspath(__file__))
+for _directory in sys.path:  # the sitecustomize that this one hides, if the environment has its own
+    _file = os.path.join(_directory or ".", "sitecustomize.py")
+    if os.path.abspath(_directory or ".") != _guest_dir and os.path.isfile(_file):
         with open(_file, encoding="utf-8") as _source:
             exec(compile(_source.read(), _file, "exec"))
         break

@@ -10,41 +10,41 @@ import pytest
 
 from tests.support.generators import repeated_values
 from tests.support.paths import DATA
-from weaklink import CasRegister, Linearizable, Stack
+from weaklink import CasRegisterModel, LinearizabilityChecker, StackModel
 from weaklink.checker import api
 from weaklink.checker.base.budget import (
     TimeBudget,
-    Unlimited,
-    budget_after,
-    compiling,
+    UnlimitedBudget,
     default_budget,
+    exclude_compile_time,
     memory_limit_reached,
+    resume_budget,
 )
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.cli import main
-from weaklink.harness.contracts.checker import Budget
-from weaklink.harness.contracts.findings import Code
-from weaklink.harness.runner.run import check_all
+from weaklink.harness.contracts.checker import CheckBudget
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.runner.run import run_checkers
 from weaklink.harness.store.history_loader import load
 
 
-def reached(budget: Budget) -> tuple[str, dict[str, Any]]:
-    limit = budget.expired()
+def expired_limit(budget: CheckBudget) -> tuple[str, dict[str, Any]]:
+    limit = budget.exceeded_limit()
     assert limit is not None
     return limit.code, limit.details
 
 
-def test_what_is_still_being_compiled_does_not_count_as_time() -> None:
+def test_compilation_in_progress_is_not_charged() -> None:
     budget = default_budget()
-    with compiling():
-        _work(100 * MS)
+    with exclude_compile_time():
+        _burn_cpu(100 * MS)
         assert budget.spent < 50 * MS
-    _work(50 * MS)
+    _burn_cpu(50 * MS)
     assert budget.spent >= 50 * MS
 
 
-def _work(took: int) -> None:
-    end = time.thread_time_ns() + took
+def _burn_cpu(duration_ns: int) -> None:
+    end = time.thread_time_ns() + duration_ns
     while time.thread_time_ns() < end:
         pass
 
@@ -52,16 +52,19 @@ def _work(took: int) -> None:
 def test_only_processor_time_counts() -> None:
     budget = default_budget(50 * MS)
     time.sleep(0.1)
-    assert budget.expired() is None
-    _work(50 * MS)
-    assert reached(budget) == (Code.TIME_LIMIT, {"clock": "cpu", "limit_ns": 50 * MS})
+    assert budget.exceeded_limit() is None
+    _burn_cpu(50 * MS)
+    assert expired_limit(budget) == (FindingCode.TIME_LIMIT, {"clock": "cpu", "limit_ns": 50 * MS})
 
 
-def test_the_wall_clock_is_a_second_limit() -> None:
+def test_wall_clock_is_a_second_limit() -> None:
     times = iter([0, 719 * SECOND, 720 * SECOND])
-    budget = TimeBudget(lambda: 0, 60 * SECOND, wall=lambda: next(times))
-    assert budget.expired() is None
-    assert reached(budget) == (Code.TIME_LIMIT, {"clock": "wall", "limit_ns": 720 * SECOND})
+    budget = TimeBudget(lambda: 0, 60 * SECOND, wall_clock=lambda: next(times))
+    assert budget.exceeded_limit() is None
+    assert expired_limit(budget) == (
+        FindingCode.TIME_LIMIT,
+        {"clock": "wall", "limit_ns": 720 * SECOND},
+    )
 
 
 def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFixture[str]) -> None:
@@ -71,47 +74,57 @@ def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFi
     assert cause.endswith(". To allow more time, raise time_limit")
     cause = (
         api.check(
-            repeated_values.history(Random(0), "stack", 2000), "stack", memory_limit=1000
+            repeated_values.generate_history(Random(0), "stack", 2000), "stack", memory_limit=1000
         ).cause
         or ""
     )
     assert cause.endswith(". To allow more memory, raise memory_limit")
     assert main.main(["check", str(file), "--model", "stack", "--time-limit", "1ns"]) == 2
     assert "To allow more time, raise --time-limit" in " ".join(capsys.readouterr().out.split())
-    (result,) = check_all({"it": Linearizable(Stack())}, load(file), 1).values()
+    (result,) = run_checkers({"it": LinearizabilityChecker(StackModel())}, load(file), 1).values()
     assert (result.cause or "").endswith("`weaklink check RUN` with a longer --time-limit")
 
 
-def test_memory_beyond_the_limit_is_the_reason() -> None:
-    had = iter([100, 120, 160])
+def test_exceeding_memory_limit_expires_budget() -> None:
+    memory_readings = iter([100, 120, 160])
     times = iter(range(0, 10**12, 10**10))
-    budget = TimeBudget(lambda: next(times), 10**12, lambda: next(had), 50)
-    assert budget.expired() is None
-    assert reached(budget) == (Code.MEMORY_LIMIT, {"limit_bytes": 50})
+    budget = TimeBudget(lambda: next(times), 10**12, lambda: next(memory_readings), 50)
+    assert budget.exceeded_limit() is None
+    assert expired_limit(budget) == (FindingCode.MEMORY_LIMIT, {"limit_bytes": 50})
 
 
-def test_a_late_budget_counts_from_its_first_look_at_the_memory() -> None:
-    had = iter([100, 120, 160])
+def test_late_budget_uses_first_memory_reading_as_baseline() -> None:
+    memory_readings = iter([100, 120, 160])
     times = iter(range(0, 10**12, 10**10))
-    budget = TimeBudget(lambda: next(times), 10**12, lambda: next(had), 50, late=True)
-    assert [budget.expired() for _ in range(3)] == [None, None, memory_limit_reached(50)]
+    budget = TimeBudget(
+        lambda: next(times), 10**12, lambda: next(memory_readings), 50, lazy_baseline=True
+    )
+    assert [budget.exceeded_limit() for _ in range(3)] == [None, None, memory_limit_reached(50)]
 
 
-def test_a_budget_of_another_process_goes_on_where_that_is() -> None:
-    spent = budget_after(5 * SECOND, 1 << 62, 5 * SECOND, 1 << 30)
-    assert reached(spent) == (Code.TIME_LIMIT, {"clock": "cpu", "limit_ns": 5 * SECOND})
-    late = budget_after(0, 0, 5 * SECOND, 1 << 30)
-    assert reached(late) == (Code.TIME_LIMIT, {"clock": "wall", "limit_ns": 170 * SECOND})
+def test_resumed_budget_keeps_time_already_spent() -> None:
+    spent = resume_budget(5 * SECOND, 1 << 62, 5 * SECOND, 1 << 30)
+    assert expired_limit(spent) == (
+        FindingCode.TIME_LIMIT,
+        {"clock": "cpu", "limit_ns": 5 * SECOND},
+    )
+    late = resume_budget(0, 0, 5 * SECOND, 1 << 30)
+    assert expired_limit(late) == (
+        FindingCode.TIME_LIMIT,
+        {"clock": "wall", "limit_ns": 170 * SECOND},
+    )
 
 
-def test_check_gives_its_memory_limit_to_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
-    asked = []
+def test_check_passes_memory_limit_to_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = []
 
-    def made(limit: int, memory_limit: int = 0, *, late: bool = False) -> Unlimited:
+    def fake_default_budget(
+        limit: int, memory_limit: int = 0, *, late: bool = False
+    ) -> UnlimitedBudget:
         assert late  # the history is short
-        asked.append((limit, memory_limit))
-        return Unlimited()
+        calls.append((limit, memory_limit))
+        return UnlimitedBudget()
 
-    monkeypatch.setattr(api, "default_budget", made)
-    api.check([], CasRegister, time_limit=3, memory_limit=1 << 20)
-    assert asked == [(3 * 10**9, 1 << 20)]
+    monkeypatch.setattr(api, "default_budget", fake_default_budget)
+    api.check([], CasRegisterModel, time_limit=3, memory_limit=1 << 20)
+    assert calls == [(3 * 10**9, 1 << 20)]

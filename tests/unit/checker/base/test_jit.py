@@ -15,108 +15,120 @@ import numpy as np
 import pytest
 
 from weaklink.checker.base import jit
-from weaklink.checker.base.budget import default_budget, tell_compiling
-from weaklink.checker.base.jit import COMPILING, LOADING, machine_code, pays
+from weaklink.checker.base.budget import default_budget, set_compile_listener
+from weaklink.checker.base.jit import COMPILE_COST_US, LOAD_COST_US, compile_kernel, should_compile
 
 STEP = 1
 
 
-def _part(n: int) -> int:
+def _add_step(n: int) -> int:
     return n + STEP
 
 
-def _next(n: int) -> int:
-    return _part(n)
+def _increment(n: int) -> int:
+    return _add_step(n)
 
 
-def _second(some: Any) -> Any:
-    return some[1]
+def _second_item(array: Any) -> Any:
+    return array[1]
 
 
-def _doubled(some: Any) -> Any:
-    return some[0] + some[0]
+def _double_first(array: Any) -> Any:
+    return array[0] + array[0]
 
 
-Restart = Callable[[], None]
+SimulateRestart = Callable[[], None]
 
 
 @pytest.fixture
-def restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Restart]:
+def restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SimulateRestart]:
     """Forgets what a new process would not know. Code is kept in `tmp_path`, which has none."""
 
-    def forget() -> None:
-        monkeypatch.setattr(jit, "_work", Counter())
-        monkeypatch.setattr(jit, "_in_use", set())
+    def reset_jit_state() -> None:
+        monkeypatch.setattr(jit, "_interpreted_us", Counter())
+        monkeypatch.setattr(jit, "_loaded_kernels", set())
         for name in ("machine_code", "_code", "_is_on_disk", "_earlier_work", "_root", "_reached"):
             getattr(jit, name).cache_clear()
 
     monkeypatch.setenv("NUMBA_CACHE_DIR", str(tmp_path))
-    monkeypatch.setattr(jit, "MODE", "")
-    forget()
-    yield forget
-    forget()
+    monkeypatch.setattr(jit, "COMPILE_MODE", "")
+    reset_jit_state()
+    yield reset_jit_state
+    reset_jit_state()
 
 
 @pytest.fixture
-def heard() -> Iterator[list[bool]]:
+def compile_events() -> Iterator[list[bool]]:
     """When compiling began and ended."""
-    told: list[bool] = []
-    tell_compiling(told.append)
-    yield told
-    tell_compiling(bool)
+    events: list[bool] = []
+    set_compile_listener(events.append)
+    yield events
+    set_compile_listener(bool)
 
 
-def test_a_kernel_is_compiled_once_python_has_spent_what_that_costs(restart: Restart) -> None:
-    assert [pays(_next, COMPILING // 2) for _ in range(2)] == [False, True]
-    assert not pays(_second, 1)
+def test_kernel_is_compiled_once_interpreted_time_reaches_compile_cost(
+    restart: SimulateRestart,
+) -> None:
+    assert [should_compile(_increment, COMPILE_COST_US // 2) for _ in range(2)] == [False, True]
+    assert not should_compile(_second_item, 1)
 
 
-def test_what_earlier_processes_would_have_saved_counts_towards_compiling(restart: Restart) -> None:
-    def process(work: int) -> bool:
+def test_work_of_earlier_processes_counts_towards_compile_threshold(
+    restart: SimulateRestart,
+) -> None:
+    def run_process(work: int) -> bool:
         restart()
-        is_compiled = pays(_next, work)
-        jit._keep_work()
+        is_compiled = should_compile(_increment, work)
+        jit._save_work()
         return is_compiled
 
-    assert not any(process(LOADING) for _ in range(2 * COMPILING // LOADING))
-    assert [process(COMPILING // 2) for _ in range(3)] == [False, False, True]
-    assert not process(1)
+    assert not any(run_process(LOAD_COST_US) for _ in range(2 * COMPILE_COST_US // LOAD_COST_US))
+    assert [run_process(COMPILE_COST_US // 2) for _ in range(3)] == [False, False, True]
+    assert not run_process(1)
 
 
-def test_code_on_disk_is_loaded_once_all_kernels_together_have_spent_what_that_costs(
-    restart: Restart, heard: list[bool]
+def test_cached_code_is_loaded_once_total_work_reaches_load_cost(
+    restart: SimulateRestart, compile_events: list[bool]
 ) -> None:
-    assert machine_code(_next)(1) == 2 and pays(_next, 0)
+    assert compile_kernel(_increment)(1) == 2 and should_compile(_increment, 0)
     restart()
-    assert not pays(_next, LOADING // 2) and not pays(_second, LOADING // 2)
-    assert pays(_next, 0) and machine_code(_next)(1) == 2
-    assert heard == [True, False]
+    assert not should_compile(_increment, LOAD_COST_US // 2) and not should_compile(
+        _second_item, LOAD_COST_US // 2
+    )
+    assert should_compile(_increment, 0) and compile_kernel(_increment)(1) == 2
+    assert compile_events == [True, False]
 
 
 @pytest.mark.parametrize("mode", ["always", "never"])
-def test_numbers_wrap_around_at_both_speeds(mode: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jit, "MODE", mode)
-    assert pays(_doubled, 0) == pays(_doubled, COMPILING) == (mode == "always")
-    assert jit.compiled(_doubled, 0)(np.array([1 << 63], np.uint64)) == 0
-
-
-def test_compiling_does_not_count_as_time(restart: Restart) -> None:
-    machine_code(_second)(np.arange(2))  # Numba is imported
-    budget, begun = default_budget(), time.thread_time_ns()
-    assert machine_code(_next)(1) == 2
-    assert budget.spent < (time.thread_time_ns() - begun) / 2
-
-
-def test_code_is_not_used_once_a_constant_of_a_part_has_changed(
-    restart: Restart, monkeypatch: pytest.MonkeyPatch
+def test_integers_overflow_alike_interpreted_and_compiled(
+    mode: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    machine_code(_next)(1)
+    monkeypatch.setattr(jit, "COMPILE_MODE", mode)
+    assert (
+        should_compile(_double_first, 0)
+        == should_compile(_double_first, COMPILE_COST_US)
+        == (mode == "always")
+    )
+    assert jit.maybe_compile(_double_first, 0)(np.array([1 << 63], np.uint64)) == 0
+
+
+def test_compile_time_is_not_charged_to_budget(restart: SimulateRestart) -> None:
+    compile_kernel(_second_item)(np.arange(2))  # Numba is imported
+    budget, start_ns = default_budget(), time.thread_time_ns()
+    assert compile_kernel(_increment)(1) == 2
+    assert budget.spent < (time.thread_time_ns() - start_ns) / 2
+
+
+def test_changed_helper_constant_invalidates_cache(
+    restart: SimulateRestart, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    compile_kernel(_increment)(1)
     monkeypatch.setitem(globals(), "STEP", 2)
     restart()
-    assert not pays(_next, LOADING)
+    assert not should_compile(_increment, LOAD_COST_US)
 
 
-def test_code_is_not_used_once_a_part_in_another_file_has_changed(tmp_path: Path) -> None:
+def test_changed_helper_in_another_file_invalidates_cache(tmp_path: Path) -> None:
     (tmp_path / "main.py").write_text("""
 from weaklink.checker.base.jit import machine_code
 from other import part
@@ -128,33 +140,33 @@ print(machine_code(kernel)(1))
 """)
     for step in (1, 20):
         (tmp_path / "other.py").write_text(f"def part(n):\n    return n + {step}\n")
-        assert python(tmp_path, "main.py") == f"{1 + step}\n"
+        assert run_python(tmp_path, "main.py") == f"{1 + step}\n"
 
 
-def test_arguments_of_other_types_get_code_of_their_own(restart: Restart) -> None:
-    both = np.arange(6), np.arange(6)[::-1]
+def test_each_argument_type_is_compiled_separately(restart: SimulateRestart) -> None:
+    arrays = np.arange(6), np.arange(6)[::-1]
     for _ in range(2):
-        assert [machine_code(_second)(some) for some in (*both, *both)] == [1, 4, 1, 4]
-        assert [machine_code(_next)(n) for n in (np.int8(1), 1 << 40)] == [2, (1 << 40) + 1]
+        assert [compile_kernel(_second_item)(array) for array in (*arrays, *arrays)] == [1, 4, 1, 4]
+        assert [compile_kernel(_increment)(n) for n in (np.int8(1), 1 << 40)] == [2, (1 << 40) + 1]
         restart()
 
 
 @pytest.mark.parametrize("name", ["*.nbc", "*.nbi"])
-def test_a_file_that_was_cut_short_is_compiled_again(
-    restart: Restart, tmp_path: Path, name: str
+def test_truncated_cache_file_is_recompiled(
+    restart: SimulateRestart, tmp_path: Path, name: str
 ) -> None:
-    machine_code(_next)(1)
-    (kept,) = tmp_path.rglob(name)
-    whole = kept.read_bytes()
-    kept.write_bytes(whole[:10])
+    compile_kernel(_increment)(1)
+    (cache_file,) = tmp_path.rglob(name)
+    content = cache_file.read_bytes()
+    cache_file.write_bytes(content[:10])
     for _ in range(2):
         restart()
-        assert machine_code(_next)(1) == 2
-    assert len(kept.read_bytes()) > 10
+        assert compile_kernel(_increment)(1) == 2
+    assert len(cache_file.read_bytes()) > 10
 
 
-def test_code_is_kept_in_the_first_place_that_is_ours_alone_or_nowhere(
-    restart: Restart, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_cache_uses_first_private_directory_or_none(
+    restart: SimulateRestart, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would be run."""
     sources = tmp_path / "sources"
@@ -163,25 +175,25 @@ def test_code_is_kept_in_the_first_place_that_is_ours_alone_or_nowhere(
     monkeypatch.setattr(jit, "__file__", str(sources / "compiled.py"))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "user"))
     for parent in (tmp_path, sources / "__pycache__", tmp_path / "user"):
-        assert jit._root() == parent / "weaklink-kernels"
+        assert jit._find_cache_root() == parent / "weaklink-kernels"
         (parent / "weaklink-kernels").chmod(0o777)
         restart()
     monkeypatch.setenv("NUMBA_CACHE_DIR", str(sources / "compiled.py"))  # cannot be written to
-    assert machine_code(_next)(1) == 2
+    assert compile_kernel(_increment)(1) == 2
     assert not list(tmp_path.rglob("*.nbc"))
 
 
-def test_where_numba_keeps_the_code_of_others_is_left_as_it_was(restart: Restart) -> None:
+def test_numba_cache_dir_setting_is_restored(restart: SimulateRestart) -> None:
     import numba
 
     config: Any = numba.config
-    machine_code(_second)(np.arange(2))
-    was = config.CACHE_DIR
-    machine_code(_next)(1)
-    assert was == config.CACHE_DIR and "weaklink-kernels" not in was
+    compile_kernel(_second_item)(np.arange(2))
+    cache_dir = config.CACHE_DIR
+    compile_kernel(_increment)(1)
+    assert cache_dir == config.CACHE_DIR and "weaklink-kernels" not in cache_dir
 
 
-def test_processes_that_compile_at_once_do_no_harm_and_a_strangers_settings_are_ignored(
+def test_concurrent_compilation_is_safe_and_ignores_local_config(
     tmp_path: Path,
 ) -> None:
     (tmp_path / ".numba_config.yaml").write_text("cache_dir: theirs\ncache_locator_classes: evil.A")
@@ -204,11 +216,11 @@ for _ in range(2):
             os._exit(machine_code(second)(np.arange(6)[::step]))
     print(sorted(os.waitstatus_to_exitcode(os.wait()[1]) for _ in range(3)), flush=True)
 """)
-    assert python(tmp_path, "main.py") == 2 * "[1, 1, 4]\n"
+    assert run_python(tmp_path, "main.py") == 2 * "[1, 1, 4]\n"
     assert len(list((tmp_path / "weaklink-kernels").rglob("*.nbc"))) == 3
 
 
-def test_an_easy_history_does_not_even_import_numba_where_nothing_was_compiled(
+def test_easy_history_with_cold_cache_does_not_import_numba(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "little.py").write_text("""
@@ -228,12 +240,17 @@ print(judge("stack", "push", 500, 1_000))
 print(judge("register", "write", 10_000, 20_000), judge("register", "write", 3, 20_000))
 print("numba" in sys.modules)
 """)
-    assert python(tmp_path, "little.py") == "valid\nvalid valid\nFalse\n"
+    assert run_python(tmp_path, "little.py") == "valid\nvalid valid\nFalse\n"
 
 
-def python(folder: Path, script: str) -> str:
+def run_python(directory: Path, script: str) -> str:
     """What a script prints in a Python of its own, which works and keeps its code in a folder."""
     path = os.pathsep.join(map(os.path.abspath, sys.path))
-    env = {**os.environ, "PYTHONPATH": path, "NUMBA_CACHE_DIR": str(folder), "WEAKLINK_COMPILE": ""}
-    words = [sys.executable, script]
-    return subprocess.check_output(words, env=env, cwd=folder, text=True)
+    env = {
+        **os.environ,
+        "PYTHONPATH": path,
+        "NUMBA_CACHE_DIR": str(directory),
+        "WEAKLINK_COMPILE": "",
+    }
+    command = [sys.executable, script]
+    return subprocess.check_output(command, env=env, cwd=directory, text=True)

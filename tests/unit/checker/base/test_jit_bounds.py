@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.paths import ROOT
 
-KERNELS = (  # Together, these tests run every kernel.
+KERNEL_TEST_FILES = (  # Together, these tests run every kernel.
     "linearizability/encode/test_encode.py",
     "linearizability/search/native/test_depth_first.py",
     "linearizability/search/native/test_frontier.py",
@@ -22,7 +22,7 @@ KERNELS = (  # Together, these tests run every kernel.
     "linearizability/monitors/test_register_zones.py",
     "transactions/test_levels.py",
 )
-LAST = """
+OUT_OF_BOUNDS_SCRIPT = """
 import numpy as np
 from weaklink.checker.base.jit import machine_code
 
@@ -34,25 +34,27 @@ machine_code(last)(np.arange(3), 3)
 """
 
 
-def looked_at(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
+def run_with_bounds_checks(directory: Path, *args: str) -> subprocess.CompletedProcess[str]:
     """Python with kernels that look at every index."""
-    env = {**os.environ, "NUMBA_BOUNDSCHECK": "1", "NUMBA_CACHE_DIR": str(folder)}
+    env = {**os.environ, "NUMBA_BOUNDSCHECK": "1", "NUMBA_CACHE_DIR": str(directory)}
     return subprocess.run(
-        [sys.executable, *words], env=env, cwd=ROOT, capture_output=True, text=True
+        [sys.executable, *args], env=env, cwd=ROOT, capture_output=True, text=True
     )
 
 
 @pytest.mark.real
 @pytest.mark.timeout(1200)
-def test_no_kernel_leaves_its_arrays(tmp_path: Path) -> None:
-    files = [str(ROOT / "tests/unit/checker" / name) for name in KERNELS]
-    done = looked_at(tmp_path, "-m", "pytest", "-q", "--real", "-p", "no:cacheprovider", *files)
-    assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-1000:]
+def test_no_kernel_indexes_out_of_bounds(tmp_path: Path) -> None:
+    files = [str(ROOT / "tests/unit/checker" / name) for name in KERNEL_TEST_FILES]
+    completed = run_with_bounds_checks(
+        tmp_path, "-m", "pytest", "-q", "--real", "-p", "no:cacheprovider", *files
+    )
+    assert completed.returncode == 0, completed.stdout[-3000:] + completed.stderr[-1000:]
 
 
 @pytest.mark.real
-def test_a_kernel_that_left_its_array_would_be_found(tmp_path: Path) -> None:
-    (tmp_path / "last.py").write_text(LAST)
-    done = looked_at(tmp_path, str(tmp_path / "last.py"))
-    assert done.stdout == "2\n"
-    assert "IndexError" in done.stderr
+def test_out_of_bounds_index_is_detected(tmp_path: Path) -> None:
+    (tmp_path / "last.py").write_text(OUT_OF_BOUNDS_SCRIPT)
+    completed = run_with_bounds_checks(tmp_path, str(tmp_path / "last.py"))
+    assert completed.stdout == "2\n"
+    assert "IndexError" in completed.stderr

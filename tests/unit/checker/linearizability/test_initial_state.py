@@ -12,15 +12,15 @@ from weaklink import check
 from weaklink.harness.cli.main import main
 
 
-def judged(folder: Path, ops: list[tuple[str, Any, Any]], *options: str) -> int:
+def run_check(directory: Path, ops: list[tuple[str, Any, Any]], *options: str) -> int:
     """The exit code for operations (f, value, answer), one after the other."""
     lines = [
-        json.dumps({"process": 0, "type": type_, "f": f, "value": told})
-        for f, value, answer in ops
-        for type_, told in (("invoke", value), ("ok", answer))
+        json.dumps({"process": 0, "type": type_, "f": f, "value": payload})
+        for f, value, result in ops
+        for type_, payload in (("invoke", value), ("ok", result))
     ]
-    (folder / "h").write_text("\n".join(lines))
-    return main(["check", str(folder / "h"), "--jobs", "1", *options])
+    (directory / "h").write_text("\n".join(lines))
+    return main(["check", str(directory / "h"), "--jobs", "1", *options])
 
 
 @pytest.mark.parametrize(
@@ -41,28 +41,28 @@ def judged(folder: Path, ops: list[tuple[str, Any, Any]], *options: str) -> int:
         ("priority-queue", "[2, 1]", "[0, 1]", [("extract-min", None, 1)]),
     ],
 )
-def test_a_hint_says_how_to_give_the_first_value(
+def test_hint_suggests_initial_value(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, right: str, wrong: str, ops: Any
 ) -> None:
-    assert judged(tmp_path, ops, "--model", model) == 1
+    assert run_check(tmp_path, ops, "--model", model) == 1
     assert " with --initial" in capsys.readouterr().out
-    assert judged(tmp_path, ops, "--model", model, "--initial", right) == 0
-    assert judged(tmp_path, ops, "--model", model, "--initial", wrong) == 1
+    assert run_check(tmp_path, ops, "--model", model, "--initial", right) == 0
+    assert run_check(tmp_path, ops, "--model", model, "--initial", wrong) == 1
     assert "--initial" not in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("model", ["counter:9", "kv:9"])
-def test_an_explanation_does_not_count_from_zero(
+def test_explanation_respects_initial_counter_value(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str
 ) -> None:
-    assert judged(tmp_path, [("increment", 1, 10), ("read", None, 8)], "--model", model) == 1
+    assert run_check(tmp_path, [("increment", 1, 10), ("read", None, 8)], "--model", model) == 1
     assert "had certainly been added" not in capsys.readouterr().out
 
 
-def test_no_hint_where_the_first_value_was_overwritten(
+def test_no_hint_if_initial_value_was_overwritten(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert judged(tmp_path, [("write", 5, 5), ("read", None, 4)], "--model", "register") == 1
+    assert run_check(tmp_path, [("write", 5, 5), ("read", None, 4)], "--model", "register") == 1
     assert "--initial" not in capsys.readouterr().out
 
 
@@ -79,26 +79,26 @@ def test_no_hint_where_the_first_value_was_overwritten(
         ("rw-register", [("txn", [[f, "x", n]], [[f, "x", n]]) for f, n in (("w", 1), ("r", 2))]),
     ],
 )
-def test_no_hint_where_a_first_value_would_not_help(
+def test_no_hint_if_initial_value_would_not_help(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, ops: Any
 ) -> None:
-    assert judged(tmp_path, ops, "--model", model) == 1
+    assert run_check(tmp_path, ops, "--model", model) == 1
     assert "--initial" not in capsys.readouterr().out
 
 
-def test_a_map_of_first_values_is_for_the_models_of_many_keys(
+def test_map_of_initial_values_needs_multi_key_model(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "h").write_text("op,key,value,start,end\nread,1,5,1,2\nread,b,6,3,4\n")
-    line = ["check", str(tmp_path / "h"), "--jobs", "1", "--initial", '{"1": 5, "b": 6}', "--model"]
-    assert main([*line, "register"]) == 1
+    args = ["check", str(tmp_path / "h"), "--jobs", "1", "--initial", '{"1": 5, "b": 6}', "--model"]
+    assert main([*args, "register"]) == 1
     assert "use --model multi-kv" in capsys.readouterr().out
-    assert main([*line, "multi-kv"]) == 0
+    assert main([*args, "multi-kv"]) == 0
 
 
-@pytest.mark.parametrize(("model", "first"), [("stack", "9"), ("counter", "a"), ("mutex", "1")])
-def test_what_a_model_cannot_hold_is_refused(tmp_path: Path, model: str, first: str) -> None:
-    assert judged(tmp_path, [("read", None, 1)], "--model", model, "--initial", first) == 254
+@pytest.mark.parametrize(("model", "initial"), [("stack", "9"), ("counter", "a"), ("mutex", "1")])
+def test_invalid_initial_value_is_rejected(tmp_path: Path, model: str, initial: str) -> None:
+    assert run_check(tmp_path, [("read", None, 1)], "--model", model, "--initial", initial) == 254
 
 
 @pytest.mark.parametrize(
@@ -116,15 +116,13 @@ def test_what_a_model_cannot_hold_is_refused(tmp_path: Path, model: str, first: 
         ("get,1.0", "kv-append --initial 1.0 --columns values=text"),
     ],
 )
-def test_a_first_value_is_read_as_the_cells_of_a_table_are(
-    tmp_path: Path, row: str, options: str
-) -> None:
+def test_initial_value_is_parsed_like_csv_cells(tmp_path: Path, row: str, options: str) -> None:
     (tmp_path / "h.csv").write_text(f"op,value,start,end\n{row},1,2\n")
     assert main(["check", str(tmp_path / "h.csv"), "--jobs", "1", "--model", *options.split()]) == 0
 
 
-def test_only_a_table_takes_a_first_value_of_0_0_for_0(tmp_path: Path) -> None:
+def test_only_csv_treats_initial_float_zero_as_integer(tmp_path: Path) -> None:
     (tmp_path / "h.csv").write_text("op,value,start,end\nread,0.0,1,2\n")
     assert check(tmp_path / "h.csv", "register:0.0").verdict == "valid"
-    assert judged(tmp_path, [("read", None, 0.0)], "--model", "register:0.0") == 0
-    assert judged(tmp_path, [("read", None, 0)], "--model", "register:0.0") == 1
+    assert run_check(tmp_path, [("read", None, 0.0)], "--model", "register:0.0") == 0
+    assert run_check(tmp_path, [("read", None, 0)], "--model", "register:0.0") == 1

@@ -8,70 +8,84 @@ from typing import Any
 import pytest
 
 from tests.support.fakes import reference_objects
-from tests.support.generators.any_model import Drawn
-from tests.support.generators.small_collections import CollectionDice
+from tests.support.generators.any_model import ModelHistoryGenerator
+from tests.support.generators.small_collections import CollectionHistoryGenerator
 from tests.support.oracles import linearizability
-from tests.support.oracles.agreement import Said, judge, smallest
+from tests.support.oracles.algorithm_agreement import (
+    AlgorithmVerdict,
+    compare_algorithms,
+    minimize_history,
+)
 from tests.support.seeds import Seeds
-from weaklink import MODELS, Register
-from weaklink.harness.history.history import History, encode
+from weaklink import MODELS, RegisterModel
+from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.history.op import INVOKE, OK, Op
 
 COLLECTIONS = ("set", "fifo-queue", "stack", "priority-queue")
 
 
-def small(name: str, rng: random.Random) -> tuple[Any, History]:
+def random_small_case(name: str, rng: random.Random) -> tuple[Any, History]:
     """A model and a history of it: of any operations, of those that clients are likely to ask for,
     or of what an object really did and sometimes lied about."""
     model: Any = MODELS[name]()
-    ways = [lambda: (model, Drawn(rng, model).history(rng.choice((4, 6, 8, 8, 9))))]
-    if name in linearizability.DICE:
-        ways.append(lambda: (model, linearizability.Dice(rng, model, name).history()))
+    generators = [
+        lambda: (model, ModelHistoryGenerator(rng, model).generate(rng.choice((4, 6, 8, 8, 9))))
+    ]
+    if name in linearizability.GENERATED_MODELS:
+        generators.append(
+            lambda: (model, linearizability.SmallHistoryGenerator(rng, model, name).generate())
+        )
     if name in COLLECTIONS:
-        ways.append(lambda: (model, CollectionDice(rng, model, name).history()))
-    if name in reference_objects.OBJECTS:
-        ways.append(
+        generators.append(lambda: (model, CollectionHistoryGenerator(rng, model, name).generate()))
+    if name in reference_objects.REFERENCE_OBJECTS:
+        generators.append(
             lambda: (
-                reference_objects.model_of(name),
-                reference_objects.history(rng, reference_objects.OBJECTS[name](rng), 7),
+                reference_objects.make_model(name),
+                reference_objects.generate_history(
+                    rng, reference_objects.REFERENCE_OBJECTS[name](rng), 7
+                ),
             )
         )
-    return rng.choice(ways)()
+    return rng.choice(generators)()
 
 
 @pytest.mark.parametrize("name", MODELS)
-def test_every_algorithm_agrees_with_trying_every_order(name: str, seeds: Seeds) -> None:
-    bad, by = 0, set()
+def test_every_algorithm_agrees_with_brute_force(name: str, seeds: Seeds) -> None:
+    invalid_count, algorithms = 0, set()
     for seed in seeds(80):
-        model, history = small(name, random.Random(f"{name}/{seed}"))
-        judged = judge(model, history, thorough=seed % 4 == 0)
-        assert judged.wrong is None, explained(model, history, judged.wrong)
-        bad += not judged.valid
-        by |= set(judged.by)
-    assert 0.1 < bad / seeds.cases < 0.8
-    assert by > {"frontier", "depth-first", "frontier kernel, by steps"}
+        model, history = random_small_case(name, random.Random(f"{name}/{seed}"))
+        agreement = compare_algorithms(model, history, thorough=seed % 4 == 0)
+        assert agreement.disagreement is None, format_disagreement(
+            model, history, agreement.disagreement
+        )
+        invalid_count += not agreement.valid
+        algorithms |= set(agreement.verdicts)
+    assert 0.1 < invalid_count / seeds.case_count < 0.8
+    assert algorithms > {"frontier", "depth-first", "frontier kernel, by steps"}
 
 
-def explained(model: Any, history: History, wrong: str) -> str:
+def format_disagreement(model: Any, history: History, disagreement: str) -> str:
     """What is wrong, and the smallest history that shows it, as a file that can be checked."""
-    less = smallest(history, lambda less: judge(model, less).wrong is not None)
-    return "\n".join([wrong, *(encode(op).decode().strip() for op in less.ops)])
+    shrunk = minimize_history(
+        history, lambda shrunk: compare_algorithms(model, shrunk).disagreement is not None
+    )
+    return "\n".join([disagreement, *(encode_jsonl_line(op).decode().strip() for op in shrunk.ops)])
 
 
-def test_every_operation_of_every_model_is_drawn_with_a_right_answer() -> None:
+def test_generator_covers_every_operation_of_every_model() -> None:
     for name, make in MODELS.items():
         model = make()
-        aliases, left = model.aliases, set(model.fs)
+        aliases, uncovered = model.aliases, set(model.operations)
         for case in range(300):
-            if not left:
+            if not uncovered:
                 break
-            history = Drawn(random.Random(f"{name}/{case}"), model).history()
+            history = ModelHistoryGenerator(random.Random(f"{name}/{case}"), model).generate()
             if linearizability.is_linearizable(model, history):
-                left -= {aliases.get(op.f, op.f) for op in history.ops if op.type == OK}
-        assert not left, name
+                uncovered -= {aliases.get(op.f, op.f) for op in history.ops if op.type == OK}
+        assert not uncovered, name
 
 
-class Wrong(Register):
+class MisclassifyingRegister(RegisterModel):
     """A register of which the checker is told the wrong kinds."""
 
     name = "wrong"
@@ -80,15 +94,18 @@ class Wrong(Register):
         return 1  # even writes only look
 
 
-def test_a_wrong_model_is_found_and_the_history_that_shows_it_is_small() -> None:
-    def is_bad(history: History) -> bool:
-        return judge(Wrong(), history).wrong is not None
+def test_faulty_model_is_detected_with_a_small_history() -> None:
+    def disagrees(history: History) -> bool:
+        return compare_algorithms(MisclassifyingRegister(), history).disagreement is not None
 
-    drawn = (Drawn(random.Random(case), Wrong()).history() for case in range(1000))
-    history = next(history for history in drawn if is_bad(history))
-    small = smallest(history, is_bad)
-    assert is_bad(small)
-    assert 0 < sum(op.type == INVOKE for op in small.ops) <= 3
+    histories = (
+        ModelHistoryGenerator(random.Random(case), MisclassifyingRegister()).generate()
+        for case in range(1000)
+    )
+    history = next(history for history in histories if disagrees(history))
+    shrunk = minimize_history(history, disagrees)
+    assert disagrees(shrunk)
+    assert 0 < sum(op.type == INVOKE for op in shrunk.ops) <= 3
 
 
 def test_the_oracle_tries_every_order() -> None:
@@ -99,6 +116,8 @@ def test_the_oracle_tries_every_order() -> None:
     read = [(1, 1, INVOKE, "read", None), (2, 1, OK, "read", 1)]
     again = [(3, 1, INVOKE, "read", None), (4, 1, OK, "read", None)]
     legal = ops(write[0], *read, write[1])
-    assert linearizability.is_linearizable(Register(), legal)
-    assert not linearizability.is_linearizable(Register(), ops(write[0], *read, *again, write[1]))
-    assert judge(Register(), legal).by["frontier"] == Said(True)
+    assert linearizability.is_linearizable(RegisterModel(), legal)
+    assert not linearizability.is_linearizable(
+        RegisterModel(), ops(write[0], *read, *again, write[1])
+    )
+    assert compare_algorithms(RegisterModel(), legal).verdicts["frontier"] == AlgorithmVerdict(True)

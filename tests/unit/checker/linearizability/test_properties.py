@@ -15,60 +15,62 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
-NAMES = ("register", "cas-register", "kv-append", "mutex", "append-list", "counter", "kv")
+MODEL_NAMES = ("register", "cas-register", "kv-append", "mutex", "append-list", "counter", "kv")
 
 
-def valid(seeds: Iterator[int], what: str) -> Iterator[tuple[random.Random, Any, History]]:
+def valid_histories(
+    seeds: Iterator[int], seed_prefix: str
+) -> Iterator[tuple[random.Random, Any, History]]:
     """Of the histories that are drawn those that are valid, with dice and model."""
     for seed in seeds:
-        rng = random.Random(f"{what}/{seed}")
-        name = rng.choice(NAMES)
+        rng = random.Random(f"{seed_prefix}/{seed}")
+        name = rng.choice(MODEL_NAMES)
         model = MODELS[name]()
-        history = linearizability.Dice(rng, model, name).history(20)
+        history = linearizability.SmallHistoryGenerator(rng, model, name).generate(20)
         if check(history, model).verdict == Verdict.VALID:
             yield rng, model, history
 
 
-def test_forgetting_an_answer_never_accuses(seeds: Seeds) -> None:
+def test_dropping_a_response_keeps_history_valid(seeds: Seeds) -> None:
     tried = 0
-    for rng, model, history in valid(seeds(150), "forget"):
+    for rng, model, history in valid_histories(seeds(150), "forget"):
         done = [i for i, op in enumerate(history.ops) if op.type in (OK, FAIL)]
         if not done:
             continue
         lost = rng.choice(done)
-        asked = history.ops[history.partner[lost]]
-        if history.ops[lost].type == FAIL and asked.f not in ("read", "get"):
+        invocation = history.ops[history.partner[lost]]
+        if history.ops[lost].type == FAIL and invocation.f not in ("read", "get"):
             continue  # a refusal that is forgotten may have happened: that is another history
         ops = [
-            replace(op, process=10_000) if i > lost and op.process == asked.process else op
+            replace(op, process=10_000) if i > lost and op.process == invocation.process else op
             for i, op in enumerate(history.ops)
             if i != lost
         ]
         assert check(History(ops), model).verdict == Verdict.VALID, (lost, history.ops)
         tried += 1
-    assert tried > seeds.cases / 8
+    assert tried > seeds.case_count / 8
 
 
-def test_what_was_recorded_up_to_some_time_of_a_legal_history_is_legal(seeds: Seeds) -> None:
+def test_prefix_of_valid_history_is_valid(seeds: Seeds) -> None:
     tried = 0
-    for rng, model, history in valid(seeds(150), "until"):
-        end = rng.randint(-1, history.end)
+    for rng, model, history in valid_histories(seeds(150), "until"):
+        end = rng.randint(-1, history.end_time)
         before = [op for op in history.ops if op.time <= end]
         assert check(History(before), model).verdict == Verdict.VALID, (end, history.ops)
         tried += 1
-    assert tried > seeds.cases / 6
+    assert tried > seeds.case_count / 6
 
 
-def test_read_may_return_what_is_written_at_that_same_time_further_down_the_file() -> None:
+def test_read_may_see_write_with_same_time_later_in_file() -> None:
     read = (Op(0, 0, 0, INVOKE, "read"), Op(1, 0, 0, OK, "read", 0))
     write = (Op(2, 0, 1, INVOKE, "write", 0), Op(3, 1, 1, OK, "write", 0))
     assert check(History([*read, *write]), "register").verdict == Verdict.VALID
     assert check(History(read), "register").verdict == Verdict.INVALID
 
 
-def test_later_returns_never_accuse(seeds: Seeds) -> None:
+def test_delaying_responses_keeps_history_valid(seeds: Seeds) -> None:
     tried = 0
-    for _, model, history in valid(seeds(150), "later"):
+    for _, model, history in valid_histories(seeds(150), "later"):
         # every process its own, so that operations of one may overlap when they are stretched
         process = {}
         for i, op in enumerate(history.ops):
@@ -79,13 +81,15 @@ def test_later_returns_never_accuse(seeds: Seeds) -> None:
         ]
         assert check(History(ops), model).verdict == Verdict.VALID, history.ops
         tried += 1
-    assert tried > seeds.cases / 6
+    assert tried > seeds.case_count / 6
 
 
-def really_done(rng: random.Random, clients: int, count: int, unknown: float) -> History:
+def simulate_correct_register(
+    rng: random.Random, clients: int, count: int, unknown: float
+) -> History:
     """What a correct register with compare-and-set would have answered, with lost answers."""
     free = [0] * clients
-    lives = [0] * clients
+    incarnations = [0] * clients
     plan = []
     for _ in range(count):
         c = rng.randrange(clients)
@@ -100,7 +104,7 @@ def really_done(rng: random.Random, clients: int, count: int, unknown: float) ->
         new = rng.randrange(values)
         old = rng.choice([state, rng.randrange(values)])
         value: Any = None if f == "read" else new if f == "write" else [old, new]
-        process = c + 1000 * lives[c]
+        process = c + 1000 * incarnations[c]
         type_, result, error = OK, value, None
         if f == "read":
             result = state
@@ -111,7 +115,7 @@ def really_done(rng: random.Random, clients: int, count: int, unknown: float) ->
             state = new
         if lost:
             type_, error = INFO, "timeout"
-            lives[c] += 1
+            incarnations[c] += 1
         lines.append((call, 0, len(lines), Op(-1, call, process, INVOKE, f, value)))
         done = Op(-1, ret, process, type_, f, result)
         lines.append((ret, 1, len(lines), done if error is None else replace(done, error=error)))
@@ -119,9 +123,11 @@ def really_done(rng: random.Random, clients: int, count: int, unknown: float) ->
     return History([replace(op, index=i) for i, (_, _, _, op) in enumerate(lines)])
 
 
-def test_what_was_really_done_is_never_accused(seeds: Seeds) -> None:
+def test_correct_register_causes_no_false_positive(seeds: Seeds) -> None:
     for seed in seeds(60):
         rng = random.Random(seed)
-        history = really_done(rng, rng.randint(2, 12), 150, rng.choice((0.0, 0.02, 0.1)))
+        history = simulate_correct_register(
+            rng, rng.randint(2, 12), 150, rng.choice((0.0, 0.02, 0.1))
+        )
         result = check(history, "cas-register", time_limit=20)
         assert result.verdict == Verdict.VALID, result.cause

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import call, merged
+from tests.support.builders.histories import build_history, keyed_op
 from weaklink import check
 
 
@@ -22,15 +22,15 @@ from weaklink import check
         ("invalid", [("increment", 0.5, 1), ("write", 1, 1), ("read", None, 1.0)]),
     ],
 )
-def test_a_sum_is_the_same_with_a_decimal_point_or_without(
+def test_sum_compares_equal_as_integer_or_float(
     model: str, verdict: str, ops: list[tuple[str, Any, Any]]
 ) -> None:
-    calls = [call(2 * i, 2 * i + 1, 0, *op) for i, op in enumerate([("write", 0.5, 0.5), *ops])]
-    assert check(merged(*calls), model).verdict == verdict
+    calls = [keyed_op(2 * i, 2 * i + 1, 0, *op) for i, op in enumerate([("write", 0.5, 0.5), *ops])]
+    assert check(build_history(*calls), model).verdict == verdict
 
 
-def test_a_value_that_was_written_or_summed_is_named_once() -> None:
-    both = call(0, 3, 0, "write", 2, 2), call(1, 2, 1, "increment", 2, None, "info")
-    history = merged(*both, call(1, 2, 2, "delete"), call(4, 5, 0, "read", None, 9))
+def test_value_both_written_and_summed_is_listed_once() -> None:
+    both = keyed_op(0, 3, 0, "write", 2, 2), keyed_op(1, 2, 1, "increment", 2, None, "info")
+    history = build_history(*both, keyed_op(1, 2, 2, "delete"), keyed_op(4, 5, 0, "read", None, 9))
     states = str(check(history, "kv").cause).split("could only have been ")[1]
     assert states.count("2") == 1

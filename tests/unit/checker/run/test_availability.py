@@ -5,34 +5,34 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from tests.support.builders.histories import MS, fault, merged, ok
+from tests.support.builders.histories import MS, build_history, fault_op, ok_op
 from weaklink import (
-    Availability,
+    AvailabilityChecker,
 )
-from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.analysis.outages import Outage, longest
-from weaklink.harness.contracts.checker import Checker, Result, Verdict
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.harness.analysis.outages import Outage, longest_outage
+from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
 
 
-def judge(it: Checker, history: History) -> Result:
-    return it.check(history, Unlimited())
+def run_checker(checker: Checker, history: History) -> CheckResult:
+    return checker.check(history, UnlimitedBudget())
 
 
-def fails(start: float, end: float, process: int, f: str, error: Any) -> list[Any]:
+def failed_op(start: float, end: float, process: int, f: str, error: Any) -> list[Any]:
     return [(start, process, "invoke", f, None), (end, process, "fail", f, None, {"error": error})]
 
 
 def test_availability_measures_the_longest_wait_and_the_recovery() -> None:
-    history = merged(
-        ok(0, 1, 0, "read", 1),
-        fault(10, "kill", fault="kill", state="installed", targets=["n1"]),
-        fails(12, 40, 0, "read", "timeout"),
-        fault(49, "start", fault="kill", state="healed"),
-        ok(60, 75, 0, "read", 1),
-        ok(500, 501, 0, "read", 1),
+    history = build_history(
+        ok_op(0, 1, 0, "read", 1),
+        fault_op(10, "kill", fault="kill", state="installed", targets=["n1"]),
+        failed_op(12, 40, 0, "read", "timeout"),
+        fault_op(49, "start", fault="kill", state="healed"),
+        ok_op(60, 75, 0, "read", 1),
+        ok_op(500, 501, 0, "read", 1),
     )
-    result = judge(Availability(), history)
+    result = run_checker(AvailabilityChecker(), history)
     assert result.verdict == Verdict.VALID
     assert (result.data["longest_ns"], result.data["longest_from_ns"]) == (63 * MS, 12 * MS)
     assert result.data["recovery"] == [
@@ -49,20 +49,20 @@ def test_availability_measures_the_longest_wait_and_the_recovery() -> None:
     ]
 
 
-def test_availability_says_of_each_f_how_long_it_was_without_an_ok_around_each_fault() -> None:
+def test_gap_around_each_fault_is_reported_per_function() -> None:
     kill = {"fault": "kill", "state": "installed", "targets": ["n3"]}
-    history = merged(
-        *(ok(at, at + 1, 1, "read", 1) for at in range(0, 1000, 10)),
-        ok(90, 700, 2, "write", 1),
-        ok(701, 702, 2, "write", 1),
+    history = build_history(
+        *(ok_op(at, at + 1, 1, "read", 1) for at in range(0, 1000, 10)),
+        ok_op(90, 700, 2, "write", 1),
+        ok_op(701, 702, 2, "write", 1),
         [(99, "nemesis", "info", "kill", {"package": "kill", "targets": "tail"})],
         [(100, "nemesis", "info", "kill", kill)],
-        fault(800, "start", fault="kill", state="healed"),
+        fault_op(800, "start", fault="kill", state="healed"),
         [(849, "nemesis", "info", "kill", {"package": "kill", "targets": "tail"})],
         [(850, "nemesis", "info", "kill", kill)],
-        ok(860, 960, 2, "write", 1),
+        ok_op(860, 960, 2, "write", 1),
     )
-    data = judge(Availability(), history).data
+    data = run_checker(AvailabilityChecker(), history).data
     gaps = [(r["gap_at_start"], r["gap_at_end"]) for r in data["recovery"]]
     assert gaps == [
         ({"read_ns": MS, "write_ns": 610 * MS}, {"read_ns": MS, "write_ns": 0}),
@@ -79,97 +79,112 @@ def test_availability_says_of_each_f_how_long_it_was_without_an_ok_around_each_f
     }
 
 
-def test_the_longest_outages_found_by_search_are_those_found_by_looking_at_all() -> None:
+def test_longest_outage_search_agrees_with_brute_force() -> None:
     rng = Random(7)
     for _ in range(200):
         edges = sorted(rng.randrange(100) for _ in range(2 * rng.randrange(1, 8)))
-        found = [Outage(a, b) for a, b in zip(edges[::2], edges[1::2], strict=True)]
+        outages = [Outage(a, b) for a, b in zip(edges[::2], edges[1::2], strict=True)]
         start = rng.randrange(100)
         end = start + rng.randrange(1, 40)
         during = [
             o.length
-            for o in found
+            for o in outages
             if o.end >= start
             and o.start < end
             and 10 * (min(o.end, end) - max(o.start, start)) >= o.length
         ]
-        assert longest(found, start, end).length == max(during, default=0)
+        assert longest_outage(outages, start, end).length == max(during, default=0)
 
 
-def test_availability_has_a_limit_if_asked() -> None:
-    history = merged(ok(0, 1, 0, "read", 1), ok(2, 900, 0, "read", 1))
-    result = judge(Availability(limit="500ms"), history)
+def test_availability_enforces_optional_limit() -> None:
+    history = build_history(ok_op(0, 1, 0, "read", 1), ok_op(2, 900, 0, "read", 1))
+    result = run_checker(AvailabilityChecker(max_outage="500ms"), history)
     assert result.verdict == Verdict.INVALID
     assert result.cause == (
         "no operation was answered ok for 898 ms from 2 ms on; the limit is 500 ms"
     )
-    assert judge(Availability(limit=1), history).verdict == Verdict.VALID
+    assert run_checker(AvailabilityChecker(max_outage=1), history).verdict == Verdict.VALID
 
 
-def test_a_system_that_stops_serving_for_good_is_not_available() -> None:
-    cut = [
-        fault(900, "start-partition", fault="partition", state="installed"),
-        fault(1999, "stop-partition", fault="partition", state="healed"),
+def test_system_that_never_recovers_is_invalid() -> None:
+    partition = [
+        fault_op(900, "start-partition", fault="partition", state="installed"),
+        fault_op(1999, "stop-partition", fault="partition", state="healed"),
     ]
-    served = [ok(at, at + 9, 0, "read", 1) for at in range(0, 1000, 100)]
-    refused = [fails(at, at + 9, 0, "read", "timeout") for at in range(1000, 9000, 100)]
-    for faults, why in ((cut, "the last fault was over at 2 s"), ([], "there was no fault")):
-        result = judge(Availability(), merged(*served, *refused, *faults))
+    served = [ok_op(at, at + 9, 0, "read", 1) for at in range(0, 1000, 100)]
+    failed = [failed_op(at, at + 9, 0, "read", "timeout") for at in range(1000, 9000, 100)]
+    for faults, reason in (
+        (partition, "the last fault was over at 2 s"),
+        ([], "there was no fault"),
+    ):
+        result = run_checker(AvailabilityChecker(), build_history(*served, *failed, *faults))
         assert result.verdict == Verdict.INVALID
-        assert result.cause == f"no operation was answered ok after 909 ms, though {why}"
+        assert result.cause == f"no operation was answered ok after 909 ms, though {reason}"
     for later in (
-        ok(9000, 9001, 0, "read", 1),
-        fault(9000, "start-partition", fault="partition", state="installed"),
+        ok_op(9000, 9001, 0, "read", 1),
+        fault_op(9000, "start-partition", fault="partition", state="installed"),
     ):
         assert (
-            judge(Availability(), merged(*served, *refused, *cut, later)).verdict == Verdict.VALID
+            run_checker(
+                AvailabilityChecker(), build_history(*served, *failed, *partition, later)
+            ).verdict
+            == Verdict.VALID
         )
-    strange = [ok(0, 1, 0, "txn", 7), fails(6000, 6001, 0, "txn", "timeout")]  # somebody's own
-    assert judge(Availability(), merged(*strange)).verdict == Verdict.VALID
-    only = [ok(at, at + 1, 0, "read", 1, node=node) for at, node in ((0, "n1"), (2, "n2"))]
-    at_one = [
+    # somebody's own
+    custom_ops = [ok_op(0, 1, 0, "txn", 7), failed_op(6000, 6001, 0, "txn", "timeout")]
+    assert run_checker(AvailabilityChecker(), build_history(*custom_ops)).verdict == Verdict.VALID
+    early_reads = [
+        ok_op(at, at + 1, 0, "read", 1, node=node) for at, node in ((0, "n1"), (2, "n2"))
+    ]
+    failures_at_n1 = [
         [(at, 0, "invoke", "read", None, {"node": "n1"}), (at + 9, 0, "fail", "read", None)]
         for at in range(1000, 9000, 100)
     ]
+    # n2 was not asked
     assert (
-        judge(Availability(), merged(*only, *at_one)).verdict == Verdict.VALID
-    )  # n2 was not asked
+        run_checker(AvailabilityChecker(), build_history(*early_reads, *failures_at_n1)).verdict
+        == Verdict.VALID
+    )
     assert (
-        judge(Availability(recovery=20_000 * MS), merged(*served, *refused)).verdict
+        run_checker(
+            AvailabilityChecker(recovery_time=20_000 * MS), build_history(*served, *failed)
+        ).verdict
         == Verdict.VALID
     )
 
 
 def test_a_wait_that_never_ended_counts_and_idle_time_does_not() -> None:
-    history = merged(
-        ok(0, 1, 0, "read", 1), ok(800, 801, 0, "read", 1), fails(810, 1000, 0, "read", "timeout")
+    history = build_history(
+        ok_op(0, 1, 0, "read", 1),
+        ok_op(800, 801, 0, "read", 1),
+        failed_op(810, 1000, 0, "read", "timeout"),
     )
-    assert judge(Availability(), history).data["longest_ns"] == 190 * MS
+    assert run_checker(AvailabilityChecker(), history).data["longest_ns"] == 190 * MS
 
 
-def test_what_was_given_up_before_a_pause_of_everybody_is_no_outage_of_that_pause() -> None:
-    history = merged(
-        ok(0, 1, 0, "read", 1),
-        fails(10, 60, 0, "read", "timeout"),
-        ok(5_000, 5_001, 0, "read", 1),
-        fails(5_010, 5_100, 0, "read", "timeout"),
-        ok(5_300, 5_310, 0, "read", 1),
+def test_failure_before_idle_period_does_not_extend_outage() -> None:
+    history = build_history(
+        ok_op(0, 1, 0, "read", 1),
+        failed_op(10, 60, 0, "read", "timeout"),
+        ok_op(5_000, 5_001, 0, "read", 1),
+        failed_op(5_010, 5_100, 0, "read", "timeout"),
+        ok_op(5_300, 5_310, 0, "read", 1),
     )
-    data = judge(Availability(), history).data
+    data = run_checker(AvailabilityChecker(), history).data
     assert (data["longest_ns"], data["longest_from_ns"]) == (300 * MS, 5_010 * MS)
 
 
-def test_an_outage_that_begins_just_before_the_next_fault_is_that_fault_s() -> None:
+def test_outage_just_before_a_fault_is_attributed_to_it() -> None:
     started = {"fault": "kill", "state": "installed", "targets": ["n3"]}
-    history = merged(
-        *(ok(at, at + 9, 2, "write", 1) for at in range(0, 500, 10)),
+    history = build_history(
+        *(ok_op(at, at + 9, 2, "write", 1) for at in range(0, 500, 10)),
         [(99, "nemesis", "info", "kill", {"package": "kill", "targets": "tail"})],
         [(100, "nemesis", "info", "kill", started)],
-        fault(200, "start", fault="kill", state="healed"),
+        fault_op(200, "start", fault="kill", state="healed"),
         [(502, "nemesis", "info", "kill", {"package": "kill", "targets": "tail"})],
         [(503, "nemesis", "info", "kill", started)],
-        ok(500, 1200, 2, "write", 1),
+        ok_op(500, 1200, 2, "write", 1),
     )
-    first, second = judge(Availability(), history).data["recovery"]
+    first, second = run_checker(AvailabilityChecker(), history).data["recovery"]
     assert first["gap_at_end"]["write_ns"] <= 10 * MS
     assert second["gap_at_start"]["write_ns"] == 700 * MS

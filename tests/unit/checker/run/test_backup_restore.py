@@ -7,29 +7,31 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import call, h, merged, ok
+from tests.support.builders.histories import build_history, history_from_rows, keyed_op, ok_op
 from tests.support.seeds import Seeds
-from weaklink import CasRegister, Linearizable
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.etcd.revisions import Revisions
-from weaklink.checker.run.backup_restore import Branched, branches
-from weaklink.checker.run.lost_writes import Lost
+from weaklink import CasRegisterModel, LinearizabilityChecker
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.etcd.unique_revisions import UniqueRevisionChecker
+from weaklink.checker.run.backup_restore import RestoreAwareChecker, split_at_restores
+from weaklink.checker.run.lost_writes import LostWritesChecker
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 
 
-def step(start: float, end: float, f: str) -> list[Any]:
+def nemesis_step(start: float, end: float, f: str) -> list[Any]:
     state = "installed" if f == "backup" else "healed"
     report = {"fault": "restore", "state": state, "proof": {"restored": 3}}
     return [(start, "nemesis", "info", f, None), (end, "nemesis", "info", f, report)]
 
 
-BACKUP, RESTORE = step(10, 12, "backup"), step(20, 22, "restore")
+BACKUP, RESTORE = nemesis_step(10, 12, "backup"), nemesis_step(20, 22, "restore")
 
 
-def verdict(history: History) -> str:
+def check_verdict(history: History) -> str:
     return (
-        Branched(Linearizable(CasRegister()), at_the_end=False).check(history, Unlimited()).verdict
+        RestoreAwareChecker(LinearizabilityChecker(CasRegisterModel()), last_branch_only=False)
+        .check(history, UnlimitedBudget())
+        .verdict
     )
 
 
@@ -46,85 +48,103 @@ def verdict(history: History) -> str:
         ((25, 26), 1, Verdict.INVALID),  # after all
     ],
 )
-def test_what_a_restore_may_undo(written: tuple[int, int], read: int, expected: str) -> None:
-    first = ok(0, 1, 0, "write", 1)
-    second = ok(*written, 0, "write", 2)
-    history = merged(first, second, BACKUP, RESTORE, ok(30, 31, 1, "read", read))
-    assert verdict(history) == expected
+def test_restore_undoes_only_writes_after_the_backup(
+    written: tuple[int, int], read: int, expected: str
+) -> None:
+    first = ok_op(0, 1, 0, "write", 1)
+    second = ok_op(*written, 0, "write", 2)
+    history = build_history(first, second, BACKUP, RESTORE, ok_op(30, 31, 1, "read", read))
+    assert check_verdict(history) == expected
 
 
-def test_what_was_wrong_before_the_restore_stays_wrong() -> None:
-    wrong = merged(ok(13, 14, 0, "write", 1), ok(15, 16, 1, "read", None), BACKUP, RESTORE)
-    assert verdict(wrong) == Verdict.INVALID
+def test_violation_before_restore_is_still_reported() -> None:
+    wrong = build_history(
+        ok_op(13, 14, 0, "write", 1), ok_op(15, 16, 1, "read", None), BACKUP, RESTORE
+    )
+    assert check_verdict(wrong) == Verdict.INVALID
 
 
-def test_history_without_a_restore_is_left_alone() -> None:
-    history = merged(ok(0, 1, 0, "write", 1), BACKUP, ok(30, 31, 1, "read", None))
-    assert len([*branches(history)]) == 1 and verdict(history) == Verdict.INVALID
+def test_history_without_restore_is_not_branched() -> None:
+    history = build_history(ok_op(0, 1, 0, "write", 1), BACKUP, ok_op(30, 31, 1, "read", None))
+    assert len([*split_at_restores(history)]) == 1 and check_verdict(history) == Verdict.INVALID
 
 
 def test_final_reads_need_only_what_the_backup_had() -> None:
-    adds = [ok(0, 1, 0, "add", 1, key=1), ok(14, 15, 0, "add", 2, key=1)]
+    adds = [ok_op(0, 1, 0, "add", 1, key=1), ok_op(14, 15, 0, "add", 2, key=1)]
 
-    def check(there: list[int]) -> str:
-        history = merged(*adds, BACKUP, RESTORE, ok(30, 31, 1, "elements", there, key=1))
-        return Branched(Lost(), at_the_end=True).check(history, Unlimited()).verdict
+    def check(elements: list[int]) -> str:
+        history = build_history(
+            *adds, BACKUP, RESTORE, ok_op(30, 31, 1, "elements", elements, key=1)
+        )
+        return (
+            RestoreAwareChecker(LostWritesChecker(), last_branch_only=True)
+            .check(history, UnlimitedBudget())
+            .verdict
+        )
 
     assert (check([1]), check([2])) == (Verdict.VALID, Verdict.INVALID)
 
 
-def store(rng: Random, *, forgets: bool) -> History:
-    """What clients see of a register that is backed up and restored twice; of one that `forgets`,
+def simulate_restored_register(rng: Random, *, stale_backup: bool) -> History:
+    """What clients see of a register that is backed up and restored twice; of one that `stale_backup`,
     a backup is 20 ms old when it is taken."""
     rows: list[tuple[Any, ...]] = []
     values: list[int | None] = []  # by time
     value = saved = None
-    open_: dict[int, tuple[str, Any]] = {}
+    pending: dict[int, tuple[str, Any]] = {}
     for time in range(300):
         if time in (60, 160):
-            saved = values[time - 20] if forgets else value
-            rows += step(time - 1, time + 1, "backup")
+            saved = values[time - 20] if stale_backup else value
+            rows += nemesis_step(time - 1, time + 1, "backup")
         elif time in (100, 220):
             value = saved
-            rows += step(time - 1, time + 1, "restore")
+            rows += nemesis_step(time - 1, time + 1, "restore")
         process = rng.randrange(4)
-        if process in open_:
-            rows.append((time, process, "ok", *open_.pop(process)))
+        if process in pending:
+            rows.append((time, process, "ok", *pending.pop(process)))
         elif rng.random() < 0.5:
             value = time
             rows.append((time, process, "invoke", "write", time))
-            open_[process] = "write", time
+            pending[process] = "write", time
         else:
             rows.append((time, process, "invoke", "read", None))
-            open_[process] = "read", value
+            pending[process] = "read", value
         values.append(value)
-    return h(*sorted(rows, key=lambda row: row[0]))
+    return history_from_rows(*sorted(rows, key=lambda row: row[0]))
 
 
-def test_only_a_backup_of_all_that_was_acknowledged_is_right(seeds: Seeds) -> None:
-    found = set()
+def test_backup_must_contain_all_acknowledged_writes(seeds: Seeds) -> None:
+    verdicts = set()
     for seed in seeds(30):
-        assert verdict(store(Random(seed), forgets=False)) == Verdict.VALID
-        found.add(verdict(store(Random(seed), forgets=True)))
-    assert Verdict.INVALID in found
+        assert (
+            check_verdict(simulate_restored_register(Random(seed), stale_backup=False))
+            == Verdict.VALID
+        )
+        verdicts.add(check_verdict(simulate_restored_register(Random(seed), stale_backup=True)))
+    assert Verdict.INVALID in verdicts
 
 
-def revisions(*lines: tuple[str, Any, int]) -> Any:
+def check_revisions(*lines: tuple[str, Any, int]) -> Any:
     rows = [
         row
         for i, (f, value, revision) in enumerate(lines)
-        for row in call(
+        for row in keyed_op(
             2 * i, 2 * i + 1, i, f, value if f != "read" else None, value, position=revision
         )
     ]
-    return Revisions().check(h(*rows), Unlimited())
+    return UniqueRevisionChecker().check(history_from_rows(*rows), UnlimitedBudget())
 
 
-def test_revision_stands_for_one_value() -> None:
-    assert revisions(("write", 1, 7), ("read", 1, 7), ("cas", [1, 2], 8)).verdict == Verdict.VALID
-    found = revisions(("write", 1, 7), ("cas", [1, 2], 8), ("write", 3, 8), ("read", 3, 8))
-    assert found.verdict == Verdict.INVALID and found.data["broken"] == {"revision given twice": 1}
-    assert found.cause == (
+def test_revision_identifies_one_value() -> None:
+    assert (
+        check_revisions(("write", 1, 7), ("read", 1, 7), ("cas", [1, 2], 8)).verdict
+        == Verdict.VALID
+    )
+    result = check_revisions(("write", 1, 7), ("cas", [1, 2], 8), ("write", 3, 8), ("read", 3, 8))
+    assert result.verdict == Verdict.INVALID and result.data["broken"] == {
+        "revision given twice": 1
+    }
+    assert result.cause == (
         "revision given twice: revision 8 of key 1 was 2 to process 1, and is 3 to process 2"
     )
-    assert revisions(("read", None, 0)).verdict == Verdict.UNKNOWN
+    assert check_revisions(("read", None, 0)).verdict == Verdict.UNKNOWN

@@ -6,22 +6,22 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import h, ok
+from tests.support.builders.histories import history_from_rows, ok_op
 from weaklink import (
-    Convergence,
+    ConvergenceChecker,
 )
-from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import Checker, Result, Verdict
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
-from weaklink.harness.history.node_state import Dump
+from weaklink.harness.history.node_state import NodeState
 
 
-def judge(it: Checker, history: History) -> Result:
-    return it.check(history, Unlimited())
+def run_checker(checker: Checker, history: History) -> CheckResult:
+    return checker.check(history, UnlimitedBudget())
 
 
-def dump(digest: str) -> Dump:
-    return Dump([], None, digest)
+def dump(digest: str) -> NodeState:
+    return NodeState([], None, digest)
 
 
 @pytest.mark.parametrize(
@@ -39,32 +39,33 @@ def dump(digest: str) -> Dump:
     ],
 )
 def test_convergence(dumps: dict[str, str], verdict: str, cause: str | None) -> None:
-    rows = [*ok(0, 1, 0, "read", 1, node="n1"), *ok(2, 3, 0, "read", 1, node="n2")]
-    history = h(*rows, dumps={node: dump(digest) for node, digest in dumps.items()})
-    result = judge(Convergence(), history)
+    rows = [*ok_op(0, 1, 0, "read", 1, node="n1"), *ok_op(2, 3, 0, "read", 1, node="n2")]
+    history = history_from_rows(*rows, dumps={node: dump(digest) for node, digest in dumps.items()})
+    result = run_checker(ConvergenceChecker(), history)
     assert (result.verdict, result.cause) == (verdict, cause)
 
 
-def test_a_node_that_is_behind_is_unknown_and_one_that_went_elsewhere_is_invalid() -> None:
+def test_lagging_node_is_unknown_and_diverged_node_is_invalid() -> None:
     """A slow node may yet get there; one whose log or state contradicts the others' cannot."""
-    full = Dump([1, 2, 3], None, "a")
+    full = NodeState([1, 2, 3], None, "a")
 
-    def verdict(third: Dump) -> tuple[str, str | None]:
-        history = h(dumps={"n1": full, "n2": full, "n3": third})
-        result = judge(Convergence(["n1", "n2", "n3"]), history)
+    def verdict(third: NodeState) -> tuple[str, str | None]:
+        history = history_from_rows(dumps={"n1": full, "n2": full, "n3": third})
+        result = run_checker(ConvergenceChecker(["n1", "n2", "n3"]), history)
         return result.verdict, result.cause
 
-    assert verdict(Dump([1], None, "b")) == (
+    assert verdict(NodeState([1], None, "b")) == (
         Verdict.UNKNOWN,
         "n3 has 1 of 3 log entries at the end",
     )
-    assert verdict(Dump([2], None, "b"))[0] == Verdict.INVALID
-    assert verdict(Dump([1, 2, 3], None, "b"))[0] == Verdict.INVALID
-    assert verdict(Dump([1, 2], None, "a")) == (Verdict.VALID, None)  # the last one changed nothing
+    assert verdict(NodeState([2], None, "b"))[0] == Verdict.INVALID
+    assert verdict(NodeState([1, 2, 3], None, "b"))[0] == Verdict.INVALID
+    # the last one changed nothing
+    assert verdict(NodeState([1, 2], None, "a")) == (Verdict.VALID, None)
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "said"),
+    ("n1_state", "n2_state", "expected"),
     [
         ([["x", 3, 1], ["y", 1, 5]], [["x", 3, 1], ["y", 2, 6], ["z", 1, 9]],
          '2 of 3 keys differ: "y" ([1, 5] at n1, [2, 6] at n2), "z" (nothing at n1, [1, 9] at n2)'),
@@ -72,46 +73,56 @@ def test_a_node_that_is_behind_is_unknown_and_one_that_went_elsewhere_is_invalid
          "1 of 1 keys differ: /a (1 at n1, nothing at n2)"),
     ],
 )  # fmt: skip
-def test_keys_that_nodes_hold_differently_are_named(one: Any, other: Any, said: str) -> None:
-    history = h(dumps={"n1": Dump([1], one, "a"), "n2": Dump([2], other, "b")})
-    cause = judge(Convergence(), history).cause
-    assert cause == f"nodes hold different states at the end: [n1] | [n2]; {said}"
+def test_differing_keys_are_named(n1_state: Any, n2_state: Any, expected: str) -> None:
+    history = history_from_rows(
+        dumps={"n1": NodeState([1], n1_state, "a"), "n2": NodeState([2], n2_state, "b")}
+    )
+    cause = run_checker(ConvergenceChecker(), history).cause
+    assert cause == f"nodes hold different states at the end: [n1] | [n2]; {expected}"
 
 
-def test_nodes_of_different_groups_need_not_hold_the_same() -> None:
+def test_nodes_of_different_groups_may_differ() -> None:
     def verdict(*groups: str) -> str:
-        held = {f"n{i + 1}": Dump([1], None, f"d{i}", g) for i, g in enumerate(groups)}
-        return judge(Convergence(list(held)), h(dumps=held)).verdict
+        dumps = {f"n{i + 1}": NodeState([1], None, f"d{i}", g) for i, g in enumerate(groups)}
+        return run_checker(ConvergenceChecker(list(dumps)), history_from_rows(dumps=dumps)).verdict
 
     assert verdict("a", "b", "n3") == Verdict.VALID
     assert verdict("a", "b", "a") == Verdict.INVALID
 
 
-def lines(first: int, last: int) -> list[dict[str, int]]:
+def log_entries(first: int, last: int) -> list[dict[str, int]]:
     return [{"index": index, "term": 1} for index in range(first, last + 1)]
 
 
-def test_a_node_is_behind_by_its_index_where_a_snapshot_stands_for_what_others_had() -> None:
+def test_lag_is_measured_by_log_index_after_snapshot() -> None:
     """Its log may be the longer one."""
 
     def verdict(third: list[dict[str, int]]) -> tuple[str, str | None]:
-        full = Dump(lines(100, 102), None, "a")
-        history = h(dumps={"n1": full, "n2": full, "n3": Dump(third, None, "b")})
-        result = judge(Convergence(["n1", "n2", "n3"]), history)
+        full = NodeState(log_entries(100, 102), None, "a")
+        history = history_from_rows(
+            dumps={"n1": full, "n2": full, "n3": NodeState(third, None, "b")}
+        )
+        result = run_checker(ConvergenceChecker(["n1", "n2", "n3"]), history)
         return result.verdict, result.cause
 
     assert verdict([]) == (Verdict.UNKNOWN, "n3 has 0 of 102 log entries at the end")
-    assert verdict(lines(60, 90)) == (Verdict.UNKNOWN, "n3 has 90 of 102 log entries at the end")
-    assert verdict(lines(1, 101)) == (Verdict.UNKNOWN, "n3 has 101 of 102 log entries at the end")
-    began = {"index": 101, "term": 1, "type": "snapshot"}
-    assert verdict([began]) == (Verdict.UNKNOWN, "n3 has 101 of 102 log entries at the end")
-    assert verdict([{**began, "index": 102}])[0] == Verdict.INVALID
-    assert verdict(lines(60, 102))[0] == Verdict.INVALID
-    assert verdict([*lines(60, 100), {"index": 101, "term": 2}])[0] == Verdict.INVALID
+    assert verdict(log_entries(60, 90)) == (
+        Verdict.UNKNOWN,
+        "n3 has 90 of 102 log entries at the end",
+    )
+    assert verdict(log_entries(1, 101)) == (
+        Verdict.UNKNOWN,
+        "n3 has 101 of 102 log entries at the end",
+    )
+    snapshot = {"index": 101, "term": 1, "type": "snapshot"}
+    assert verdict([snapshot]) == (Verdict.UNKNOWN, "n3 has 101 of 102 log entries at the end")
+    assert verdict([{**snapshot, "index": 102}])[0] == Verdict.INVALID
+    assert verdict(log_entries(60, 102))[0] == Verdict.INVALID
+    assert verdict([*log_entries(60, 100), {"index": 101, "term": 2}])[0] == Verdict.INVALID
 
 
-def test_a_single_node_agrees_with_itself_where_no_other_was_to_be() -> None:
-    history = h(*ok(0, 1, 0, "read", 1, node="n1"), dumps={"n1": dump("a")})
-    assert judge(Convergence(["n1"]), history).verdict == Verdict.VALID
-    assert judge(Convergence(["n1", "n2"]), history).verdict == Verdict.UNKNOWN
-    assert judge(Convergence(), h(dumps={})).verdict == Verdict.UNKNOWN
+def test_single_node_is_valid_only_if_no_other_is_expected() -> None:
+    history = history_from_rows(*ok_op(0, 1, 0, "read", 1, node="n1"), dumps={"n1": dump("a")})
+    assert run_checker(ConvergenceChecker(["n1"]), history).verdict == Verdict.VALID
+    assert run_checker(ConvergenceChecker(["n1", "n2"]), history).verdict == Verdict.UNKNOWN
+    assert run_checker(ConvergenceChecker(), history_from_rows(dumps={})).verdict == Verdict.UNKNOWN

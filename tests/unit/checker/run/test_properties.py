@@ -7,61 +7,70 @@ from typing import Any
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import default_budget
-from weaklink.checker.run.properties import Judged, Kept
+from weaklink.checker.run.properties import FunctionPropertyChecker, QueryPropertyChecker
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import Result
-from weaklink.harness.contracts.op_templates import custom_operations
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.op_templates import parse_custom_operations
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import PROMISE, Op, fail, info, invoke, ok, seen
-from weaklink.harness.report.plots.anomaly import window
+from weaklink.harness.history.op import PROPERTY_F, Op, fail, info, invoke, observation, ok
+from weaklink.harness.report.plots.anomaly import compute_time_window
 
-KINDS = custom_operations({"operations": {"order": {"post": "/", "json": {"id": "{unique}"}}}})
-LATE = {
+OPERATIONS = parse_custom_operations(
+    {"operations": {"order": {"post": "/", "json": {"id": "{unique}"}}}}
+)
+EVENTUALLY_PROPERTY = {
     "name": "each order is there",
     "eventually": {"sql": "select", "expect": {"contains_each": "{order.id}"}},
 }
-SOON = {
+ALWAYS_PROPERTY = {
     "name": "each order is there",
     "always": {"sql": "select", "expect": {"contains_each": "{order.id}"}},
 }
 
 
-def order(process: int, number: int, at: int, ends: Any, lasts: int = 1) -> list[Op]:
+def order_ops(process: int, number: int, at: int, complete: Any, duration_s: int = 1) -> list[Op]:
     """An order that begins at this second, and its end."""
-    asked = invoke("order", {"id": number}, process=process, time=at * SECOND)
-    done = ends(asked, {"id": number}) if ends is ok else ends(asked, "timeout")
-    return [asked, replace(done, time=(at + lasts) * SECOND)]
+    invocation = invoke("order", {"id": number}, process=process, time=at * SECOND)
+    completion = (
+        complete(invocation, {"id": number}) if complete is ok else complete(invocation, "timeout")
+    )
+    return [invocation, replace(completion, time=(at + duration_s) * SECOND)]
 
 
-def answer(at: int, given: Any, asked: int | None = None, **more: Any) -> Op:
+def query_result(at: int, rows: Any, sent_at: int | None = None, **fields: Any) -> Op:
     """The answer to a question that was asked a second before."""
-    line = {"promise": "each order is there", "asked": (asked or at - 1) * SECOND, **more}
-    return replace(seen(PROMISE, line if more else {**line, "answer": given}), time=at * SECOND)
+    line = {"promise": "each order is there", "asked": (sent_at or at - 1) * SECOND, **fields}
+    return replace(
+        observation(PROPERTY_F, line if fields else {**line, "answer": rows}), time=at * SECOND
+    )
 
 
-def judged(promise: dict[str, Any], *ops: Op) -> Result:
-    (made,) = parse_properties([promise], KINDS)
-    assert isinstance(made, QueryProperty)
-    return Kept(made).check(history_of(*ops), default_budget())
+def check_property(spec: dict[str, Any], *ops: Op) -> CheckResult:
+    (prop,) = parse_properties([spec], OPERATIONS)
+    assert isinstance(prop, QueryProperty)
+    return QueryPropertyChecker(prop).check(build_history(*ops), default_budget())
 
 
-def history_of(*ops: Op) -> History:
+def build_history(*ops: Op) -> History:
     lines = sorted(ops, key=lambda op: op.time)
     return History([replace(op, index=i) for i, op in enumerate(lines)])
 
 
-def test_what_was_answered_ok_has_to_be_there_and_what_nobody_knows_may_be() -> None:
-    orders = [*order(0, 1, 1, ok), *order(1, 2, 2, info), *order(2, 3, 3, fail)]
-    assert judged(LATE, *orders, answer(20, [[1]])).verdict == "valid"
-    assert judged(LATE, *orders, answer(20, [[1], [2]])).verdict == "valid"
-    result = judged(LATE, *orders, answer(20, [[2]]))
+def test_acknowledged_orders_are_required_and_indeterminate_optional() -> None:
+    orders = [*order_ops(0, 1, 1, ok), *order_ops(1, 2, 2, info), *order_ops(2, 3, 3, fail)]
+    assert check_property(EVENTUALLY_PROPERTY, *orders, query_result(20, [[1]])).verdict == "valid"
+    assert (
+        check_property(EVENTUALLY_PROPERTY, *orders, query_result(20, [[1], [2]])).verdict
+        == "valid"
+    )
+    result = check_property(EVENTUALLY_PROPERTY, *orders, query_result(20, [[2]]))
     assert result.verdict == "invalid" and "1 of 1 missing: 1, still after 30 s" in result.cause
     (anomaly,) = result.anomalies
-    assert anomaly.name == "missing" and anomaly.core == (0,)
+    assert anomaly.violation_label == "missing" and anomaly.counterexample == (0,)
 
 
-def test_picture_of_a_lost_order_goes_on_until_the_next_fault() -> None:
+def test_plot_of_lost_order_extends_to_the_next_fault() -> None:
     kills = [
         Op(
             index=0,
@@ -69,52 +78,66 @@ def test_picture_of_a_lost_order_goes_on_until_the_next_fault() -> None:
             type="info",
             f="kill",
             time=at * SECOND,
-            value={"shape": who},
+            value={"shape": target},
         )
-        for at, who in ((5, "worker1"), (5, "worker1"), (9, "worker2"), (9, "worker2"))
+        for at, target in ((5, "worker1"), (5, "worker1"), (9, "worker2"), (9, "worker2"))
     ]
-    lines = [*order(0, 1, 1, ok), *kills, answer(20, [])]
-    (anomaly,) = judged(LATE, *lines).anomalies
-    assert anomaly.sentence.endswith(" was acknowledged at 2 s, 3 s before kill worker1")
-    start, end = window(anomaly, {0: history_of(*lines).calls[0]})
+    lines = [*order_ops(0, 1, 1, ok), *kills, query_result(20, [])]
+    (anomaly,) = check_property(EVENTUALLY_PROPERTY, *lines).anomalies
+    assert anomaly.description.endswith(" was acknowledged at 2 s, 3 s before kill worker1")
+    start, end = compute_time_window(anomaly, {0: build_history(*lines).calls[0]})
     assert start < 1 * SECOND and 5 * SECOND < end < 9 * SECOND
 
 
-def test_order_that_was_still_open_when_the_question_was_asked_need_not_be_there() -> None:
-    orders = [*order(0, 1, 1, ok), *order(1, 2, 2, ok, lasts=5)]
-    assert judged(SOON, *orders, answer(5, [[1]])).verdict == "valid"
-    assert judged(SOON, *orders, answer(5, [[1], [2], [2]])).verdict == "invalid"
-    assert judged(SOON, *orders, answer(9, [[1]])).verdict == "invalid"
+def test_order_pending_at_query_time_may_be_absent() -> None:
+    orders = [*order_ops(0, 1, 1, ok), *order_ops(1, 2, 2, ok, duration_s=5)]
+    assert check_property(ALWAYS_PROPERTY, *orders, query_result(5, [[1]])).verdict == "valid"
+    assert (
+        check_property(ALWAYS_PROPERTY, *orders, query_result(5, [[1], [2], [2]])).verdict
+        == "invalid"
+    )
+    assert check_property(ALWAYS_PROPERTY, *orders, query_result(9, [[1]])).verdict == "invalid"
 
 
-def test_question_that_could_not_be_asked_breaks_nothing_and_one_that_never_could_is_unknown() -> (
-    None
-):
-    orders = order(0, 1, 1, ok)
-    silent = answer(4, None, error="connection refused")
-    assert judged(SOON, *orders, silent, answer(6, [[1]])).verdict == "valid"
-    result = judged(SOON, *orders, silent)
+def test_failed_query_is_ignored_unless_all_queries_failed() -> None:
+    orders = order_ops(0, 1, 1, ok)
+    failed_query = query_result(4, None, error="connection refused")
+    assert (
+        check_property(ALWAYS_PROPERTY, *orders, failed_query, query_result(6, [[1]])).verdict
+        == "valid"
+    )
+    result = check_property(ALWAYS_PROPERTY, *orders, failed_query)
     assert result.verdict == "unknown" and "could never be asked: connection" in result.cause
-    assert judged(SOON, *orders).cause == "nobody asked"
+    assert check_property(ALWAYS_PROPERTY, *orders).cause == "nobody asked"
 
 
-def test_function_says_what_is_wrong_with_the_whole_history() -> None:
+def test_function_property_checks_the_whole_history() -> None:
     history = History([])
-    assert Judged("p", lambda h: None).check(history, default_budget()).verdict == "valid"
-    result = Judged("p", lambda h: f"{len(h.ops)} ops").check(history, default_budget())
+    assert (
+        FunctionPropertyChecker("p", lambda h: None).check(history, default_budget()).verdict
+        == "valid"
+    )
+    result = FunctionPropertyChecker("p", lambda h: f"{len(h.ops)} ops").check(
+        history, default_budget()
+    )
     assert (result.verdict, result.cause) == ("invalid", "0 ops")
-    assert Judged("p", None).check(history, default_budget()).verdict == "unknown"
+    assert FunctionPropertyChecker("p", None).check(history, default_budget()).verdict == "unknown"
 
 
 def test_headline_counts_in_the_users_own_nouns() -> None:
-    orders = [*order(0, 1, 1, ok), *order(1, 2, 1, ok), *order(2, 3, 1, info)]
+    orders = [*order_ops(0, 1, 1, ok), *order_ops(1, 2, 1, ok), *order_ops(2, 3, 1, info)]
     breaks = ', which breaks "each order is there"'
-    lost, twice = (judged(LATE, *orders, answer(9, found)) for found in ([2], [1, 2, 2]))
+    lost, twice = (
+        check_property(EVENTUALLY_PROPERTY, *orders, query_result(9, rows))
+        for rows in ([2], [1, 2, 2])
+    )
     assert lost.anomalies[0].headline == f"1 of 2 acknowledged orders lost{breaks}"
     assert twice.anomalies[0].headline == f"1 of 3 orders duplicated{breaks}"
 
 
-def test_all_that_are_missing_are_marked() -> None:
-    orders = [*order(0, 1, 1, ok), *order(1, 2, 2, ok), *order(2, 3, 3, ok)]
-    (anomaly,) = judged(LATE, *orders, answer(9, [2])).anomalies
-    assert len(anomaly.alike) == 1 and {anomaly.at, *anomaly.alike} == {*anomaly.core}
+def test_all_missing_orders_are_marked() -> None:
+    orders = [*order_ops(0, 1, 1, ok), *order_ops(1, 2, 2, ok), *order_ops(2, 3, 3, ok)]
+    (anomaly,) = check_property(EVENTUALLY_PROPERTY, *orders, query_result(9, [2])).anomalies
+    assert len(anomaly.similar_ops) == 1 and {anomaly.violating_op, *anomaly.similar_ops} == {
+        *anomaly.counterexample
+    }

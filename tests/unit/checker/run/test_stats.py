@@ -4,33 +4,33 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.builders.histories import merged, ok
+from tests.support.builders.histories import build_history, ok_op
 from weaklink import (
-    Availability,
-    Stats,
+    AvailabilityChecker,
+    StatsChecker,
 )
-from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.contracts.checker import Checker, Result, Verdict
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
 
 
-def judge(it: Checker, history: History) -> Result:
-    return it.check(history, Unlimited())
+def run_checker(checker: Checker, history: History) -> CheckResult:
+    return checker.check(history, UnlimitedBudget())
 
 
-def fails(start: float, end: float, process: int, f: str, error: Any) -> list[Any]:
+def failed_op(start: float, end: float, process: int, f: str, error: Any) -> list[Any]:
     return [(start, process, "invoke", f, None), (end, process, "fail", f, None, {"error": error})]
 
 
 def test_stats_count_by_f_node_and_error() -> None:
-    history = merged(
-        ok(0, 1, 0, "read", 1, node="n1"),
-        ok(0, 1, 1, "write", 1, node="n2"),
-        fails(2, 3, 0, "read", ["busy", "detail"]),
+    history = build_history(
+        ok_op(0, 1, 0, "read", 1, node="n1"),
+        ok_op(0, 1, 1, "write", 1, node="n2"),
+        failed_op(2, 3, 0, "read", ["busy", "detail"]),
         [(4, 1, "invoke", "write", 2), (5, 1, "info", "write", 2, {"error": "timeout"})],
         [(6, 0, "invoke", "write", 3)],
     )
-    assert judge(Stats(), history) == Result(
+    assert run_checker(StatsChecker(), history) == CheckResult(
         Verdict.VALID,
         None,
         {
@@ -49,8 +49,8 @@ def test_stats_count_by_f_node_and_error() -> None:
     )
 
 
-def test_stats_and_availability_of_a_system_that_refuses_all_are_unknown() -> None:
-    history = merged(*(fails(i, i + 0.5, 0, "read", "refused") for i in range(50)))
-    for it in (Stats(), Availability()):
-        result = judge(it, history)
+def test_stats_and_availability_are_unknown_if_every_operation_fails() -> None:
+    history = build_history(*(failed_op(i, i + 0.5, 0, "read", "refused") for i in range(50)))
+    for checker in (StatsChecker(), AvailabilityChecker()):
+        result = run_checker(checker, history)
         assert (result.verdict, result.cause) == (Verdict.UNKNOWN, "no operation was answered ok")

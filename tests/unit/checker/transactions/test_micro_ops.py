@@ -12,92 +12,100 @@ import pytest
 from tests.support.fakes import transactional_database
 from tests.support.oracles import isolation_levels
 from tests.support.seeds import Seeds
-from tests.unit.checker.transactions.test_agreement import scrambled
-from weaklink.checker.base.op_queries import Unfit
-from weaklink.checker.transactions.micro_ops import Parts, parts
-from weaklink.checker.transactions.reads_from import observed
+from tests.unit.checker.transactions.test_list_append_differential import random_list_append_history
+from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.transactions.micro_ops import TransactionTable, parse_transactions
+from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.harness.history import history as reading
-from weaklink.harness.history.history import History, encode
+from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.store.history_loader import load
 
-KEYS = {"x": 0, "y": -7, "z": 10**17}
+INTEGER_KEYS = {"x": 0, "y": -7, "z": 10**17}
 
 
-def with_numbers(value: Any) -> Any:
+def with_integer_keys(value: Any) -> Any:
     """Parts whose keys are whole numbers, which is what can be read as columns."""
-    return [[f, KEYS.get(key, key), it] for f, key, it in value]
+    return [[f, INTEGER_KEYS.get(key, key), argument] for f, key, argument in value]
 
 
-def told(asked: Parts) -> list[Any]:
+def normalize(parsed: TransactionTable) -> list[Any]:
     """All that it says, whatever numbers it uses."""
     return [
-        [list(map(int, column)) for column in (asked.at, asked.done, asked.call, asked.ret)],
         [
-            (int(txn), asked.names[key], bool(is_write), asked.told(i))
+            list(map(int, column))
+            for column in (parsed.invoke_index, parsed.completion_index, parsed.call, parsed.ret)
+        ],
+        [
+            (int(txn), parsed.key_names[key], bool(is_write), parsed.raw_value(i))
             for i, (txn, key, is_write) in enumerate(
-                zip(asked.txn, asked.key, asked.is_write, strict=True)
+                zip(parsed.txn, parsed.key, parsed.is_write, strict=True)
             )
         ],
-        asked.over_lists,
+        parsed.is_list_append,
     ]
 
 
-def from_lines(text: str, folder: Path) -> History:
-    (folder / "h.jsonl").write_text(text)
-    return load(folder / "h.jsonl")
+def load_jsonl(text: str, directory: Path) -> History:
+    (directory / "h.jsonl").write_text(text)
+    return load(directory / "h.jsonl")
 
 
 @pytest.mark.parametrize("separators", [(",", ":"), (", ", ": ")])
-@pytest.mark.parametrize("over", ["lists", "registers"])
-def test_columns_say_what_lines_say(
-    over: str, separators: Any, seeds: Seeds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("datatype", ["lists", "registers"])
+def test_columnar_and_line_by_line_parsing_agree(
+    datatype: str, separators: Any, seeds: Seeds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "LONG", 0)
+    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
     for seed in seeds(20):
-        drawn = isolation_levels.history(isolation_levels.drawn(seed, 12))
-        history = scrambled(seed) if over == "lists" else drawn
+        registers = isolation_levels.to_history(isolation_levels.generate_txns(seed, 12))
+        history = random_list_append_history(seed) if datatype == "lists" else registers
         if history.ops[0].time == history.ops[-1].time:
             continue  # no times to speak of, which is read line by line
-        lines = [json.loads(encode(op)) for op in history.ops]
+        lines = [json.loads(encode_jsonl_line(op)) for op in history.ops]
         for line in lines:
-            line["value"] = with_numbers(line["value"])
+            line["value"] = with_integer_keys(line["value"])
         text = "".join(json.dumps(line, separators=separators) + "\n" for line in lines)
-        read = from_lines(text, tmp_path)
-        assert read.columns is not None and read.columns.parts is not None
-        plain = History(list(read.ops))
-        asked, also = parts(read), parts(plain)
-        assert told(asked) == told(also)
-        came, too = observed(asked), observed(also)
-        assert [(f.name, f.read) for f in came.flaws] == [(f.name, f.read) for f in too.flaws]
-        assert np.array_equal(came.reads[2], too.reads[2])
+        loaded = load_jsonl(text, tmp_path)
+        assert loaded.columns is not None and loaded.columns.micro_ops is not None
+        plain = History(list(loaded.ops))
+        columnar, by_line = parse_transactions(loaded), parse_transactions(plain)
+        assert normalize(columnar) == normalize(by_line)
+        columnar_reads, by_line_reads = build_reads_from(columnar), build_reads_from(by_line)
+        assert [(f.name, f.read) for f in columnar_reads.anomalies] == [
+            (f.name, f.read) for f in by_line_reads.anomalies
+        ]
+        assert np.array_equal(columnar_reads.reads[2], by_line_reads.reads[2])
 
 
-@pytest.mark.parametrize("answer", ["null", "[]", "[1]", "1"])
-def test_reads_alone_say_whether_keys_hold_lists(
-    answer: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("read_value", ["null", "[]", "[1]", "1"])
+def test_list_keys_are_inferred_from_reads_alone(
+    read_value: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "LONG", 0)
+    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
     line = '{"index":%d,"time":%d,"type":"%s","process":0,"f":"txn","value":[["r",1,%s]]}\n'
-    text = line % (0, 0, "invoke", "null") + line % (1, 1, "ok", answer)
-    read = from_lines(text, tmp_path)
-    asked = parts(read)
-    assert told(asked) == told(parts(History(list(read.ops))))
-    assert asked.over_lists == (answer != "1")
+    text = line % (0, 0, "invoke", "null") + line % (1, 1, "ok", read_value)
+    loaded = load_jsonl(text, tmp_path)
+    parsed = parse_transactions(loaded)
+    assert normalize(parsed) == normalize(parse_transactions(History(list(loaded.ops))))
+    assert parsed.is_list_append == (read_value != "1")
 
 
-def test_what_columns_do_not_hold_is_read_line_by_line(
+def test_string_keys_fall_back_to_line_by_line_parsing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "LONG", 0)
-    history = transactional_database.history(
-        transactional_database.Store, 1, 30
-    )  # whose keys are texts
-    text = b"".join(map(encode, history.ops)).decode()
-    assert told(parts(from_lines(text, tmp_path))) == told(parts(history))
+    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
+    # whose keys are texts
+    history = transactional_database.generate_history(
+        transactional_database.SerializableStore, 1, 30
+    )
+    text = b"".join(map(encode_jsonl_line, history.ops)).decode()
+    assert normalize(parse_transactions(load_jsonl(text, tmp_path))) == normalize(
+        parse_transactions(history)
+    )
 
 
 @pytest.mark.parametrize(
-    ("asked", "answer"),
+    ("invoked", "completed"),
     [
         ('[["r",1,null]]', '[["r",2,null]]'),
         ('[["w",1,5]]', '[["w",1,6]]'),
@@ -105,13 +113,13 @@ def test_what_columns_do_not_hold_is_read_line_by_line(
         ('[["w",1,5]]', '[["w",1,5],["w",1,5]]'),
     ],
 )
-def test_an_answer_to_something_else_is_named_with_its_line(
-    asked: str, answer: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_mismatched_completion_is_rejected_with_line_number(
+    invoked: str, completed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "LONG", 0)
+    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
     row = '{"process":0,"type":"%s","f":"txn","value":%s}\n'
-    history = from_lines(row % ("invoke", asked) + row % ("ok", answer), tmp_path)
+    history = load_jsonl(row % ("invoke", invoked) + row % ("ok", completed), tmp_path)
     assert history.columns is not None
-    with pytest.raises(Unfit) as error:
-        parts(history)
-    assert error.value.at == 1
+    with pytest.raises(MalformedHistoryError) as error:
+        parse_transactions(history)
+    assert error.value.position == 1

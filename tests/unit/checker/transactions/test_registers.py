@@ -11,54 +11,54 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink import Transactions
-from weaklink.checker.base.budget import Unlimited
+from weaklink import TransactionChecker
+from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.transactions import solver
-from weaklink.checker.transactions.isolation_levels import Level
-from weaklink.checker.transactions.reads_from import Observed
-from weaklink.harness.contracts.checker import Budget, Result, Verdict
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.checker.transactions.isolation_levels import IsolationLevel
+from weaklink.checker.transactions.reads_from import ReadsFrom
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.history_loader import load
 
-RECORDED = ROOT.parent / "shared/histories/txn/cockroach-or-galera-si-only-2.jsonl"
+RECORDED_HISTORY = ROOT.parent / "shared/histories/txn/cockroach-or-galera-si-only-2.jsonl"
 
 MS = 1_000_000
 
 
-class Spent:
+class ExpiredBudget:
     """A budget that has nothing left."""
 
-    def expired(self) -> Finding:
-        return Code.TIME_LIMIT.finding("time limit of 1 s")
+    def exceeded_limit(self) -> Finding:
+        return FindingCode.TIME_LIMIT.finding("time limit of 1 s")
 
 
-def judged(
-    *sessions: str, level: str = "strict serializable", budget: Budget | None = None
-) -> Result:
+def check_sessions(
+    *sessions: str, level: str = "strict serializable", budget: CheckBudget | None = None
+) -> CheckResult:
     """A transaction that begins with "fail" or "info" comes out so."""
     ops: list[Op] = []
     for texts in zip_longest(*(session.split("|") for session in sessions)):
-        answers = []
+        completions = []
         for process, text in enumerate(texts):
             if text is None:
                 continue
-            type_ = next((word for word in ("fail", "info") if word in text), "ok")
+            type_ = next((token for token in ("fail", "info") if token in text), "ok")
             parts: list[Any] = [
-                [word[0], word[1], None if word[2] == "_" else int(word[2:])]
-                for word in text.replace(type_, "").split()
+                [token[0], token[1], None if token[2] == "_" else int(token[2:])]
+                for token in text.replace(type_, "").split()
             ]
-            asked = [[f, key, None if f == "r" else value] for f, key, value in parts]
-            ops.append(Op(len(ops), (len(ops) + 1) * MS, process, "invoke", "txn", asked))
-            answers.append((process, type_, parts if type_ == "ok" else asked))
-        for process, type_, value in answers:
+            invoked = [[f, key, None if f == "r" else value] for f, key, value in parts]
+            ops.append(Op(len(ops), (len(ops) + 1) * MS, process, "invoke", "txn", invoked))
+            completions.append((process, type_, parts if type_ == "ok" else invoked))
+        for process, type_, value in completions:
             ops.append(Op(len(ops), (len(ops) + 1) * MS, process, type_, "txn", value))
-    return Transactions(level).check(History(ops), budget or Unlimited())
+    return TransactionChecker(level).check(History(ops), budget or UnlimitedBudget())
 
 
 LOST_UPDATE = ("rx_ wx1", "rx_ wx2")
-SKEW = ("rx_ ry_ wx1", "rx_ ry_ wy1")
+WRITE_SKEW = ("rx_ ry_ wx1", "rx_ ry_ wy1")
 
 
 @pytest.mark.parametrize(
@@ -66,31 +66,31 @@ SKEW = ("rx_ ry_ wx1", "rx_ ry_ wy1")
     [
         (("wx1 | rx1", "rx_ | wx2"), "strict serializable"),
         (("wx1", "ry_ | rx_"), "strong session serializable"),
-        (SKEW, "strong snapshot isolation"),
+        (WRITE_SKEW, "strong snapshot isolation"),
         (("wx1", "wy1", "rx1 ry_", "rx_ ry1"), "strong parallel snapshot isolation"),  # long fork
         (LOST_UPDATE, "strong prefix"),
         (("wx1 wy1", "rx_ ry1"), "strong monotonic atomic view"),  # read skew
     ],
 )
-def test_the_strongest_level_that_holds_is_named(sessions: tuple[str, ...], strongest: str) -> None:
-    result = judged(*sessions)
+def test_reports_strongest_satisfied_level(sessions: tuple[str, ...], strongest: str) -> None:
+    result = check_sessions(*sessions)
     assert result.data["strongest"] == strongest
     assert result.data["models"][strongest] == Verdict.VALID
     assert result.verdict == (
         Verdict.VALID if strongest == "strict serializable" else Verdict.INVALID
     )
-    assert judged(*sessions, level=strongest.replace(" ", "-")).verdict == Verdict.VALID
+    assert check_sessions(*sessions, level=strongest.replace(" ", "-")).verdict == Verdict.VALID
 
 
-def test_the_cycle_is_told_and_drawn() -> None:
-    result = judged(*SKEW)
+def test_cycle_is_reported_with_message_and_edges() -> None:
+    result = check_sessions(*WRITE_SKEW)
     assert result.cause == (
         "G2-item (write skew), so not serializable: "
         'T1 read "y" as null before T2 overwrote it; T2 read "x" as null before T1 overwrote it '
         "(T1 is process 0 at 1 ms, T2 is process 1 at 2 ms)"
     )
     (anomaly,) = result.anomalies
-    assert anomaly.core == (0, 1)
+    assert anomaly.counterexample == (0, 1)
     assert {(edge.source, edge.target, edge.kind) for edge in anomaly.edges} == {
         (0, 1, "rw"),
         (1, 0, "rw"),
@@ -98,7 +98,7 @@ def test_the_cycle_is_told_and_drawn() -> None:
 
 
 @pytest.mark.parametrize(
-    ("sessions", "said"),
+    ("sessions", "message"),
     [
         (("wx1", "rx2"), 'read "x" as 2, which nobody wrote'),
         (("rx1 wx1",), 'read "x" as 1, before it wrote that itself'),
@@ -114,43 +114,47 @@ def test_the_cycle_is_told_and_drawn() -> None:
         ),
     ],
 )
-def test_each_reason_is_told(sessions: tuple[str, ...], said: str) -> None:
-    result = judged(*sessions)
-    assert result.cause is not None and said in result.cause
+def test_message_explains_each_kind_of_violation(sessions: tuple[str, ...], message: str) -> None:
+    result = check_sessions(*sessions)
+    assert result.cause is not None and message in result.cause
 
 
-def test_what_cannot_be_judged_is_unknown_with_its_line() -> None:
-    result = judged("wx1", "wx1", "rx1")
+def test_uncheckable_history_is_unknown_with_line_number() -> None:
+    result = check_sessions("wx1", "wx1", "rx1")
     assert result.verdict == Verdict.UNKNOWN
     assert result.cause == "line 6: this one read 1, which several transactions wrote"
-    both = [Op(i, 0, i, "invoke", "txn", [[f, "x", 1]]) for i, f in enumerate(("w", "append"))]
-    result = Transactions().check(History(both), Unlimited())
+    mixed_ops = [Op(i, 0, i, "invoke", "txn", [[f, "x", 1]]) for i, f in enumerate(("w", "append"))]
+    result = TransactionChecker().check(History(mixed_ops), UnlimitedBudget())
     assert result.cause == 'line 2: a transaction has r and w here, not "append"'
 
 
-def test_levels_that_the_time_did_not_reach_are_left_out() -> None:
-    result = judged(*SKEW, budget=Spent())
+def test_levels_not_checked_before_timeout_are_omitted() -> None:
+    result = check_sessions(*WRITE_SKEW, budget=ExpiredBudget())
     assert result.verdict == Verdict.INVALID
     assert result.data["strongest"] == "none"
     assert set(result.data["models"]) == {"strict serializable", "strong repeatable read"}
 
 
-def test_a_level_that_is_not_decided_itself_is_settled_by_a_weaker_one(
+def test_undecided_level_is_inferred_from_other_levels(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def judge(observed: Observed, level: Level, budget: Budget) -> solver.LevelResult:
+    def fake_check(
+        observed: ReadsFrom, level: IsolationLevel, budget: CheckBudget
+    ) -> solver.LevelResult:
         if level.name == "snapshot isolation":
             return solver.LevelResult(Verdict.UNKNOWN, cause="too many")
-        return decide(observed, level, budget)
+        return real_check(observed, level, budget)
 
-    decide = solver.judge
-    monkeypatch.setattr(solver, "judge", judge)
-    assert judged(*LOST_UPDATE, level="si").verdict == Verdict.INVALID
-    assert judged("wx1", level="si").verdict == Verdict.VALID
+    real_check = solver.check_level
+    monkeypatch.setattr(solver, "check_level", fake_check)
+    assert check_sessions(*LOST_UPDATE, level="si").verdict == Verdict.INVALID
+    assert check_sessions("wx1", level="si").verdict == Verdict.VALID
 
 
-@pytest.mark.skipif(not RECORDED.exists(), reason=f"no {RECORDED}")
-def test_a_recorded_history_keeps_snapshots_and_no_more() -> None:
-    result = Transactions("strong session serializable").check(load(RECORDED), Unlimited())
+@pytest.mark.skipif(not RECORDED_HISTORY.exists(), reason=f"no {RECORDED_HISTORY}")
+def test_recorded_history_satisfies_only_snapshot_isolation() -> None:
+    result = TransactionChecker("strong session serializable").check(
+        load(RECORDED_HISTORY), UnlimitedBudget()
+    )
     assert result.verdict == Verdict.INVALID
     assert result.data["strongest"] == "strong session snapshot isolation"

@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 
 from tests.support.seeds import Seeds
-from weaklink.checker.workloads.kafka import Kafka
-from weaklink.harness.contracts.checker import Result
+from weaklink.checker.workloads.kafka import KafkaChecker
+from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.findings import Finding
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 
 
-class Forever:
+class UnlimitedBudget:
     """A budget that is never spent."""
 
-    def expired(self) -> Finding | None:
+    def exceeded_limit(self) -> Finding | None:
         """It is not."""
         return None
 
@@ -26,29 +26,29 @@ class Forever:
 Row = tuple[int, str, str, Any]
 
 
-def check(*rows: Row, details: dict[int, dict[str, Any]] | None = None) -> Result:
+def check_rows(*rows: Row, details: dict[int, dict[str, Any]] | None = None) -> CheckResult:
     """Judge rows (process, type, f, value)."""
     history = History([Op(i, i, *row) for i, row in enumerate(rows)])
     history.details = details or {}
-    return Kafka().check(history, Forever())
+    return KafkaChecker().check(history, UnlimitedBudget())
 
 
-def errors(*rows: Row) -> set[str]:
+def error_types(*rows: Row) -> set[str]:
     """The kinds of errors, without that of messages which nobody polled."""
-    return set(check(*rows).data["error-types"]) - {"unseen"}
+    return set(check_rows(*rows).data["error-types"]) - {"unseen"}
 
 
 def send(process: int, *messages: Any, type_: str = "ok", key: str = "x") -> tuple[Row, Row]:
     """Send messages: each an offset and a value, or a value alone."""
-    asked = [["send", key, m[1] if isinstance(m, tuple) else m] for m in messages]
-    told = [["send", key, list(m) if isinstance(m, tuple) else m] for m in messages]
-    return (process, "invoke", "send", asked), (process, type_, "send", told)
+    invoked = [["send", key, m[1] if isinstance(m, tuple) else m] for m in messages]
+    completed = [["send", key, list(m) if isinstance(m, tuple) else m] for m in messages]
+    return (process, "invoke", "send", invoked), (process, type_, "send", completed)
 
 
 def poll(process: int, *polls: dict[str, Any], type_: str = "ok") -> tuple[Row, Row]:
     """Poll: of each key the offsets and values."""
-    asked, told = [["poll"] for _ in polls], [["poll", some] for some in polls]
-    return (process, "invoke", "poll", asked), (process, type_, "poll", told)
+    invoked, completed = [["poll"] for _ in polls], [["poll", batch] for batch in polls]
+    return (process, "invoke", "poll", invoked), (process, type_, "poll", completed)
 
 
 def assign(process: int, *keys: str, f: str = "assign") -> tuple[Row, Row]:
@@ -61,15 +61,15 @@ def x(*pairs: tuple[int, Any]) -> dict[str, Any]:
     return {"x": [list(pair) for pair in pairs]}
 
 
-ABC = send(9, (0, "a"), (1, "b"), (2, "c"))
-ALL = poll(8, x((0, "a"), (1, "b"), (2, "c")))
+SEND_ABC = send(9, (0, "a"), (1, "b"), (2, "c"))
+POLL_ABC = poll(8, x((0, "a"), (1, "b"), (2, "c")))
 
 
 @pytest.mark.parametrize(
-    ("error", "rows"),
+    ("expected", "rows"),
     [
-        (set(), (*ABC, *ALL)),
-        (set(), (*ABC, *poll(0, x((0, "a"))), *poll(0, x((1, "b"), (2, "c"))))),
+        (set(), (*SEND_ABC, *POLL_ABC)),
+        (set(), (*SEND_ABC, *poll(0, x((0, "a"))), *poll(0, x((1, "b"), (2, "c"))))),
         ({"G1a"}, (*send(0, "a", type_="fail"), *poll(1, x((0, "a"))))),
         ({"inconsistent-offsets"}, (*send(0, (7, "a")), *send(1, (7, "b")))),
         (set(), (*send(0, (7, "a"), type_="info"), *send(1, (7, "b")))),
@@ -96,21 +96,27 @@ ALL = poll(8, x((0, "a"), (1, "b"), (2, "c")))
             {"inconsistent-offsets", "lost-write"},
             (*send(0, (0, "a")), *send(1, (0, "b"), (2, "c")), *poll(1, x((0, "b"), (2, "c")))),
         ),
-        ({"int-poll-skip"}, (*ABC, *ALL, *poll(0, x((0, "a")), x((2, "c"))))),
-        ({"int-nonmonotonic-poll"}, (*ABC, *ALL, *poll(0, x((2, "c"), (0, "a"))))),
-        ({"int-nonmonotonic-poll"}, (*ABC, *ALL, *poll(0, x((1, "b")), x((1, "b"))))),
-        ({"int-send-skip"}, (*send(0, (0, "a"), "c"), *send(1, "b"), *ALL)),
+        ({"int-poll-skip"}, (*SEND_ABC, *POLL_ABC, *poll(0, x((0, "a")), x((2, "c"))))),
+        ({"int-nonmonotonic-poll"}, (*SEND_ABC, *POLL_ABC, *poll(0, x((2, "c"), (0, "a"))))),
+        ({"int-nonmonotonic-poll"}, (*SEND_ABC, *POLL_ABC, *poll(0, x((1, "b")), x((1, "b"))))),
+        ({"int-send-skip"}, (*send(0, (0, "a"), "c"), *send(1, "b"), *POLL_ABC)),
         ({"int-nonmonotonic-send"}, send(0, (3, "c"), (1, "a"))),
         ({"nonmonotonic-send"}, (*send(0, (3, "c"), (4, "d")), *send(0, (1, "a"), (2, "b")))),
-        ({"poll-skip"}, (*ABC, *ALL, *poll(0, x((0, "a"))), *poll(0, x((2, "c"))))),
-        (set(), (*ABC, *ALL, *poll(0, x((0, "a"))), *assign(0, "y"), *poll(0, x((2, "c"))))),
+        ({"poll-skip"}, (*SEND_ABC, *POLL_ABC, *poll(0, x((0, "a"))), *poll(0, x((2, "c"))))),
+        (
+            set(),
+            (*SEND_ABC, *POLL_ABC, *poll(0, x((0, "a"))), *assign(0, "y"), *poll(0, x((2, "c")))),
+        ),
         (
             {"poll-skip"},
-            (*ABC, *ALL, *poll(0, x((0, "a"))), *assign(0, "x"), *poll(0, x((2, "c")))),
+            (*SEND_ABC, *POLL_ABC, *poll(0, x((0, "a"))), *assign(0, "x"), *poll(0, x((2, "c")))),
         ),
-        ({"nonmonotonic-poll"}, (*ABC, *ALL, *poll(0, x((1, "b"))), *poll(0, x((0, "a"))))),
+        (
+            {"nonmonotonic-poll"},
+            (*SEND_ABC, *POLL_ABC, *poll(0, x((1, "b"))), *poll(0, x((0, "a")))),
+        ),
         # who fails polls the same again
-        (set(), (*ABC, *poll(8, x((0, "a"), (1, "b")), type_="fail"), *ALL)),
+        (set(), (*SEND_ABC, *poll(8, x((0, "a"), (1, "b")), type_="fail"), *POLL_ABC)),
         (
             {"precommitted-read"},
             (
@@ -138,79 +144,81 @@ ALL = poll(8, x((0, "a"), (1, "b"), (2, "c")))
         ),
     ],
 )
-def test_errors_have_jepsens_names(error: set[str], rows: tuple[Row, ...]) -> None:
-    assert errors(*rows) == error
+def test_errors_have_jepsens_names(expected: set[str], rows: tuple[Row, ...]) -> None:
+    assert error_types(*rows) == expected
 
 
-def test_some_errors_are_allowed() -> None:
-    skip = (*ABC, *ALL, *poll(0, x((0, "a"))), *poll(0, x((2, "c"))))
-    assert check(*skip).verdict == "invalid"
-    subscribed = check(*assign(0, "x", f="subscribe"), *skip)
+def test_poll_skips_are_allowed_after_subscribe_or_rebalance() -> None:
+    skip = (*SEND_ABC, *POLL_ABC, *poll(0, x((0, "a"))), *poll(0, x((2, "c"))))
+    assert check_rows(*skip).verdict == "invalid"
+    subscribed = check_rows(*assign(0, "x", f="subscribe"), *skip)
     assert (subscribed.verdict, subscribed.data["error-types"]) == ("valid", ["poll-skip"])
-    within = (*ABC, *ALL, *poll(0, x((0, "a")), x((2, "c"))))
-    assert check(*within).verdict == "invalid"
+    within = (*SEND_ABC, *POLL_ABC, *poll(0, x((0, "a")), x((2, "c"))))
+    assert check_rows(*within).verdict == "invalid"
     log = {len(within) - 1: {"rebalance-log": [{"keys": ["x"]}]}}
-    assert check(*within, details=log).verdict == "valid"
+    assert check_rows(*within, details=log).verdict == "valid"
 
 
-def test_what_nobody_polled_is_lost_only_where_somebody_polled_to_the_end() -> None:
-    first = (*assign(0, "x"), *ABC, *poll(0, x((0, "a"))))
-    assert check(*first).verdict == "unknown"
-    result = check(*first, *poll(0, {}))
+def test_unseen_message_is_lost_only_if_log_was_polled_to_end() -> None:
+    first = (*assign(0, "x"), *SEND_ABC, *poll(0, x((0, "a"))))
+    assert check_rows(*first).verdict == "unknown"
+    result = check_rows(*first, *poll(0, {}))
     assert result.verdict == "invalid"
     assert result.cause is not None and result.cause.startswith('unseen: nobody polled message "b"')
     assert result.data["unseen"] == {"unseen": {"x": 2}, "messages": {"x": ["b", "c"]}}
 
 
-def test_lag_is_how_long_a_poll_lacks_what_was_there() -> None:
+def test_lag_is_age_of_oldest_message_missing_from_poll() -> None:
     rows = (*assign(0, "x"), *send(1, (0, "a")), *poll(0, {}), *poll(0, x((0, "a"))))
     history = History([Op(i, i * 1_000_000_000, *row) for i, row in enumerate(rows)])
-    lag = Kafka().check(history, Forever()).data["worst-realtime-lag"]
+    lag = KafkaChecker().check(history, UnlimitedBudget()).data["worst-realtime-lag"]
     assert lag == {"time": 4.0, "process": 0, "key": "x", "lag": 1.0}
 
 
-def logs(rng: Random) -> list[Row]:
+def random_valid_history(rng: Random) -> list[Row]:
     """What clients of correct logs see: some sends fail, and in the end all have polled all."""
     messages: dict[str, list[int]] = {"x": [], "y": []}
-    places = {process: dict.fromkeys(messages, 0) for process in range(3)}
-    rows: list[Row] = [row for process in places for row in assign(process, *messages)]
+    positions = {process: dict.fromkeys(messages, 0) for process in range(3)}
+    rows: list[Row] = [row for process in positions for row in assign(process, *messages)]
     for value in range(60):
         process, key = rng.randrange(3), rng.choice("xy")
         if rng.random() < 0.5:
-            rows += _poll(process, messages, places[process], rng.randrange(1, 4))
+            rows += _poll_from_offsets(process, messages, positions[process], rng.randrange(1, 4))
         elif rng.random() < 0.2:
             rows += send(process, value, type_="fail", key=key)
         else:
             rows += send(process, (len(messages[key]), value), key=key)
             messages[key].append(value)
-    for process, place in places.items():
+    for process, offsets in positions.items():
         for _ in range(2):  # the second finds nothing more
-            rows += _poll(process, messages, place, 60)
+            rows += _poll_from_offsets(process, messages, offsets, 60)
     return rows
 
 
-def _poll(process: int, messages: dict[str, list[int]], place: dict[str, int], most: int) -> Any:
+def _poll_from_offsets(
+    process: int, messages: dict[str, list[int]], offsets: dict[str, int], limit: int
+) -> Any:
     """Poll at most so many messages of each log from a place on, and move on."""
-    got = {key: list(enumerate(log))[place[key] :][:most] for key, log in messages.items()}
-    for key, some in got.items():
-        place[key] += len(some)
-    return poll(process, {key: list(map(list, some)) for key, some in got.items() if some})
+    polled = {key: list(enumerate(log))[offsets[key] :][:limit] for key, log in messages.items()}
+    for key, batch in polled.items():
+        offsets[key] += len(batch)
+    return poll(process, {key: list(map(list, batch)) for key, batch in polled.items() if batch})
 
 
-def _without(row: Row, message: int) -> Row:
+def _drop_message(row: Row, message: int) -> Row:
     """The row as if this message had not been there to be polled."""
     process, type_, f, parts = row
     if f != "poll" or type_ == "invoke":
         return row
-    got = {key: [m for m in some if m[1] != message] for key, some in parts[0][1].items()}
-    return process, type_, f, [["poll", got]]
+    polled = {key: [m for m in batch if m[1] != message] for key, batch in parts[0][1].items()}
+    return process, type_, f, [["poll", polled]]
 
 
-def test_correct_logs_are_never_accused_and_a_lost_message_is_found(seeds: Seeds) -> None:
+def test_correct_logs_are_valid_and_lost_message_is_detected(seeds: Seeds) -> None:
     for seed in seeds(20):
-        rows = logs(Random(seed))
-        right = check(*rows)
-        assert (right.verdict, right.data["error-types"]) == ("valid", [])
+        rows = random_valid_history(Random(seed))
+        valid = check_rows(*rows)
+        assert (valid.verdict, valid.data["error-types"]) == ("valid", [])
         message = next(row[3][0][2][1] for row in rows if row[1:3] == ("ok", "send"))
-        lost = check(*(_without(row, message) for row in rows))
+        lost = check_rows(*(_drop_message(row, message) for row in rows))
         assert (lost.verdict, lost.data["error-types"]) == ("invalid", ["lost-write", "unseen"])

@@ -6,42 +6,53 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import MS, call, merged
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.workloads.mutex import Mutex
+from tests.support.builders.histories import MS, build_history, keyed_op
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.workloads.mutex import MutexChecker
 
-TWO = (call(0, 10, 1, "acquire", answer=5), call(20, 30, 2, "acquire", answer=6))
+TWO_ACQUIRES = (keyed_op(0, 10, 1, "acquire", result=5), keyed_op(20, 30, 2, "acquire", result=6))
 
 
-def releases(start: int, process: int, how: str = "ok") -> list[Any]:
-    return call(start, start + 1, process, "release", how=how, error="refused")
+def release_op(start: int, process: int, outcome: str = "ok") -> list[Any]:
+    return keyed_op(start, start + 1, process, "release", outcome=outcome, error="refused")
 
 
 @pytest.mark.parametrize(
-    ("mutex", "more", "verdict"),
+    ("mutex", "extra_ops", "verdict"),
     [
-        (Mutex(), [], "invalid"),
-        (Mutex(), [releases(12, 1)], "valid"),
-        (Mutex(), [releases(31, 1)], "invalid"),
-        (Mutex(lease=29 * MS), [], "valid"),
-        (Mutex(lease=35 * MS), [], "invalid"),
-        (Mutex(sessions=True), [releases(31, 1, "fail"), releases(40, 2)], "valid"),
-        (Mutex(sessions=True), [releases(31, 1), releases(40, 2)], "invalid"),
+        (MutexChecker(), [], "invalid"),
+        (MutexChecker(), [release_op(12, 1)], "valid"),
+        (MutexChecker(), [release_op(31, 1)], "invalid"),
+        (MutexChecker(lease=29 * MS), [], "valid"),
+        (MutexChecker(lease=35 * MS), [], "invalid"),
+        (MutexChecker(session_bound=True), [release_op(31, 1, "fail"), release_op(40, 2)], "valid"),
+        (MutexChecker(session_bound=True), [release_op(31, 1), release_op(40, 2)], "invalid"),
     ],
 )
-def test_two_holders_are_an_error_while_both_certainly_hold(
-    mutex: Mutex, more: Any, verdict: str
+def test_two_holders_are_invalid_only_if_definitely_overlapping(
+    mutex: MutexChecker, extra_ops: Any, verdict: str
 ) -> None:
-    assert mutex.check(merged(*TWO, *more), Unlimited()).verdict == verdict
+    assert (
+        mutex.check(build_history(*TWO_ACQUIRES, *extra_ops), UnlimitedBudget()).verdict == verdict
+    )
 
 
 @pytest.mark.parametrize(("token", "verdict"), [(5, "invalid"), (4, "invalid"), (6, "valid")])
-def test_a_later_holder_has_a_higher_token(token: int, verdict: str) -> None:
-    later = call(20, 30, 2, "acquire", answer=token)
-    assert Mutex().check(merged(TWO[0], releases(11, 1), later), Unlimited()).verdict == verdict
+def test_fencing_tokens_must_increase(token: int, verdict: str) -> None:
+    later = keyed_op(20, 30, 2, "acquire", result=token)
+    assert (
+        MutexChecker()
+        .check(build_history(TWO_ACQUIRES[0], release_op(11, 1), later), UnlimitedBudget())
+        .verdict
+        == verdict
+    )
 
 
-def test_a_lock_that_was_lost_with_its_holder_says_nothing_of_the_store() -> None:
-    refused = [call(20 + i, 20.5 + i, 2, "acquire", how="fail", error="busy") for i in range(30)]
-    result = Mutex().check(merged(TWO[0], releases(11, 1, "info"), *refused), Unlimited())
+def test_lock_stuck_after_indeterminate_release_is_unknown() -> None:
+    rejected = [
+        keyed_op(20 + i, 20.5 + i, 2, "acquire", outcome="fail", error="busy") for i in range(30)
+    ]
+    result = MutexChecker().check(
+        build_history(TWO_ACQUIRES[0], release_op(11, 1, "info"), *rejected), UnlimitedBudget()
+    )
     assert result.verdict == "unknown" and "may hold it for ever" in str(result.cause)

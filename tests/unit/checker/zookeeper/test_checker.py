@@ -9,50 +9,53 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.support.builders.histories import merged, ok
-from tests.support.fakes.zookeeper_service import NODES, Service
+from tests.support.builders.histories import build_history, ok_op
+from tests.support.fakes.zookeeper_ensemble import NODES, FakeZkEnsemble
 from tests.support.seeds import Seeds
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.zookeeper.checker import ZooKeeperGuarantee
-from weaklink.harness.contracts.checker import Result, Verdict
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.zookeeper.checker import ZooKeeperChecker
+from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.history.history import History
-from weaklink.harness.history.node_state import Dump
+from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import Op
 
-ALL = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]
+ALL_RULES = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]
 
 
 @pytest.fixture(autouse=True)
-def short_ladder(monkeypatch: pytest.MonkeyPatch) -> None:
+def limit_consistency_search(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is left of a broken history, test_levels.py asks; its search takes most of the time."""
-    monkeypatch.setattr("weaklink.checker.zookeeper.consistency_levels.MOST_SEARCHED", 20)
+    monkeypatch.setattr("weaklink.checker.zookeeper.consistency_levels.MAX_FALLBACK_CONFIGS", 20)
 
 
-def judge(history: History) -> Result:
-    return ZooKeeperGuarantee().check(history, Unlimited())
+def check_history(history: History) -> CheckResult:
+    return ZooKeeperChecker().check(history, UnlimitedBudget())
 
 
-def held(history: History, keep: Callable[[str, list[Any]], list[Any]]) -> History:
+def filter_logs(history: History, keep: Callable[[str, list[Any]], list[Any]]) -> History:
     """The history with less of each node's log."""
-    dumps = {node: Dump(keep(node, dump.log), None, "") for node, dump in history.dumps.items()}
-    return History(history.ops, dumps=dumps)
+    dumps = {
+        node: NodeState(keep(node, dump.log), None, "")
+        for node, dump in history.node_states.items()
+    }
+    return History(history.ops, node_states=dumps)
 
 
-def with_holes(history: History) -> History:
+def with_log_gaps(history: History) -> History:
     """Every node holds other stretches of the log."""
     rng = Random(len(history.ops))
 
     def keep(node: str, log: list[Any]) -> list[Any]:
-        kept, holds = [], rng.random() < 0.6
+        kept, is_kept = [], rng.random() < 0.6
         for line in log:
-            holds ^= rng.random() < 0.08
-            kept += [line] * holds
+            is_kept ^= rng.random() < 0.08
+            kept += [line] * is_kept
         return kept
 
-    return held(history, keep)
+    return filter_logs(history, keep)
 
 
-def in_any_order(history: History) -> History:
+def with_shuffled_log_slices(history: History) -> History:
     """Every node says some part of its log, in any order, or nothing."""
     rng = Random(len(history.ops))
 
@@ -62,68 +65,70 @@ def in_any_order(history: History) -> History:
         rng.shuffle(kept)
         return kept
 
-    return held(history, keep)
+    return filter_logs(history, keep)
 
 
-MODES: dict[str, Callable[[History], History]] = {
+LOG_MODES: dict[str, Callable[[History], History]] = {
     "whole logs": lambda h: h,
     "no logs": lambda h: History(h.ops),
-    "logs that begin late": lambda h: held(h, lambda n, log: log[len(log) // 3 :]),
-    "logs that end early": lambda h: held(h, lambda n, log: log[: len(log) // 2]),
-    "logs with a gap": lambda h: held(
+    "logs that begin late": lambda h: filter_logs(h, lambda n, log: log[len(log) // 3 :]),
+    "logs that end early": lambda h: filter_logs(h, lambda n, log: log[: len(log) // 2]),
+    "logs with a gap": lambda h: filter_logs(
         h, lambda n, log: log[: len(log) // 4] if n == "n1" else log[len(log) // 2 :]
     ),
-    "each node another part": lambda h: held(
+    "each node another part": lambda h: filter_logs(
         h, lambda n, log: log[NODES.index(n) * len(log) // 4 :]
     ),
-    "logs with holes": with_holes,
-    "parts in any order": in_any_order,
+    "logs with holes": with_log_gaps,
+    "parts in any order": with_shuffled_log_slices,
 }
 
 
 # --- correct histories
 
 
-@pytest.mark.parametrize("mode", MODES)
-def test_a_correct_history_is_never_accused(mode: str, seeds: Seeds) -> None:
+@pytest.mark.parametrize("mode", LOG_MODES)
+def test_correct_history_has_no_false_positives(mode: str, seeds: Seeds) -> None:
     """Of services of many kinds."""
     for seed in seeds(6):
         rng = Random(f"{mode}/{seed}")
-        service = Service(
+        service = FakeZkEnsemble(
             rng.randrange(1 << 32), sessions=rng.randint(1, 6), pipeline=rng.randint(1, 6),
             unknown=rng.choice((0, 0.01, 0.03, 0.05, 0.1)),
-            closes=rng.choice((0, 0.01, 0.03, 0.08)),
-            moves=rng.choice((0, 0.004, 0.01, 0.019, 0.05)), paths=rng.randint(1, 6),
+            expiry_probability=rng.choice((0, 0.01, 0.03, 0.08)),
+            move_probability=rng.choice((0, 0.004, 0.01, 0.019, 0.05)), paths=rng.randint(1, 6),
             read_ratio=rng.choice((0.1, 0.3, 0.5, 0.8)),
         )  # fmt: skip
-        result = judge(MODES[mode](service.run(rng.randint(20, 250))))
+        result = check_history(LOG_MODES[mode](service.run(rng.randint(20, 250))))
         assert result.verdict == Verdict.VALID, result.cause
 
 
-def test_what_is_below_a_znode_goes_with_it_where_no_log_says_so() -> None:
+def test_deleting_znode_implies_children_are_gone_without_log() -> None:
     """/q0 was made by a write of unknown outcome before the logs begin, and deleted after."""
-    history = Service(2819, unknown=0.04, closes=0.03).run(120)
-    assert judge(MODES["logs that begin late"](history)).verdict == Verdict.VALID
+    history = FakeZkEnsemble(2819, unknown=0.04, expiry_probability=0.03).run(120)
+    assert check_history(LOG_MODES["logs that begin late"](history)).verdict == Verdict.VALID
 
 
-def test_a_znode_that_came_may_have_gone_where_the_logs_end_before_the_session_moved() -> None:
+def test_watch_need_not_fire_if_logs_end_before_session_moves() -> None:
     """So its watch had nothing to tell at the session's next server."""
-    service = Service(
-        11521, sessions=4, pipeline=1, unknown=0.05, closes=0.08, moves=0.004, paths=5,
+    service = FakeZkEnsemble(
+        11521, sessions=4, pipeline=1, unknown=0.05, expiry_probability=0.08, move_probability=0.004, paths=5,
         read_ratio=0.3,
     )  # fmt: skip
-    assert judge(MODES["logs that end early"](service.run(168))).verdict == Verdict.VALID
+    assert (
+        check_history(LOG_MODES["logs that end early"](service.run(168))).verdict == Verdict.VALID
+    )
 
 
-def test_with_whole_logs_all_rules_are_judged_and_nearly_all_answers_compared() -> None:
-    data = judge(Service(7, sessions=5).run(600)).data
-    assert data["judged"] == ALL and data["not_judged"] == {}
+def test_complete_logs_check_all_rules_and_most_replies() -> None:
+    data = check_history(FakeZkEnsemble(7, sessions=5).run(600)).data
+    assert data["judged"] == ALL_RULES and data["not_judged"] == {}
     assert data["compared"] > 500
     assert data["watches_fired"] > 20 and data["log_entries"] > 300
 
 
-def test_without_logs_it_says_what_was_not_judged() -> None:
-    data = judge(History(Service(7).run(200).ops)).data
+def test_reports_rules_skipped_without_logs() -> None:
+    data = check_history(History(FakeZkEnsemble(7).run(200).ops)).data
     assert set(data["not_judged"]) >= {"Z7", "Z8", "Z9"}
     assert data["not_judged"]["Z8"] == "no node said at the end what its log is"
 
@@ -131,7 +136,7 @@ def test_without_logs_it_says_what_was_not_judged() -> None:
 # --- one bug each
 
 
-BUGS = {  # what each is called, and the rule that it breaks
+ANOMALIES_BY_BUG = {  # what each is called, and the rule that it breaks
     "zxid-reuse": {"zxid used twice": "Z1", "zxid used twice in the log": "Z7"},
     "sync-local": {
         "stale sync": "Z1",
@@ -168,23 +173,25 @@ BUGS = {  # what each is called, and the rule that it breaks
 }
 
 
-@pytest.mark.parametrize("bug", BUGS)
-def test_a_bug_is_named(bug: str) -> None:
-    more = {"pipeline": 4, "unknown": 0.06} if bug == "passes-lost-write" else {}
-    left = dict(BUGS[bug])
+@pytest.mark.parametrize("bug", ANOMALIES_BY_BUG)
+def test_seeded_bug_is_reported_with_expected_anomaly(bug: str) -> None:
+    options = {"pipeline": 4, "unknown": 0.06} if bug == "passes-lost-write" else {}
+    remaining = dict(ANOMALIES_BY_BUG[bug])
     for seed in range(25):
-        result = judge(Service(seed, bug=bug, moves=0.03, **more).run(250))
-        for name in left.keys() & result.data["names"].keys():
-            rule = left.pop(name)
+        result = check_history(
+            FakeZkEnsemble(seed, bug=bug, move_probability=0.03, **options).run(250)
+        )
+        for name in remaining.keys() & result.data["names"].keys():
+            rule = remaining.pop(name)
             assert result.verdict == Verdict.INVALID and rule in result.data["violations"]
-            drawn = result.anomalies[0]
-            assert drawn.sentence.startswith(f"{drawn.name}: ")
-        if not left:
+            anomaly = result.anomalies[0]
+            assert anomaly.description.startswith(f"{anomaly.violation_label}: ")
+        if not remaining:
             return
-    raise AssertionError(f"not named in 25 runs: {left}")
+    raise AssertionError(f"not named in 25 runs: {remaining}")
 
 
-ALONE = {
+ISOLATING_BUG_BY_RULE = {
     "Z1": "sync-local", "Z2": "passes-lost-write", "Z3": "skips-entry", "Z4": "zxid-ahead",
     "Z5": "sync-raises-nothing", "Z6": "session-moves-back", "Z7": "zxid-reuse",
     "Z8": "acknowledged-then-lost", "Z9": "expired-session-writes", "Z10": "sequence-reuse",
@@ -192,15 +199,17 @@ ALONE = {
     "W3": "watch-out-of-order", "W4": "watch-lost", "W5": "watch-for-nothing",
     "W6": "events-after-close",
 }  # fmt: skip
-FIRST = {"Z2": 13, "Z5": 55, "Z9": 18, "W3": 86}  # seeds before these show nothing
+FIRST_SEED_BY_RULE = {"Z2": 13, "Z5": 55, "Z9": 18, "W3": 86}  # seeds before these show nothing
 
 
-@pytest.mark.parametrize("rule", ALL)
+@pytest.mark.parametrize("rule", ALL_RULES)
 def test_each_rule_finds_a_bug_that_no_other_rule_finds(rule: str) -> None:
-    bug = ALONE[rule]
-    more = {"pipeline": 4, "unknown": 0.06} if bug == "passes-lost-write" else {}
-    for seed in range(FIRST.get(rule, 0), 400):
-        result = judge(Service(seed, bug=bug, moves=0.01, **more).run(60))
+    bug = ISOLATING_BUG_BY_RULE[rule]
+    options = {"pipeline": 4, "unknown": 0.06} if bug == "passes-lost-write" else {}
+    for seed in range(FIRST_SEED_BY_RULE.get(rule, 0), 400):
+        result = check_history(
+            FakeZkEnsemble(seed, bug=bug, move_probability=0.01, **options).run(60)
+        )
         if list(result.data["violations"]) == [rule]:
             return
     raise AssertionError("some other rule found it too, each time")
@@ -209,123 +218,133 @@ def test_each_rule_finds_a_bug_that_no_other_rule_finds(rule: str) -> None:
 # --- one line each
 
 
-def edited(history: History, at: int, **fields: Any) -> History:
+def replace_op(history: History, index: int, **fields: Any) -> History:
     ops = list(history.ops)
-    ops[at] = replace(ops[at], **fields)
-    return History(ops, dumps=history.dumps)
+    ops[index] = replace(ops[index], **fields)
+    return History(ops, node_states=history.node_states)
 
 
-def find(history: History, wanted: Callable[[Op, Op], bool]) -> int:
+def find_completion(history: History, predicate: Callable[[Op, Op], bool]) -> int:
     """The line of the first completion with its invocation that is wanted."""
     ops, partner = history.ops, history.partner
     return next(
         i
         for i, op in enumerate(ops)
-        if op.is_client and op.type in ("ok", "fail") and wanted(ops[partner[i]], op)
+        if op.is_client and op.type in ("ok", "fail") and predicate(ops[partner[i]], op)
     )
 
 
-def of_log(history: History, change: Callable[[dict[str, Any]], None]) -> History:
+def edit_logs(history: History, change: Callable[[dict[str, Any]], None]) -> History:
     """The history with each line of each log changed."""
     dumps = {}
-    for node, dump in history.dumps.items():
+    for node, dump in history.node_states.items():
         lines = [dict(line) for line in dump.log]
         for line in lines:
             change(line)
-        dumps[node] = Dump(lines, None, "")
-    return History(history.ops, dumps=dumps)
+        dumps[node] = NodeState(lines, None, "")
+    return History(history.ops, node_states=dumps)
 
 
-def names(history: History) -> list[str]:
-    result = judge(history)
+def anomaly_names(history: History) -> list[str]:
+    result = check_history(history)
     assert result.verdict == Verdict.INVALID
     return list(result.data["names"])
 
 
 @pytest.mark.parametrize("field", ["version", "mzxid", "czxid", "pzxid", "cversion", "ctime",
                                    "numChildren", "dataLength", "ephemeralOwner"])  # fmt: skip
-def test_z3_any_field_of_a_stat_that_is_not_so(field: str) -> None:
-    history = Service(3).run(200)
-    at = find(history, lambda asked, op: op.f == "exists" and bool(op.value))
-    stat = dict(history.ops[at].value)
+def test_z3_detects_wrong_stat_field(field: str) -> None:
+    history = FakeZkEnsemble(3).run(200)
+    index = find_completion(history, lambda invocation, op: op.f == "exists" and bool(op.value))
+    stat = dict(history.ops[index].value)
     wrong = {"ephemeralOwner": "0x7", **dict.fromkeys(("czxid", "mzxid", "pzxid"), 1 << 32 | 1)}
     stat[field] = wrong.get(field, stat[field] + 1 if isinstance(stat[field], int) else None)
-    broken = edited(history, at, value=stat)
-    assert names(broken) == ["reply differs from the state"]
-    assert f"had {field} " in (judge(broken).cause or "")
+    corrupted = replace_op(history, index, value=stat)
+    assert anomaly_names(corrupted) == ["reply differs from the state"]
+    assert f"had {field} " in (check_history(corrupted).cause or "")
 
 
-def test_z3_data_that_is_not_there() -> None:
-    history = Service(3).run(200)
-    at = find(history, lambda asked, op: op.f == "getData" and op.type == "ok")
-    broken = edited(history, at, value=["else", history.ops[at].value[1]])
-    assert names(broken) == ["reply differs from the state"]
+def test_z3_detects_wrong_data() -> None:
+    history = FakeZkEnsemble(3).run(200)
+    index = find_completion(history, lambda invocation, op: op.f == "getData" and op.type == "ok")
+    corrupted = replace_op(history, index, value=["else", history.ops[index].value[1]])
+    assert anomaly_names(corrupted) == ["reply differs from the state"]
 
 
-def test_z3_a_child_too_few() -> None:
-    history = Service(5, paths=2).run(300)
-    at = find(history, lambda asked, op: op.f == "getChildren" and op.type == "ok"
+def test_z3_detects_missing_child() -> None:
+    history = FakeZkEnsemble(5, paths=2).run(300)
+    index = find_completion(history, lambda invocation, op: op.f == "getChildren" and op.type == "ok"
               and len(op.value[0]) > 1)  # fmt: skip
-    broken = edited(history, at, value=[history.ops[at].value[0][1:], history.ops[at].value[1]])
-    found = judge(broken)
-    assert found.verdict == Verdict.INVALID and "did not see child" in (found.cause or "")
+    corrupted = replace_op(
+        history, index, value=[history.ops[index].value[0][1:], history.ops[index].value[1]]
+    )
+    result = check_history(corrupted)
+    assert result.verdict == Verdict.INVALID and "did not see child" in (result.cause or "")
 
 
-def test_z3_another_error_code() -> None:
-    history = Service(3).run(200)
-    at = find(history, lambda asked, op: op.f == "setData" and op.error == "no-node")
-    assert names(edited(history, at, error="bad-version")) == ["reply differs from the state"]
+def test_z3_detects_wrong_error_code() -> None:
+    history = FakeZkEnsemble(3).run(200)
+    index = find_completion(
+        history, lambda invocation, op: op.f == "setData" and op.error == "no-node"
+    )
+    assert anomaly_names(replace_op(history, index, error="bad-version")) == [
+        "reply differs from the state"
+    ]
 
 
-def test_z3_a_refused_write_that_the_log_has_done() -> None:
-    history = Service(3).run(200)
-    at = find(history, lambda asked, op: op.f == "setData" and op.type == "ok")
-    broken = edited(history, at, type="fail", error="no-node")
-    assert "refused write done" in names(broken)
+def test_z3_detects_rejected_write_applied_in_log() -> None:
+    history = FakeZkEnsemble(3).run(200)
+    index = find_completion(history, lambda invocation, op: op.f == "setData" and op.type == "ok")
+    corrupted = replace_op(history, index, type="fail", error="no-node")
+    assert "refused write done" in anomaly_names(corrupted)
 
 
-def test_z4_a_write_seen_before_it_was_called() -> None:
-    history = Service(3).run(200)
-    write = find(history, lambda asked, op: op.f == "create" and op.type == "ok" and op.index > 200)
-    called = history.ops[history.partner[write]].time
+def test_z4_detects_write_observed_before_invocation() -> None:
+    history = FakeZkEnsemble(3).run(200)
+    write = find_completion(
+        history, lambda invocation, op: op.f == "create" and op.type == "ok" and op.index > 200
+    )
+    invoke_time = history.ops[history.partner[write]].time
     read = max(
         i for i, op in enumerate(history.ops)
-        if op.is_client and op.type == "ok" and op.f == "getData" and op.time < called
+        if op.is_client and op.type == "ok" and op.f == "getData" and op.time < invoke_time
     )  # fmt: skip
-    broken = edited(history, read, position=history.ops[write].position)
-    assert "write seen before it was called" in names(broken)
+    corrupted = replace_op(history, read, position=history.ops[write].position)
+    assert "write seen before it was called" in anomaly_names(corrupted)
 
 
-def test_z1_a_write_before_one_that_had_been_acknowledged() -> None:
-    history = Service(3).run(200)
+def test_z1_detects_write_ordered_before_acknowledged_write() -> None:
+    history = FakeZkEnsemble(3).run(200)
     ops = history.ops
-    first = find(history, lambda asked, op: op.f in ("create", "setData") and op.type == "ok")
-    later = find(history, lambda asked, op: op.f in ("create", "setData") and op.type == "ok"
-                 and asked.time > ops[first].time and op.session != ops[first].session)  # fmt: skip
+    first = find_completion(
+        history, lambda invocation, op: op.f in ("create", "setData") and op.type == "ok"
+    )
+    later = find_completion(history, lambda invocation, op: op.f in ("create", "setData") and op.type == "ok"
+                 and invocation.time > ops[first].time and op.session != ops[first].session)  # fmt: skip
     a, b = ops[first].position, ops[later].position
-    swapped = edited(edited(history, first, position=b), later, position=a)
-    broken = of_log(swapped, lambda line: None)
-    for dump in broken.dumps.values():
+    swapped = replace_op(replace_op(history, first, position=b), later, position=a)
+    corrupted = edit_logs(swapped, lambda line: None)
+    for dump in corrupted.node_states.values():
         i, j = (a & 0xFFFFFFFF) - 1, (b & 0xFFFFFFFF) - 1
         dump.log[i], dump.log[j] = (
             {**dump.log[j], "index": i + 1, "position": a},
             {**dump.log[i], "index": j + 1, "position": b},
         )
-    assert "write reordered" in names(broken)
+    assert "write reordered" in anomaly_names(corrupted)
 
 
-def test_z1_the_greatest_zxid_that_was_acknowledged_counts_not_the_last() -> None:
-    history = merged(
-        ok(0, 10, 0, "create", ["/a", 1], position=5),
-        ok(5, 20, 1, "create", ["/b", 2], position=3),
-        ok(30, 40, 2, "create", ["/c", 3], position=4),
+def test_z1_compares_with_highest_acknowledged_zxid() -> None:
+    history = build_history(
+        ok_op(0, 10, 0, "create", ["/a", 1], position=5),
+        ok_op(5, 20, 1, "create", ["/b", 2], position=3),
+        ok_op(30, 40, 2, "create", ["/c", 3], position=4),
     )
-    assert "write reordered" in names(history)
+    assert "write reordered" in anomaly_names(history)
 
 
-def test_z2_a_write_before_an_earlier_one_of_its_session() -> None:
+def test_z2_detects_writes_reordered_within_session() -> None:
     """Open at the same time, so that real time says nothing."""
-    history = Service(3, pipeline=4, read_ratio=0.1).run(400)
+    history = FakeZkEnsemble(3, pipeline=4, read_ratio=0.1).run(400)
     ops, partner = history.ops, history.partner
     pairs = [
         (i, j)
@@ -335,57 +354,61 @@ def test_z2_a_write_before_an_earlier_one_of_its_session() -> None:
         and ops[partner[j]].time < a.time
     ]  # fmt: skip
     i, j = pairs[0]
-    broken = edited(edited(history, i, seq=ops[j].seq), j, seq=ops[i].seq)
-    assert "write reordered in its session" in names(broken)
+    corrupted = replace_op(replace_op(history, i, seq=ops[j].seq), j, seq=ops[i].seq)
+    assert "write reordered in its session" in anomaly_names(corrupted)
 
 
-def test_z7_nodes_whose_logs_disagree() -> None:
-    history = Service(3).run(200)
-    broken = of_log(history, lambda line: None)
-    lines = [line for line in broken.dumps["n2"].log if line["type"] == "setData"]
+def test_z7_detects_diverging_logs() -> None:
+    history = FakeZkEnsemble(3).run(200)
+    corrupted = edit_logs(history, lambda line: None)
+    lines = [line for line in corrupted.node_states["n2"].log if line["type"] == "setData"]
     lines[-1]["value"] = [lines[-1]["value"][0], "else", -1]
-    assert "logs disagree" in names(broken)
+    assert "logs disagree" in anomaly_names(corrupted)
 
 
-def test_z7_says_what_differs_in_the_logs() -> None:
-    broken = of_log(Service(3).run(200), lambda line: None)
-    line = next(line for line in broken.dumps["n2"].log if line["type"] == "create")
+def test_z7_reports_how_logs_differ() -> None:
+    corrupted = edit_logs(FakeZkEnsemble(3).run(200), lambda line: None)
+    line = next(line for line in corrupted.node_states["n2"].log if line["type"] == "create")
     line["time"] += 1
-    cause = judge(broken).cause or ""
+    cause = check_history(corrupted).cause or ""
     assert f"(time {line['time'] - 1}), and n2 the same (time {line['time']}); 1 places" in cause
 
 
-def test_z7_an_epoch_that_went_back() -> None:
+def test_z7_detects_decreasing_epoch() -> None:
     def bump(line: dict[str, Any]) -> None:
         if line["index"] == 5:
             line["term"] += 1
 
-    assert "epoch went back" in names(of_log(Service(3).run(100), bump))
+    assert "epoch went back" in anomaly_names(edit_logs(FakeZkEnsemble(3).run(100), bump))
 
 
-def test_z7_an_answer_from_a_state_that_is_not_in_the_log() -> None:
-    history = Service(3).run(200)
-    at = find(history, lambda asked, op: op.f == "getData" and op.type == "ok" and op.index > 100)
-    position = history.ops[at].position + (1 << 32)
-    assert "state never committed" in names(edited(history, at, position=position))
+def test_z7_detects_reply_from_uncommitted_state() -> None:
+    history = FakeZkEnsemble(3).run(200)
+    index = find_completion(
+        history, lambda invocation, op: op.f == "getData" and op.type == "ok" and op.index > 100
+    )
+    position = history.ops[index].position + (1 << 32)
+    assert "state never committed" in anomaly_names(replace_op(history, index, position=position))
 
 
-def test_z8_an_acknowledged_write_that_a_later_epoch_does_not_have() -> None:
-    history = Service(3).run(200)
-    at = find(history, lambda asked, op: op.f == "setData" and op.type == "ok" and op.index > 50)
-    lost = history.ops[at].position
+def test_z8_detects_acknowledged_write_missing_from_log() -> None:
+    history = FakeZkEnsemble(3).run(200)
+    index = find_completion(
+        history, lambda invocation, op: op.f == "setData" and op.type == "ok" and op.index > 50
+    )
+    lost = history.ops[index].position
 
     def forget(line: dict[str, Any]) -> None:
         if line["position"] == lost:
             line.update(type="noop", session=None, seq=0, value=None)
 
-    result = judge(of_log(history, forget))
+    result = check_history(edit_logs(history, forget))
     assert "acknowledged write lost" in result.data["names"]
     assert (result.cause or "").startswith("acknowledged write lost: setData ")
 
 
 @pytest.mark.parametrize(
-    ("asked", "logged", "verdict"),
+    ("requested", "logged", "verdict"),
     [
         (["/a", ""], ["/a", "", ""], Verdict.VALID),
         (["/a", 1, None], ["/a", 1, ""], Verdict.VALID),
@@ -393,64 +416,72 @@ def test_z8_an_acknowledged_write_that_a_later_epoch_does_not_have() -> None:
         (["/a", ""], ["/a", 1, ""], Verdict.INVALID),
     ],
 )
-def test_z8_a_create_without_flags_is_the_one_that_the_log_has_with_empty_flags(
-    asked: list[Any], logged: list[Any], verdict: str
+def test_z8_matches_create_without_flags_to_entry_with_empty_flags(
+    requested: list[Any], logged: list[Any], verdict: str
 ) -> None:
-    whose: dict[str, Any] = {"session": "0x1", "seq": 1, "position": 1}
-    ops = [Op(0, 0, 0, "invoke", "create", asked), Op(1, 1, 0, "ok", "create", ["/a", {}], **whose)]
-    line = {"index": 1, "term": 0, "type": "create", "value": logged, **whose}
-    assert judge(History(ops, dumps={"n1": Dump([line], None, "")})).verdict == verdict
+    metadata: dict[str, Any] = {"session": "0x1", "seq": 1, "position": 1}
+    ops = [
+        Op(0, 0, 0, "invoke", "create", requested),
+        Op(1, 1, 0, "ok", "create", ["/a", {}], **metadata),
+    ]
+    line = {"index": 1, "term": 0, "type": "create", "value": logged, **metadata}
+    assert (
+        check_history(History(ops, node_states={"n1": NodeState([line], None, "")})).verdict
+        == verdict
+    )
 
 
-def test_z8_a_write_that_the_log_went_on_without() -> None:
-    history = Service(3).run(60)
+def test_z8_detects_write_dropped_by_later_epoch() -> None:
+    history = FakeZkEnsemble(3).run(60)
     last = max(op.position for op in history.ops if op.is_client and op.type == "ok" and op.f in
                ("create", "setData", "delete", "multi"))  # fmt: skip
-    cut = held(history, lambda n, log: log[: (last & 0xFFFFFFFF) - 1])
-    assert judge(cut).verdict == Verdict.VALID  # the nodes may be behind
-    for dump in cut.dumps.values():
+    truncated = filter_logs(history, lambda n, log: log[: (last & 0xFFFFFFFF) - 1])
+    assert check_history(truncated).verdict == Verdict.VALID  # the nodes may be behind
+    for dump in truncated.node_states.values():
         index = len(dump.log) + 1
         term = dump.log[-1]["term"] + 1
         dump.log.append(
             {"index": index, "term": term, "position": term << 32 | index, "session": None,
              "seq": 0, "type": "noop", "value": None, "time": 0, "error": None}
         )  # fmt: skip
-    assert "acknowledged write lost" in names(cut)
+    assert "acknowledged write lost" in anomaly_names(truncated)
 
 
 # --- what is not known is not accused
 
 
-def test_an_unknown_write_is_where_the_log_has_it() -> None:
+def test_log_decides_outcome_of_indeterminate_write() -> None:
     """Its effect is seen by others: judged by the log, and missed where the log has it refused."""
     for seed in range(40):
-        history = Service(seed, unknown=0.1).run(200)
-        known = {(op.session, op.seq) for op in history.ops if op.type == "info" and op.is_client}
+        history = FakeZkEnsemble(seed, unknown=0.1).run(200)
+        indeterminate = {
+            (op.session, op.seq) for op in history.ops if op.type == "info" and op.is_client
+        }
         lines = [
-            line for line in history.dumps["n1"].log
-            if (line["session"], line["seq"]) in known and line["error"] is None
+            line for line in history.node_states["n1"].log
+            if (line["session"], line["seq"]) in indeterminate and line["error"] is None
         ]  # fmt: skip
-        assert judge(history).verdict == Verdict.VALID
+        assert check_history(history).verdict == Verdict.VALID
         if not lines:
             continue
         lost = lines[0]["position"]
 
-        def refuse(line: dict[str, Any], lost: int = lost) -> None:
+        def reject(line: dict[str, Any], lost: int = lost) -> None:
             if line["position"] == lost:
                 line["error"] = "refused"
 
-        if judge(of_log(history, refuse)).verdict == Verdict.INVALID:
+        if check_history(edit_logs(history, reject)).verdict == Verdict.INVALID:
             return
     raise AssertionError("no history in which it mattered")
 
 
-def test_a_history_without_zxids_is_searched() -> None:
+def test_history_without_zxids_falls_back_to_search() -> None:
     ops = [
         replace(op, position=None) if op.is_client else op
-        for op in Service(1, sessions=2).run(8).ops
+        for op in FakeZkEnsemble(1, sessions=2).run(8).ops
         if op.process != "watch"
     ]
-    assert judge(History(ops)).verdict in (Verdict.VALID, Verdict.UNKNOWN)
+    assert check_history(History(ops)).verdict in (Verdict.VALID, Verdict.UNKNOWN)
 
 
 @pytest.mark.parametrize(
@@ -458,7 +489,7 @@ def test_a_history_without_zxids_is_searched() -> None:
     [("create", None), ("create", ["/a"]), ("setData", "/a"), ("multi", [["fly", "/a"]]),
      ("delete", ["/a", "b"]), ("getData", ["/a", 1]), ("cas", 5), ("fly", 1)],
 )  # fmt: skip
-def test_what_is_no_request_of_the_service_is_no_crash(f: str, value: Any) -> None:
+def test_malformed_request_does_not_crash_checker(f: str, value: Any) -> None:
     ops = [
         Op(0, 0, 0, "invoke", f, value),
         Op(1, 5, 0, "ok", f, value, session="0x100000001", seq=1, position=1 << 32 | 2),
@@ -466,15 +497,15 @@ def test_what_is_no_request_of_the_service_is_no_crash(f: str, value: Any) -> No
         Op(3, 7, 1, "fail", "getData", "/a", "no-node", position=1 << 32 | 2, session="0x100000001",
            seq=2),
     ]  # fmt: skip
-    assert judge(History(ops)).verdict == Verdict.VALID
+    assert check_history(History(ops)).verdict == Verdict.VALID
 
 
 def _op(time: int, process: int, type_: str, f: str, value: Any, position: int = -1) -> Op:
-    told: dict[str, Any] = {} if position < 0 else {"position": position, "node": "n1"}
-    return Op(-1, time, process, type_, f, value, **told, key=1)
+    metadata: dict[str, Any] = {} if position < 0 else {"position": position, "node": "n1"}
+    return Op(-1, time, process, type_, f, value, **metadata, key=1)
 
 
-def test_zxids_that_begin_anew_in_each_epoch_are_in_order() -> None:
+def test_zxid_counter_may_restart_in_each_epoch() -> None:
     first, second = 1 << 32 | 900, 2 << 32 | 3
     ops = [
         *(_op(1, 0, "invoke", "write", 5), _op(2, 0, "ok", "write", 5, first)),
@@ -482,9 +513,9 @@ def test_zxids_that_begin_anew_in_each_epoch_are_in_order() -> None:
         *(_op(5, 0, "invoke", "write", 6), _op(6, 0, "ok", "write", 6, second)),
         *(_op(7, 1, "invoke", "read", None), _op(8, 1, "ok", "read", 6, second)),
     ]
-    assert judge(History(ops)).verdict == Verdict.VALID
+    assert check_history(History(ops)).verdict == Verdict.VALID
     ops[7] = _op(8, 1, "ok", "read", 5, second)
-    assert judge(History(ops)).verdict == Verdict.INVALID
+    assert check_history(History(ops)).verdict == Verdict.INVALID
 
 
 @pytest.mark.parametrize(
@@ -496,11 +527,11 @@ def test_zxids_that_begin_anew_in_each_epoch_are_in_order() -> None:
         ((0, 1, 3), Verdict.INVALID),
     ],
 )
-def test_sequential_numbers_count_children_made_or_all_changes_but_one_of_them(
+def test_sequence_numbers_count_either_creates_or_all_child_changes(
     numbers: tuple[int, ...], verdict: str
 ) -> None:
     first, second, third = (f"/c/q-{number:010d}" for number in numbers)
-    done = [
+    calls = [
         ("create", ["/c", None], ["/c", {}]),
         ("create", ["/c/q-", None, "s"], [first, {}]),
         ("delete", [first, -1], None),
@@ -508,7 +539,7 @@ def test_sequential_numbers_count_children_made_or_all_changes_but_one_of_them(
         ("create", ["/c/q-", None, "s"], [third, {}]),
     ]
     ops = []
-    for at, (f, asked, answer) in enumerate(done):
-        ops.append(Op(-1, 2 * at, 0, "invoke", f, asked))
-        ops.append(Op(-1, 2 * at + 1, 0, "ok", f, answer, position=1 << 32 | at + 1, node="n1"))
-    assert judge(History(ops)).verdict == verdict
+    for i, (f, value, result) in enumerate(calls):
+        ops.append(Op(-1, 2 * i, 0, "invoke", f, value))
+        ops.append(Op(-1, 2 * i + 1, 0, "ok", f, result, position=1 << 32 | i + 1, node="n1"))
+    assert check_history(History(ops)).verdict == verdict

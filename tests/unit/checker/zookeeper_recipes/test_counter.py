@@ -6,102 +6,131 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import call, merged
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.base.violation import Rule
-from weaklink.checker.zookeeper_recipes.counter import BACK, LOST, TWICE, Count
-from weaklink.checker.zookeeper_recipes.herd import Retries
-from weaklink.harness.contracts.checker import Result
+from tests.support.builders.histories import build_history, keyed_op
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.base.violation import ConsistencyRule
+from weaklink.checker.zookeeper_recipes.counter import (
+    COUNTER_DECREASED,
+    COUNTER_TOO_HIGH,
+    LOST_UPDATE,
+    CounterRecipeChecker,
+)
+from weaklink.checker.zookeeper_recipes.herd_effect import CounterRetryChecker
+from weaklink.harness.contracts.checker import CheckResult
 
-Z = 1 << 32
+EPOCH_1 = 1 << 32
 
 
-def told(
-    f: str, start: float, end: float, process: int, value: int | None, at: int, key: int = 1
+def ok_op(
+    f: str, start: float, end: float, process: int, value: int | None, zxid: int, key: int = 1
 ) -> Any:
-    return call(start, end, process, f, None, value, key=key, position=Z | at)
+    return keyed_op(start, end, process, f, None, value, key=key, position=EPOCH_1 | zxid)
 
 
-def made(start: float, end: float, process: int, value: int, at: int, key: int = 1) -> Any:
-    return told("increment", start, end, process, value, at, key)
+def increment(start: float, end: float, process: int, value: int, zxid: int, key: int = 1) -> Any:
+    return ok_op("increment", start, end, process, value, zxid, key)
 
 
-def read(start: float, end: float, process: int, value: int, at: int) -> Any:
-    return told("read", start, end, process, value, at)
+def read(start: float, end: float, process: int, value: int, zxid: int) -> Any:
+    return ok_op("read", start, end, process, value, zxid)
 
 
-def unsure(start: float, end: float, process: int, value: int | None = None) -> Any:
-    return call(start, end, process, "increment", None, value, "info", error="timeout")
+def indeterminate_increment(
+    start: float, end: float, process: int, value: int | None = None
+) -> Any:
+    return keyed_op(start, end, process, "increment", None, value, "info", error="timeout")
 
 
-def refused(start: float, end: float, process: int) -> Any:
-    return call(start, end, process, "increment", None, None, "fail", error=["busy", "again"])
+def failed_increment(start: float, end: float, process: int) -> Any:
+    return keyed_op(start, end, process, "increment", None, None, "fail", error=["busy", "again"])
 
 
-def judge(*parts: Any) -> Result:
-    return Count().check(merged(*parts), Unlimited())
+def check_counter(*parts: Any) -> CheckResult:
+    return CounterRecipeChecker().check(build_history(*parts), UnlimitedBudget())
 
 
-ONE, TWO = made(0, 1, 0, 1, 5), made(2, 3, 1, 2, 8)
+INCREMENT_1, INCREMENT_2 = increment(0, 1, 0, 1, 5), increment(2, 3, 1, 2, 8)
 
 
 @pytest.mark.parametrize(
     "parts",
     [
-        [ONE, TWO],
-        [ONE, TWO, read(4, 5, 2, 2, 8)],
-        [ONE, made(0.5, 3, 1, 2, 8), read(0.7, 2, 2, 1, 7)],  # they overlap: either is right
-        [ONE, refused(1, 2, 3), TWO],
-        [ONE, unsure(1, 2, 3), TWO],  # it was not done
-        [ONE, unsure(1, 2, 3), made(4, 5, 1, 3, 9)],  # it was done
-        [ONE, unsure(1, 2, 3, 2), made(4, 5, 1, 3, 9)],
-        [ONE, unsure(1, 2, 3), read(4, 5, 1, 2, 9), read(6, 7, 1, 2, 9)],
-        [ONE, unsure(1, 2, 3), read(4, 5, 1, 1, 6), made(6, 7, 1, 3, 9)],  # done late
-        [ONE, made(0, 1, 1, 1, 6, key=2)],  # counters are counted one by one
+        [INCREMENT_1, INCREMENT_2],
+        [INCREMENT_1, INCREMENT_2, read(4, 5, 2, 2, 8)],
+        # they overlap: either is right
+        [INCREMENT_1, increment(0.5, 3, 1, 2, 8), read(0.7, 2, 2, 1, 7)],
+        [INCREMENT_1, failed_increment(1, 2, 3), INCREMENT_2],
+        [INCREMENT_1, indeterminate_increment(1, 2, 3), INCREMENT_2],  # it was not done
+        [INCREMENT_1, indeterminate_increment(1, 2, 3), increment(4, 5, 1, 3, 9)],  # it was done
+        [INCREMENT_1, indeterminate_increment(1, 2, 3, 2), increment(4, 5, 1, 3, 9)],
+        [INCREMENT_1, indeterminate_increment(1, 2, 3), read(4, 5, 1, 2, 9), read(6, 7, 1, 2, 9)],
+        # done late
+        [
+            INCREMENT_1,
+            indeterminate_increment(1, 2, 3),
+            read(4, 5, 1, 1, 6),
+            increment(6, 7, 1, 3, 9),
+        ],
+        [INCREMENT_1, increment(0, 1, 1, 1, 6, key=2)],  # counters are counted one by one
     ],
 )
-def test_counters_that_lose_nothing_are_valid(parts: list[Any]) -> None:
-    result = judge(*parts)
+def test_correct_counter_histories_are_valid(parts: list[Any]) -> None:
+    result = check_counter(*parts)
     assert (result.verdict, result.data["broken"]) == ("valid", {})
 
 
 @pytest.mark.parametrize(
     ("parts", "rule"),
     [
-        ([ONE, made(2, 3, 1, 1, 8)], LOST),  # the same value again
-        ([ONE, made(0, 1, 1, 1, 6), made(4, 5, 2, 2, 9)], LOST),  # also where they overlap
-        ([ONE, TWO, read(4, 5, 2, 1, 8)], LOST),  # read too little
-        ([ONE, made(0, 9, 1, 2, 8), read(4, 5, 2, 1, 8)], LOST),  # by its zxid
-        ([ONE, made(2, 3, 1, 3, 8)], TWICE),  # nobody made 2
-        ([ONE, refused(1, 2, 3), made(2, 3, 1, 3, 8)], TWICE),  # a refused one did not
-        ([ONE, unsure(4, 5, 3), made(2, 3, 1, 3, 8)], TWICE),  # it was asked for too late
-        ([ONE, unsure(1, 2, 3, 3), made(2, 3, 1, 3, 8)], TWICE),  # it would have made 3
-        ([ONE, unsure(1, 2, 3), made(2, 3, 1, 4, 8)], TWICE),  # one cannot have made two
-        ([ONE, TWO, read(4, 5, 2, 3, 9)], TWICE),  # nobody made 3
-        ([ONE, made(2, 3, 1, 2, 4)], BACK),  # its zxid is lower
-        ([made(0, 1, 0, 2, 8), made(2, 3, 1, 1, 5)], BACK),
-        ([ONE, made(4, 5, 1, 2, 9), read(0.5, 6, 2, 2, 8)], BACK),  # read before it was made
+        ([INCREMENT_1, increment(2, 3, 1, 1, 8)], LOST_UPDATE),  # the same value again
+        # also where they overlap
+        ([INCREMENT_1, increment(0, 1, 1, 1, 6), increment(4, 5, 2, 2, 9)], LOST_UPDATE),
+        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 1, 8)], LOST_UPDATE),  # read too little
+        ([INCREMENT_1, increment(0, 9, 1, 2, 8), read(4, 5, 2, 1, 8)], LOST_UPDATE),  # by its zxid
+        ([INCREMENT_1, increment(2, 3, 1, 3, 8)], COUNTER_TOO_HIGH),  # nobody made 2
+        # a refused one did not
+        ([INCREMENT_1, failed_increment(1, 2, 3), increment(2, 3, 1, 3, 8)], COUNTER_TOO_HIGH),
+        # it was asked for too late
+        (
+            [INCREMENT_1, indeterminate_increment(4, 5, 3), increment(2, 3, 1, 3, 8)],
+            COUNTER_TOO_HIGH,
+        ),
+        # it would have made 3
+        (
+            [INCREMENT_1, indeterminate_increment(1, 2, 3, 3), increment(2, 3, 1, 3, 8)],
+            COUNTER_TOO_HIGH,
+        ),
+        # one cannot have made two
+        (
+            [INCREMENT_1, indeterminate_increment(1, 2, 3), increment(2, 3, 1, 4, 8)],
+            COUNTER_TOO_HIGH,
+        ),
+        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 3, 9)], COUNTER_TOO_HIGH),  # nobody made 3
+        ([INCREMENT_1, increment(2, 3, 1, 2, 4)], COUNTER_DECREASED),  # its zxid is lower
+        ([increment(0, 1, 0, 2, 8), increment(2, 3, 1, 1, 5)], COUNTER_DECREASED),
+        # read before it was made
+        ([INCREMENT_1, increment(4, 5, 1, 2, 9), read(0.5, 6, 2, 2, 8)], COUNTER_DECREASED),
     ],
 )
-def test_counters_that_lose_or_count_twice_are_invalid_and_named(
-    parts: list[Any], rule: Rule
+def test_lost_or_duplicated_increment_reports_its_rule(
+    parts: list[Any], rule: ConsistencyRule
 ) -> None:
-    result = judge(*parts)
+    result = check_counter(*parts)
     assert result.verdict == "invalid"
     assert result.cause is not None and result.cause.startswith(rule.name)
 
 
-def test_lost_update_is_told_with_both_increments_and_drawn() -> None:
-    history = merged(ONE, made(0.5, 3, 1, 1, 8))
-    result = Count().check(history, Unlimited())
+def test_lost_update_report_shows_both_increments() -> None:
+    history = build_history(INCREMENT_1, increment(0.5, 3, 1, 1, 8))
+    result = CounterRecipeChecker().check(history, UnlimitedBudget())
     assert result.cause == (
         "lost update: process 0 and process 1 both made 1 of counter 1, at zxid 1:5 and at "
         "zxid 1:8: the "
         "second was made of what had been there before the first, which is lost"
     )
-    [drawn] = result.anomalies
-    assert history.ops[drawn.at].process == 1
-    assert {(e.kind, history.ops[e.source].process) for e in drawn.edges} == {
+    [anomaly] = result.anomalies
+    assert history.ops[anomaly.violating_op].process == 1
+    assert {(e.kind, history.ops[e.source].process) for e in anomaly.edges} == {
         ("order", 0),
         ("unseen", 1),
     }
@@ -113,19 +142,19 @@ def test_lost_update_is_told_with_both_increments_and_drawn() -> None:
         [],
         [read(0, 1, 0, 0, 3)],
         [[(0, 0, "invoke", "increment", None, {}), (1, 0, "ok", "increment", 1, {})]],
-        [told("increment", 0, 1, 0, None, 5)],
+        [ok_op("increment", 0, 1, 0, None, 5)],
     ],
 )
-def test_history_that_does_not_say_enough_is_unknown(parts: list[Any]) -> None:
-    assert judge(*parts).verdict == "unknown"
+def test_history_with_insufficient_information_is_unknown(parts: list[Any]) -> None:
+    assert check_counter(*parts).verdict == "unknown"
 
 
-def herd(requests: list[int]) -> Result:
+def check_retries(requests: list[int]) -> CheckResult:
     rows: list[Any] = []
     for process, count in enumerate(requests):
-        rows.append(made(0, 1, process, process + 1, process + 5))
-        rows.append(told("requests", 2, 3, process, count, 99))
-    return Retries().check(merged(*rows), Unlimited())
+        rows.append(increment(0, 1, process, process + 1, process + 5))
+        rows.append(ok_op("requests", 2, 3, process, count, 99))
+    return CounterRetryChecker().check(build_history(*rows), UnlimitedBudget())
 
 
 @pytest.mark.parametrize(
@@ -139,12 +168,14 @@ def herd(requests: list[int]) -> Result:
         ([], "unknown"),
     ],
 )
-def test_three_clients_need_6_to_12_requests_two_for_each_try(
+def test_three_clients_need_6_to_12_requests_two_per_attempt(
     requests: list[int], verdict: str
 ) -> None:
-    assert herd(requests).verdict == verdict
+    assert check_retries(requests).verdict == verdict
 
 
-def test_retries_of_a_herd_of_which_one_is_not_done_are_unknown() -> None:
-    result = Retries().check(merged(ONE, unsure(0, 1, 1)), Unlimited())
+def test_retry_check_is_unknown_if_an_increment_did_not_succeed() -> None:
+    result = CounterRetryChecker().check(
+        build_history(INCREMENT_1, indeterminate_increment(0, 1, 1)), UnlimitedBudget()
+    )
     assert (result.verdict, result.cause) == ("unknown", "1 of 2 increments came out ok")

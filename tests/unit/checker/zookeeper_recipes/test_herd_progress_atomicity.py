@@ -4,144 +4,170 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.builders.histories import call, fault, h, merged
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.zookeeper_recipes.herd import Herd
-from weaklink.checker.zookeeper_recipes.lock import Atomicity, Progress
-from weaklink.harness.contracts.checker import Result
+from tests.support.builders.histories import build_history, fault_op, history_from_rows, keyed_op
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.zookeeper_recipes.herd_effect import HerdEffectChecker
+from weaklink.checker.zookeeper_recipes.lock import LockAtomicityChecker, LockProgressChecker
+from weaklink.harness.contracts.checker import CheckResult
 
-SECOND = 1000  # in ms
+SECOND_MS = 1000  # in ms
 
 
-def got(start: float, end: float, process: int, events: int = 0, token: int = 1) -> list[Any]:
+def acquire(start: float, end: float, process: int, events: int = 0, token: int = 1) -> list[Any]:
     value = {"token": token, "requests": 4, "events": events}
-    return call(start, end, process, "acquire", None, value, position=token)
+    return keyed_op(start, end, process, "acquire", None, value, position=token)
 
 
-def done(
-    start: float, end: float, process: int, f: str, value: Any = None, kind: str = "ok"
+def make_op(
+    start: float, end: float, process: int, f: str, value: Any = None, outcome: str = "ok"
 ) -> list[Any]:
-    asked = value if f == "write" else None
-    return call(start, end, process, f, asked, value, kind)
+    invoked = value if f == "write" else None
+    return keyed_op(start, end, process, f, invoked, value, outcome)
 
 
-def turns(count: int, events: int) -> list[list[Any]]:
+def lock_cycles(count: int, events: int) -> list[list[Any]]:
     parts = []
     for i in range(count):
-        parts.append(got(10 * i, 10 * i + 1, 0, events, token=i))
-        parts.append(done(10 * i + 2, 10 * i + 3, 0, "release"))
+        parts.append(acquire(10 * i, 10 * i + 1, 0, events, token=i))
+        parts.append(make_op(10 * i + 2, 10 * i + 3, 0, "release"))
     return parts
 
 
-def check(checker: Any, *parts: list[Any]) -> Result:
-    result: Result = checker.check(merged(*parts), Unlimited())
+def run_checker(checker: Any, *parts: list[Any]) -> CheckResult:
+    result: CheckResult = checker.check(build_history(*parts), UnlimitedBudget())
     return result
 
 
 # herd
 
 
-def test_one_wake_up_an_acquire_is_no_herd():
-    result = check(Herd(1.5), *turns(20, 1))
+def test_one_wakeup_per_acquire_is_not_a_herd_effect():
+    result = run_checker(HerdEffectChecker(1.5), *lock_cycles(20, 1))
     assert result.verdict == "valid"
     assert result.data["events"] == {"all": 20, "most": 1, "mean": 1.0}
 
 
-def test_many_wake_ups_an_acquire_are_a_herd():
-    result = check(Herd(1.5), *turns(20, 3))
+def test_many_wakeups_per_acquire_are_a_herd_effect():
+    result = run_checker(HerdEffectChecker(1.5), *lock_cycles(20, 3))
     assert result.verdict == "invalid"
     assert "60 wake-ups for 20 acquires" in str(result.cause)
 
 
-def test_simple_lock_is_only_counted():
-    assert check(Herd(None), *turns(20, 9)).verdict == "valid"
+def test_wakeups_are_only_counted_without_a_limit():
+    assert run_checker(HerdEffectChecker(None), *lock_cycles(20, 9)).verdict == "valid"
 
 
-def test_few_acquires_say_nothing_of_a_herd():
-    assert check(Herd(1.5), *turns(19, 9)).verdict == "unknown"
+def test_herd_check_is_unknown_with_too_few_acquires():
+    assert run_checker(HerdEffectChecker(1.5), *lock_cycles(19, 9)).verdict == "unknown"
 
 
 # progress
 
 
-def test_waiting_for_a_lock_that_is_held_is_no_stall():
-    held = [*got(0, 1, 0), *done(9 * SECOND, 9 * SECOND + 1, 0, "release")]
-    assert check(Progress("4s"), held, got(2, 9 * SECOND + 2, 1)).verdict == "valid"
+def test_waiting_for_held_lock_is_not_a_stall():
+    held = [*acquire(0, 1, 0), *make_op(9 * SECOND_MS, 9 * SECOND_MS + 1, 0, "release")]
+    assert (
+        run_checker(LockProgressChecker("4s"), held, acquire(2, 9 * SECOND_MS + 2, 1)).verdict
+        == "valid"
+    )
 
 
-def test_waiting_for_a_lock_that_nobody_holds_is_a_stall():
-    free = [*got(0, 1, 0), *done(SECOND, SECOND + 1, 0, "release")]
-    result = check(Progress("4s"), free, got(2, 9 * SECOND, 1))
+def test_waiting_for_free_lock_is_a_stall():
+    free = [*acquire(0, 1, 0), *make_op(SECOND_MS, SECOND_MS + 1, 0, "release")]
+    result = run_checker(LockProgressChecker("4s"), free, acquire(2, 9 * SECOND_MS, 1))
     assert result.verdict == "invalid"
     assert result.data["idle"]["1"]["longest_ns"] == 7_999_000_000
 
 
-def test_those_who_give_up_and_ask_again_wait_on():
-    tries = [done(k * SECOND, (k + 1) * SECOND, 1, "acquire", kind="fail") for k in range(6)]
-    assert check(Progress("4s"), *tries).verdict == "invalid"
+def test_retried_acquires_count_as_one_wait():
+    attempts = [
+        make_op(k * SECOND_MS, (k + 1) * SECOND_MS, 1, "acquire", outcome="fail") for k in range(6)
+    ]
+    assert run_checker(LockProgressChecker("4s"), *attempts).verdict == "invalid"
 
 
-def test_fault_is_an_excuse_and_a_while_after_it_too():
-    band = [fault(1, "kill"), fault(4 * SECOND, "start")]
-    waits = done(0, 7 * SECOND + 3, 1, "acquire", kind="fail")
-    assert check(Progress("4s", after="3s"), *band, waits).verdict == "valid"
-    longer = done(0, 12 * SECOND, 1, "acquire", kind="fail")
-    assert check(Progress("4s", after="3s"), *band, longer).verdict == "invalid"
+def test_stall_is_allowed_during_fault_and_grace_period():
+    fault_window = [fault_op(1, "kill"), fault_op(4 * SECOND_MS, "start")]
+    waiter = make_op(0, 7 * SECOND_MS + 3, 1, "acquire", outcome="fail")
+    assert (
+        run_checker(LockProgressChecker("4s", grace_period="3s"), *fault_window, waiter).verdict
+        == "valid"
+    )
+    longer = make_op(0, 12 * SECOND_MS, 1, "acquire", outcome="fail")
+    assert (
+        run_checker(LockProgressChecker("4s", grace_period="3s"), *fault_window, longer).verdict
+        == "invalid"
+    )
 
 
-def test_client_that_ended_is_an_excuse_until_its_session_runs_out():
-    died = [*got(0, 1, 0), *done(2, 3, 0, "write", 1, kind="info")]
-    waits = done(4, 8 * SECOND, 1, "acquire", kind="fail")
-    assert check(Progress("4s", session="6s", after="0.1s"), died, waits).verdict == "valid"
-    assert check(Progress("4s", session="1s", after="0.1s"), died, waits).verdict == "invalid"
+def test_stall_is_allowed_until_crashed_holders_session_expires():
+    crashed = [*acquire(0, 1, 0), *make_op(2, 3, 0, "write", 1, outcome="info")]
+    waiter = make_op(4, 8 * SECOND_MS, 1, "acquire", outcome="fail")
+    assert (
+        run_checker(
+            LockProgressChecker("4s", session_timeout="6s", grace_period="0.1s"), crashed, waiter
+        ).verdict
+        == "valid"
+    )
+    assert (
+        run_checker(
+            LockProgressChecker("4s", session_timeout="1s", grace_period="0.1s"), crashed, waiter
+        ).verdict
+        == "invalid"
+    )
 
 
-def test_fault_before_a_session_has_run_out_makes_it_longer():
-    died = [*got(0, 1, 0), *done(2, 3, 0, "write", 1, kind="info")]
-    band = [fault(SECOND, "kill"), fault(2 * SECOND, "start")]
-    waits = done(4, 7 * SECOND, 1, "acquire", kind="fail")
-    judge = Progress("2s", session="3s", after="0.1s")
-    assert check(judge, died, waits).verdict == "invalid"
-    assert check(judge, died, *band, waits).verdict == "valid"
-    late = [fault(4 * SECOND, "kill"), fault(4.1 * SECOND, "start")]
-    assert check(judge, died, *late, waits).verdict == "invalid"
+def test_fault_before_session_expiry_extends_allowed_stall():
+    crashed = [*acquire(0, 1, 0), *make_op(2, 3, 0, "write", 1, outcome="info")]
+    fault_window = [fault_op(SECOND_MS, "kill"), fault_op(2 * SECOND_MS, "start")]
+    waiter = make_op(4, 7 * SECOND_MS, 1, "acquire", outcome="fail")
+    checker = LockProgressChecker("2s", session_timeout="3s", grace_period="0.1s")
+    assert run_checker(checker, crashed, waiter).verdict == "invalid"
+    assert run_checker(checker, crashed, *fault_window, waiter).verdict == "valid"
+    late = [fault_op(4 * SECOND_MS, "kill"), fault_op(4.1 * SECOND_MS, "start")]
+    assert run_checker(checker, crashed, *late, waiter).verdict == "invalid"
 
 
-def test_session_that_its_client_gave_up_is_an_excuse_for_orphans_only():
-    line = [(5, "watch", "info", "session", "closed")]
-    waits = done(4, 7 * SECOND, 1, "acquire", kind="fail")
-    assert check(Progress("4s", orphans=True), line, waits).verdict == "valid"
-    assert check(Progress("4s"), line, waits).verdict == "invalid"
+def test_abandoned_session_allows_stall_only_with_orphans_option():
+    session_closed = [(5, "watch", "info", "session", "closed")]
+    waiter = make_op(4, 7 * SECOND_MS, 1, "acquire", outcome="fail")
+    assert (
+        run_checker(LockProgressChecker("4s", allow_orphans=True), session_closed, waiter).verdict
+        == "valid"
+    )
+    assert run_checker(LockProgressChecker("4s"), session_closed, waiter).verdict == "invalid"
 
 
 # atomicity
 
 
-def test_reads_of_whole_updates_are_valid():
-    parts = [got(0, 1, 0), done(2, 3, 0, "write", 7), done(4, 5, 0, "read", [7, 7])]
-    assert check(Atomicity(), *parts).verdict == "valid"
+def test_reads_of_complete_updates_are_valid():
+    parts = [acquire(0, 1, 0), make_op(2, 3, 0, "write", 7), make_op(4, 5, 0, "read", [7, 7])]
+    assert run_checker(LockAtomicityChecker(), *parts).verdict == "valid"
 
 
-def test_read_of_a_half_done_update_is_invalid_and_says_whose():
-    died = [*got(0, 1, 0), *done(2, 3, 0, "write", 7, kind="info")]
-    result = check(Atomicity(), died, got(10, 11, 1), done(12, 13, 1, "read", [7, None]))
+def test_read_of_partial_update_is_invalid_and_names_writer():
+    crashed = [*acquire(0, 1, 0), *make_op(2, 3, 0, "write", 7, outcome="info")]
+    result = run_checker(
+        LockAtomicityChecker(), crashed, acquire(10, 11, 1), make_op(12, 13, 1, "read", [7, None])
+    )
     assert result.verdict == "invalid"
     assert "process 0 ended after it had written 7 to 1 of 2 znodes" in str(result.cause)
-    assert result.anomalies[0].at == 6
+    assert result.anomalies[0].violating_op == 6
 
 
-def test_reads_by_nobody_who_holds_the_lock_do_not_count():
-    result = check(Atomicity(), done(12, 13, 1, "read", [7, None]))
+def test_reads_without_the_lock_are_ignored():
+    result = run_checker(LockAtomicityChecker(), make_op(12, 13, 1, "read", [7, None]))
     assert result.verdict == "unknown"
 
 
 def test_repairs_are_counted():
-    parts = [got(0, 1, 0), done(2, 3, 0, "repair", 2), done(4, 5, 0, "read", [7, 7])]
-    result = check(Atomicity(), *parts)
+    parts = [acquire(0, 1, 0), make_op(2, 3, 0, "repair", 2), make_op(4, 5, 0, "read", [7, 7])]
+    result = run_checker(LockAtomicityChecker(), *parts)
     assert (result.verdict, result.data["repaired"]) == ("valid", 2)
 
 
-def test_history_without_any_of_it_is_unknown():
-    empty = h()
-    for checker in (Progress(), Atomicity()):
-        assert checker.check(empty, Unlimited()).verdict == "unknown"
+def test_empty_history_is_unknown():
+    empty = history_from_rows()
+    for checker in (LockProgressChecker(), LockAtomicityChecker()):
+        assert checker.check(empty, UnlimitedBudget()).verdict == "unknown"

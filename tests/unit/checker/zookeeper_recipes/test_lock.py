@@ -6,38 +6,45 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import call, merged
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.zookeeper_recipes.lock import BACK, LOCK, TWICE, Lock
+from tests.support.builders.histories import build_history, keyed_op
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.zookeeper_recipes.lock import (
+    LOCK_VOCABULARY,
+    TOKEN_NOT_INCREASING,
+    TOKEN_REUSED,
+    LockRecipeChecker,
+)
 from weaklink.harness.history.history import History
 
-Z = 1 << 32
+EPOCH_1 = 1 << 32
 
 
-def acquire(start: float, end: float, process: int, token: int, held: int | None = None) -> Any:
-    value = {"token": Z | token, "requests": 1, "events": 0}
-    position = Z | (token if held is None else held)
-    return call(start, end, process, "acquire", None, value, position=position)
+def acquire(
+    start: float, end: float, process: int, token: int, held_zxid: int | None = None
+) -> Any:
+    value = {"token": EPOCH_1 | token, "requests": 1, "events": 0}
+    position = EPOCH_1 | (token if held_zxid is None else held_zxid)
+    return keyed_op(start, end, process, "acquire", None, value, position=position)
 
 
-def write(start: float, end: float, process: int, value: int, at: int) -> Any:
-    return call(start, end, process, "write", value, value, position=Z | at)
+def write(start: float, end: float, process: int, value: int, zxid: int) -> Any:
+    return keyed_op(start, end, process, "write", value, value, position=EPOCH_1 | zxid)
 
 
-def refused(start: float, end: float, process: int, value: int) -> Any:
+def rejected_write(start: float, end: float, process: int, value: int) -> Any:
     error = ["refused", "by the guard"]
-    return call(start, end, process, "write", value, value, "fail", error=error)
+    return keyed_op(start, end, process, "write", value, value, "fail", error=error)
 
 
-def release(start: float, end: float, process: int, at: int) -> Any:
-    return call(start, end, process, "release", position=Z | at)
+def release(start: float, end: float, process: int, zxid: int) -> Any:
+    return keyed_op(start, end, process, "release", position=EPOCH_1 | zxid)
 
 
-def judge(history: History, *, guarded: bool = True) -> Any:
-    return Lock(guarded=guarded).check(history, Unlimited())
+def check_lock(history: History, *, fencing: bool = True) -> Any:
+    return LockRecipeChecker(fenced=fencing).check(history, UnlimitedBudget())
 
 
-TWO_TURNS = [
+TWO_HOLDERS = [
     acquire(0, 1, 0, 5),
     write(2, 3, 0, 1, 6),
     release(4, 5, 0, 7),
@@ -47,41 +54,45 @@ TWO_TURNS = [
 ]
 
 
-def test_holders_one_after_the_other_are_valid():
-    result = judge(merged(*TWO_TURNS))
+def test_consecutive_holders_are_valid():
+    result = check_lock(build_history(*TWO_HOLDERS))
     assert result.verdict == "valid"
     assert result.data["acquired"] == 2 and result.data["overlapping"] == 0
 
 
-def test_write_with_an_older_token_after_a_newer_write_is_invalid_and_named():
+def test_stale_token_write_after_newer_write_is_reported():
     late = write(12, 13, 0, 3, 11)
-    history = merged(acquire(0, 1, 0, 5), *TWO_TURNS[3:], late)
-    result = judge(history)
+    history = build_history(acquire(0, 1, 0, 5), *TWO_HOLDERS[3:], late)
+    result = check_lock(history)
     assert result.verdict == "invalid"
-    assert result.data["broken"] == {LOCK.stale.name: 1}
-    assert result.cause.startswith(LOCK.stale.name)
+    assert result.data["broken"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
+    assert result.cause.startswith(LOCK_VOCABULARY.stale_write_rule.name)
     assert "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.cause
     anomaly = result.anomalies[0]
-    assert history.ops[anomaly.at].value == 3
+    assert history.ops[anomaly.violating_op].value == 3
     assert {e.kind for e in anomaly.edges} == {"rt", "order", "token"}
 
 
 def test_write_with_an_older_token_at_the_zxid_of_a_newer_write_is_invalid():
-    result = judge(merged(acquire(0, 1, 0, 5), *TWO_TURNS[3:], write(12, 13, 0, 3, 9)))
-    assert result.data["broken"] == {LOCK.stale.name: 1}
+    result = check_lock(
+        build_history(acquire(0, 1, 0, 5), *TWO_HOLDERS[3:], write(12, 13, 0, 3, 9))
+    )
+    assert result.data["broken"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
 
 
 def test_two_holders_at_one_zxid_are_invalid_though_the_first_never_released():
-    result = judge(merged(acquire(0, 1, 0, 5, held=8), *TWO_TURNS[3:]))
-    assert result.data["broken"] == {LOCK.two.name: 1}
+    result = check_lock(build_history(acquire(0, 1, 0, 5, held_zxid=8), *TWO_HOLDERS[3:]))
+    assert result.data["broken"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
 
 
-def test_late_write_that_the_guard_refuses_is_valid_and_counted():
-    result = judge(merged(acquire(0, 1, 0, 5), *TWO_TURNS[3:], refused(12, 13, 0, 3)))
+def test_stale_write_rejected_by_fencing_is_valid_and_counted():
+    result = check_lock(
+        build_history(acquire(0, 1, 0, 5), *TWO_HOLDERS[3:], rejected_write(12, 13, 0, 3))
+    )
     assert (result.verdict, result.data["refused"]) == ("valid", 1)
 
 
-LATE_BUT_FIRST = [
+STALE_WRITE_FIRST = [
     acquire(0, 1, 0, 5),
     acquire(6, 7, 1, 8),
     write(8, 9, 0, 3, 9),
@@ -89,62 +100,66 @@ LATE_BUT_FIRST = [
 ]
 
 
-def test_late_write_before_any_newer_one_is_allowed_where_there_is_a_guard():
-    assert judge(merged(*LATE_BUT_FIRST)).verdict == "valid"
+def test_stale_write_before_newer_write_is_valid_with_fencing():
+    assert check_lock(build_history(*STALE_WRITE_FIRST)).verdict == "valid"
 
 
-def test_late_write_after_a_newer_holder_is_invalid_where_there_is_no_guard():
-    result = judge(merged(*LATE_BUT_FIRST), guarded=False)
+def test_stale_write_after_new_holder_is_invalid_without_fencing():
+    result = check_lock(build_history(*STALE_WRITE_FIRST), fencing=False)
     assert result.verdict == "invalid"
     assert "process 1 had held it with token 1:8 since zxid 1:8" in result.cause
 
 
-def test_order_of_writes_is_that_of_zxids_and_not_of_answers():
-    late_answer = [acquire(0, 1, 0, 5), write(2, 20, 0, 1, 6), *TWO_TURNS[3:]]
-    assert judge(merged(*late_answer), guarded=False).verdict == "valid"
+def test_writes_are_ordered_by_zxid_not_response_time():
+    delayed_response = [acquire(0, 1, 0, 5), write(2, 20, 0, 1, 6), *TWO_HOLDERS[3:]]
+    assert check_lock(build_history(*delayed_response), fencing=False).verdict == "valid"
 
 
-def test_token_given_twice_is_invalid():
-    result = judge(merged(acquire(0, 1, 0, 5), acquire(0.5, 2, 1, 5), write(3, 4, 1, 1, 9)))
-    assert result.data["broken"] == {TWICE.name: 1}
+def test_duplicate_token_is_invalid():
+    result = check_lock(
+        build_history(acquire(0, 1, 0, 5), acquire(0.5, 2, 1, 5), write(3, 4, 1, 1, 9))
+    )
+    assert result.data["broken"] == {TOKEN_REUSED.name: 1}
 
 
-def test_token_below_one_that_had_been_given_before_is_invalid():
-    result = judge(merged(acquire(0, 1, 0, 5), write(2, 3, 0, 1, 6), acquire(6, 7, 1, 4)))
-    assert result.data["broken"] == {BACK.name: 1}
+def test_decreasing_token_is_invalid():
+    result = check_lock(
+        build_history(acquire(0, 1, 0, 5), write(2, 3, 0, 1, 6), acquire(6, 7, 1, 4))
+    )
+    assert result.data["broken"] == {TOKEN_NOT_INCREASING.name: 1}
 
 
-def test_tokens_of_acquires_that_overlap_may_come_in_any_order():
-    history = merged(acquire(0, 1, 0, 5), acquire(0.5, 7, 1, 4), write(8, 9, 0, 1, 10))
-    assert judge(history).verdict == "valid"
+def test_tokens_of_concurrent_acquires_may_be_in_any_order():
+    history = build_history(acquire(0, 1, 0, 5), acquire(0.5, 7, 1, 4), write(8, 9, 0, 1, 10))
+    assert check_lock(history).verdict == "valid"
 
 
-def test_two_that_hold_the_lock_at_one_zxid_are_invalid():
-    history = merged(
+def test_acquire_before_previous_release_is_invalid():
+    history = build_history(
         acquire(0, 1, 0, 5),
-        acquire(2, 3, 1, 6, held=8),
+        acquire(2, 3, 1, 6, held_zxid=8),
         write(4, 5, 0, 1, 9),
         release(6, 7, 0, 10),
     )
-    result = judge(history)
-    assert result.data["broken"] == {LOCK.two.name: 1}
+    result = check_lock(history)
+    assert result.data["broken"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
     assert "gave it up only at zxid 1:10" in result.cause
 
 
-def test_holder_whose_session_ended_is_no_second_holder():
-    history = merged(acquire(0, 1, 0, 5), acquire(2, 3, 1, 8), write(4, 5, 1, 1, 9))
-    result = judge(history)
+def test_holder_with_ended_session_is_not_a_second_holder():
+    history = build_history(acquire(0, 1, 0, 5), acquire(2, 3, 1, 8), write(4, 5, 1, 1, 9))
+    result = check_lock(history)
     assert (result.verdict, result.data["overlapping"]) == ("valid", 1)
 
 
 @pytest.mark.parametrize("parts", [[], [acquire(0, 1, 0, 5)]])
 def test_history_without_writes_under_a_lock_is_unknown(parts: Any):
-    assert judge(merged(*parts)).verdict == "unknown"
+    assert check_lock(build_history(*parts)).verdict == "unknown"
 
 
 def test_write_without_a_zxid_is_unknown():
-    bare = [
+    without_zxid = [
         (2, 0, "invoke", "write", 1, {"key": 1}),
         (3, 0, "ok", "write", 1, {"key": 1}),
     ]
-    assert judge(merged(acquire(0, 1, 0, 5), bare)).verdict == "unknown"
+    assert check_lock(build_history(acquire(0, 1, 0, 5), without_zxid)).verdict == "unknown"

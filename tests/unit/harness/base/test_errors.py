@@ -15,20 +15,20 @@ from weaklink.harness.base.errors import (
     ErrorInfo,
     HistoryError,
     InfrastructureError,
-    InvariantViolated,
+    InvariantViolationError,
     PlanError,
     UserError,
     WeaklinkError,
     describe_exception,
-    exception_type,
-    raised_at,
+    format_user_code_location,
+    stable_exception_name,
 )
-from weaklink.harness.base.notes import NoteCode
 from weaklink.harness.base.options import OptionCode
+from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.drivers.live import control_channel
 from weaklink.harness.runner.build import load_plan
 
-CRASH = InfrastructureError(
+CRASH_ERROR = InfrastructureError(
     "n1 crashed", code=ErrorCode.NODE_CRASHED, node="n1", exit_status=-9, log_tail="panic: x"
 )
 
@@ -36,11 +36,11 @@ CRASH = InfrastructureError(
 @pytest.mark.parametrize(
     ("error", "code"),
     [
-        (CRASH, "node-crashed"),
+        (CRASH_ERROR, "node-crashed"),
         (UserError("bad flag"), "invalid-argument"),
         (HistoryError("bad line", path="h.edn", line=3), "invalid-history"),
-        (InvariantViolated("two leaders"), "invariant-violated"),
-        (InvariantViolated("two leaders", code="election-safety"), "election-safety"),
+        (InvariantViolationError("two leaders"), "invariant-violated"),
+        (InvariantViolationError("two leaders", code="election-safety"), "election-safety"),
     ],
 )
 def test_error_survives_pickling(error: WeaklinkError, code: str) -> None:
@@ -61,16 +61,16 @@ def test_plan_error_survives_pickling() -> None:
 
 
 def test_error_survives_the_control_channel() -> None:
-    data = msgspec.msgpack.encode(control_channel.Failed(CRASH.info))
+    data = msgspec.msgpack.encode(control_channel.ProcessFailed(CRASH_ERROR.info))
     received = msgspec.msgpack.decode(data, type=control_channel.FromNode)
-    assert InfrastructureError.from_info(received.error).info == CRASH.info
+    assert InfrastructureError.from_info(received.error).info == CRASH_ERROR.info
 
 
 def test_context_keeps_the_code_and_fields() -> None:
-    error = CRASH.with_context("restart failed", peers_down=True)
+    error = CRASH_ERROR.with_context("restart failed", peers_down=True)
     assert error.code == ErrorCode.NODE_CRASHED
-    assert error.info.fields == {**CRASH.info.fields, "peers_down": True}
-    assert "peers_down" not in CRASH.info.fields
+    assert error.info.fields == {**CRASH_ERROR.info.fields, "peers_down": True}
+    assert "peers_down" not in CRASH_ERROR.info.fields
 
 
 def test_text_includes_the_log_and_the_hint() -> None:
@@ -104,15 +104,15 @@ def test_every_code_is_documented() -> None:
 
 def test_exception_type_is_not_an_internal_name() -> None:
     internal = type("Private", (KeyError,), {"__module__": "weaklink.systems"})
-    users = type("Mine", (KeyError,), {"__module__": "mine"})
-    names = [exception_type(error) for error in (internal(), users(), CRASH)]
+    user_defined = type("Mine", (KeyError,), {"__module__": "mine"})
+    names = [stable_exception_name(error) for error in (internal(), user_defined(), CRASH_ERROR)]
     assert names == ["KeyError", "Mine", "node-crashed"]
 
 
 def test_compiled_library_is_not_user_code() -> None:
     with pytest.raises(ZeroDivisionError) as raised:
         exec(compile("1 / 0", "uvloop/loop.pyx", "exec"), {})
-    assert raised_at(raised.value).startswith(f" ({__file__}:")
+    assert format_user_code_location(raised.value).startswith(f" ({__file__}:")
 
 
 def test_import_of_a_renamed_class_names_its_replacement() -> None:

@@ -26,7 +26,7 @@ from weaklink.harness.base.options import (
     Period,
     PositiveDuration,
     Probability,
-    Scalar,
+    ScalarType,
     SignedDuration,
     convert_options,
     convert_value,
@@ -41,17 +41,17 @@ class Color(StrEnum):
     BLUE = "blue"
 
 
-class Get(Options):
+class GetOptions(Options):
     get: str
     retries: int = 0
 
 
-class Sql(Options):
+class SqlOptions(Options):
     sql: str
     retries: int = 0
 
 
-class Range(Options):
+class RangeOptions(Options):
     low: int = 0
     high: int = 9
 
@@ -60,27 +60,27 @@ class Range(Options):
             raise OptionError(("low",), "exceeds `high`", OptionCode.CONFLICT)
 
 
-Hex = Annotated[int, Scalar("a hex number", {"type": "string"}, partial(int, base=16), hex)]
+HexInt = Annotated[int, ScalarType("a hex number", {"type": "string"}, partial(int, base=16), hex)]
 
 
-class Example(Options):
+class ExampleOptions(Options):
     timeout: Duration = SECOND
     keys: Count  # A required field may follow an optional one.
     color: Color = Color.RED
-    mask: Hex = 0
+    mask: HexInt = 0
     names: OneOrMany[str] = ()
-    ranges: Mapping[str, Range] = {}
-    request: Get | Sql | None = None
+    ranges: Mapping[str, RangeOptions] = {}
+    request: GetOptions | SqlOptions | None = None
     limit: int | bool | UnsetType = UNSET
     start: Duration = field(default=0, name="from")
 
 
-class Open(Options):
+class ExtraKeyOptions(Options):
     total: int = 0
     others: ExtraKeys[Period] = field(default_factory=dict)
 
 
-DATA = {
+EXAMPLE_DATA = {
     "timeout": "250ms",
     "keys": 3,
     "color": "blue",
@@ -94,27 +94,27 @@ DATA = {
 
 
 def test_data_is_converted_and_dumped_back() -> None:
-    options = convert_options(Example, DATA)
-    assert options == Example(
+    options = convert_options(ExampleOptions, EXAMPLE_DATA)
+    assert options == ExampleOptions(
         timeout=250 * MS,
         keys=3,
         color=Color.BLUE,
         mask=255,
         names=("a", "b"),
-        ranges={"a": Range(low=1)},
-        request=Sql(sql="select 1"),
+        ranges={"a": RangeOptions(low=1)},
+        request=SqlOptions(sql="select 1"),
         limit=False,
         start=2 * SECOND,
     )
-    assert dump_options(options) == DATA
+    assert dump_options(options) == EXAMPLE_DATA
 
 
 def test_defaults_are_dumped_only_on_request() -> None:
-    defaults = default_options(Example)
+    defaults = default_options(ExampleOptions)
     assert (defaults["timeout"], defaults["color"]) == ("1s", "red")
     assert defaults.keys().isdisjoint({"keys", "limit"})
-    assert dump_options(Example(keys=1)) == {"keys": 1}
-    assert dump_options(Example(keys=1), omit_defaults=False) == {"keys": 1, **defaults}
+    assert dump_options(ExampleOptions(keys=1)) == {"keys": 1}
+    assert dump_options(ExampleOptions(keys=1), omit_defaults=False) == {"keys": 1, **defaults}
 
 
 def test_all_errors_are_reported_with_their_paths() -> None:
@@ -125,7 +125,7 @@ def test_all_errors_are_reported_with_their_paths() -> None:
         "names": ["a", 1, None],
         "ranges": {"a": {"low": 10}, "b": {"hi": 1}},
     }
-    assert option_errors(convert_options, Example, data) == [
+    assert option_errors(convert_options, ExampleOptions, data) == [
         ("timeot", "unknown-key"),
         ("color", "invalid-value"),
         ("mask", "invalid-value"),
@@ -137,11 +137,11 @@ def test_all_errors_are_reported_with_their_paths() -> None:
     ]
 
 
-@pytest.mark.parametrize(("data", "meant"), [({"kes": 1}, "keys"), ({"color": "blu"}, "blue")])
-def test_misspelling_gets_a_suggestion(data: dict[str, Any], meant: str) -> None:
+@pytest.mark.parametrize(("data", "suggestion"), [({"kes": 1}, "keys"), ({"color": "blu"}, "blue")])
+def test_misspelling_gets_a_suggestion(data: dict[str, Any], suggestion: str) -> None:
     with pytest.raises(OptionErrors) as raised:
-        convert_options(Example, data)
-    assert repr(meant) in raised.value.errors[0].message
+        convert_options(ExampleOptions, data)
+    assert repr(suggestion) in raised.value.errors[0].message
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,7 @@ def test_valid_value(annotation: Any, data: object, value: object) -> None:
         (Annotated[str, Meta(pattern="^a")], "b", "invalid-value"),
         (tuple[int, int], [1], "invalid-value"),
         (Literal["all"] | Count, 0, "out-of-range"),
-        (Range, [], "wrong-type"),
+        (RangeOptions, [], "wrong-type"),
     ],
 )
 def test_invalid_value(annotation: Any, data: object, code: str) -> None:
@@ -203,30 +203,30 @@ def test_invalid_value(annotation: Any, data: object, code: str) -> None:
     ],
 )
 def test_union_reports_the_errors_of_the_closest_struct(data: object, errors: object) -> None:
-    assert option_errors(convert_value, Get | Sql, data) == errors
+    assert option_errors(convert_value, GetOptions | SqlOptions, data) == errors
 
 
 def test_extra_keys_are_collected_and_validated() -> None:
-    options = convert_options(Open, {"total": 1, "a": "1s"})
+    options = convert_options(ExtraKeyOptions, {"total": 1, "a": "1s"})
     assert (options.others, dump_options(options)) == ({"a": SECOND}, {"a": "1s", "total": 1})
-    assert option_errors(convert_options, Open, {"a": 0}) == [("a", "out-of-range")]
+    assert option_errors(convert_options, ExtraKeyOptions, {"a": 0}) == [("a", "out-of-range")]
 
 
 def test_options_type_reads_only_the_annotation_of_options() -> None:
-    def function(options: Range, other: NotImported) -> None: ...  # noqa: F821
+    def function(options: RangeOptions, other: NotImported) -> None: ...  # noqa: F821
 
     def untyped(options: Mapping[str, Any]) -> None: ...
 
     class Component:
-        def __init__(self, nodes: int, options: Range) -> None: ...
+        def __init__(self, nodes: int, options: RangeOptions) -> None: ...
 
-    assert options_type(function) is options_type(partial(function, other=1)) is Range
-    assert options_type(Component) is Range
+    assert options_type(function) is options_type(partial(function, other=1)) is RangeOptions
+    assert options_type(Component) is RangeOptions
     assert options_type(untyped) is options_type(dict) is None
 
 
 def test_errors_survive_pickling() -> None:
-    errors = OptionError(("a", 0), "text", OptionCode.CONFLICT).under("b")
+    errors = OptionError(("a", 0), "text", OptionCode.CONFLICT).with_path_prefix("b")
     (copy,) = pickle.loads(pickle.dumps(errors)).errors
     assert (copy.path, copy.message, copy.code) == (("b", "a", 0), "text", "conflict")
 

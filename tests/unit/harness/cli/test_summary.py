@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from weaklink.harness.cli.summary import reasons
+from weaklink.harness.cli.summary import format_reasons
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.store.run_result import Judged
+from weaklink.harness.store.run_result import CheckOutcome
 
 
-def told(strongest: str, statement: str) -> list[str]:
+def summary_lines(strongest: str, statement: str) -> list[str]:
     data = {"strongest": strongest, "statement": statement}
-    return reasons({"transactions": Judged(Verdict.VALID, Verdict.VALID, data=data)})
+    return format_reasons({"transactions": CheckOutcome(Verdict.VALID, Verdict.VALID, data=data)})
 
 
-def test_statement_that_is_the_model_itself_is_not_said_twice() -> None:
-    (said,) = told("strict serializable", "strict serializable")
-    assert said == "strongest model known to hold: strict serializable"
+def test_statement_equal_to_the_model_is_not_repeated() -> None:
+    (line,) = summary_lines("strict serializable", "strict serializable")
+    assert line == "strongest model known to hold: strict serializable"
 
 
-def test_statement_that_says_more_stands_beside_the_model() -> None:
-    (said,) = told("serializable", "not strict serializable, but serializable")
-    assert said.endswith("hold: serializable (not strict serializable, but serializable)")
+def test_more_specific_statement_is_shown_with_the_model() -> None:
+    (line,) = summary_lines("serializable", "not strict serializable, but serializable")
+    assert line.endswith("hold: serializable (not strict serializable, but serializable)")

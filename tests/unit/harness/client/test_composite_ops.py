@@ -8,30 +8,30 @@ from typing import Any
 import pytest
 
 from weaklink.harness.client.composite_ops import (
-    TIMER,
-    Await,
-    Die,
-    Do,
-    Freeze,
-    Pipeline,
-    Recipe,
-    Running,
-    Sleep,
+    RECIPE_TIMER,
+    AwaitEvent,
+    CrashClient,
+    PauseClient,
+    PipelinedOps,
+    RecipeClient,
+    RecipeCoroutine,
+    RecipeSleep,
+    SubOp,
 )
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
-    Complete,
+    CompleteOp,
     Effect,
-    Observe,
+    RecordObservation,
     Send,
     SetTimer,
 )
-from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, ok, seen
+from weaklink.harness.history.op import INFO, OK, Op, fail, info, invoke, observation, ok
 
-LIMIT = 1000
+OP_TIMEOUT = 1000
 
 
-class Post:
+class FakeInnerClient:
     """The system's client: it sends each operation to its node, and completes it with what is
     received for it; "event" is observed. Its timer completes all that is open as info."""
 
@@ -44,159 +44,171 @@ class Post:
 
     def receive(self, source: str, message: Any, now: int) -> Iterable[Effect]:
         if message == "event":
-            return [Observe(seen("watch", ["changed", "/a"]))]
+            return [RecordObservation(observation("watch", ["changed", "/a"]))]
         op = next(op for op in self.open if op.f == message)
         self.open.remove(op)
-        return [Complete(ok(op, now, node=source))]
+        return [CompleteOp(ok(op, now, node=source))]
 
-    def timer(self, name: str, now: int) -> Iterable[Effect]:
+    def on_timer(self, name: str, now: int) -> Iterable[Effect]:
         assert name == "post"
-        lost, self.open = self.open, []
-        return [Complete(info(op, "timeout")) for op in lost]
+        timed_out, self.open = self.open, []
+        return [CompleteOp(info(op, "timeout")) for op in timed_out]
 
 
-class Told(Recipe):
-    def __init__(self, script: Callable[[Recipe, Op], Running]) -> None:
-        super().__init__(Post(), LIMIT)
+class ScriptedRecipe(RecipeClient):
+    def __init__(self, script: Callable[[RecipeClient, Op], RecipeCoroutine]) -> None:
+        super().__init__(FakeInnerClient(), OP_TIMEOUT)
         self.script = script
 
-    def run(self, op: Op, now: int) -> Running:
+    def run(self, op: Op, now: int) -> RecipeCoroutine:
         return (yield from self.script(self, op))
 
 
-def begun(script: Callable[[Recipe, Op], Running]) -> tuple[Told, list[Effect]]:
+def start_recipe(
+    script: Callable[[RecipeClient, Op], RecipeCoroutine],
+) -> tuple[ScriptedRecipe, list[Effect]]:
     """A recipe that was invoked by process 7 at time 100, and what it asked for."""
-    recipe = Told(script)
+    recipe = ScriptedRecipe(script)
     return recipe, list(recipe.invoke(invoke("recipe", process=7), 100))
 
 
-def done(effects: Iterable[Effect]) -> Op:
+def find_completion(effects: Iterable[Effect]) -> Op:
     """The completion among the effects."""
-    [op] = [effect.op for effect in effects if isinstance(effect, Complete)]
+    [op] = [effect.op for effect in effects if isinstance(effect, CompleteOp)]
     return op
 
 
-def two_steps(me: Recipe, op: Op) -> Running:
-    first = yield Do("get", node="n3")
-    yield Sleep(10)
+def get_then_sleep(composite: RecipeClient, op: Op) -> RecipeCoroutine:
+    first = yield SubOp("get", node="n3")
+    yield RecipeSleep(10)
     return ok(op, first.value)
 
 
-def test_inner_completions_are_kept_and_all_else_is_passed_on() -> None:
-    recipe, effects = begun(two_steps)
+def test_inner_completions_are_consumed_and_other_effects_forwarded() -> None:
+    recipe, effects = start_recipe(get_then_sleep)
     assert effects == [SetTimer("post", 50), Send("n3", "get")]
-    assert list(recipe.receive("n3", "get", 140)) == [SetTimer(TIMER, 10)]
-    ended = list(recipe.timer(TIMER, 150))
-    assert ended[0] == CancelTimer(TIMER)
-    assert (done(ended).f, done(ended).type, done(ended).value) == ("recipe", OK, 140)
-    assert done(ended).process == 7
+    assert list(recipe.receive("n3", "get", 140)) == [SetTimer(RECIPE_TIMER, 10)]
+    final_effects = list(recipe.on_timer(RECIPE_TIMER, 150))
+    assert final_effects[0] == CancelTimer(RECIPE_TIMER)
+    assert (
+        find_completion(final_effects).f,
+        find_completion(final_effects).type,
+        find_completion(final_effects).value,
+    ) == ("recipe", OK, 140)
+    assert find_completion(final_effects).process == 7
 
 
-def test_pipeline_is_answered_in_its_order_whatever_order_the_answers_come_in() -> None:
-    def script(me: Recipe, op: Op) -> Running:
-        ends = yield Pipeline((Do("a"), Do("b")))
-        return ok(op, [end.f for end in ends])
+def test_pipeline_returns_completions_in_request_order() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
+        completions = yield PipelinedOps((SubOp("a"), SubOp("b")))
+        return ok(op, [completion.f for completion in completions])
 
-    recipe, effects = begun(script)
+    recipe, effects = start_recipe(script)
     assert [e.message for e in effects if isinstance(e, Send)] == ["a", "b"]
     assert list(recipe.receive("n1", "b", 120)) == []
-    assert done(recipe.receive("n1", "a", 130)).value == ["a", "b"]
+    assert find_completion(recipe.receive("n1", "a", 130)).value == ["a", "b"]
 
 
-def test_await_ends_at_its_limit_without_a_line() -> None:
-    def script(me: Recipe, op: Op) -> Running:
-        return ok(op, (yield Await(lambda line: True, 30)))
+def test_await_returns_none_on_timeout() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
+        return ok(op, (yield AwaitEvent(lambda event: True, 30)))
 
-    recipe, effects = begun(script)
-    assert effects == [SetTimer(TIMER, 30)]
-    assert done(recipe.timer(TIMER, 130)).value is None
+    recipe, effects = start_recipe(script)
+    assert effects == [SetTimer(RECIPE_TIMER, 30)]
+    assert find_completion(recipe.on_timer(RECIPE_TIMER, 130)).value is None
 
 
-def test_event_is_recorded_and_lies_in_the_mailbox_until_it_is_cleared() -> None:
-    def script(me: Recipe, op: Op) -> Running:
-        yield Sleep(10)
-        lying = len(me.mailbox)
-        me.clear()
-        return ok(op, [lying, (yield Await(lambda line: True, 30))])
+def test_event_is_recorded_and_stays_in_the_mailbox_until_cleared() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
+        yield RecipeSleep(10)
+        queued = len(composite.mailbox)
+        composite.clear_mailbox()
+        return ok(op, [queued, (yield AwaitEvent(lambda event: True, 30))])
 
-    recipe, _ = begun(script)
+    recipe, _ = start_recipe(script)
     [observed] = recipe.receive("n1", "event", 105)
-    assert isinstance(observed, Observe) and recipe.events == 1
-    assert list(recipe.timer(TIMER, 110)) == [SetTimer(TIMER, 30)]
-    assert done(recipe.timer(TIMER, 140)).value == [1, None]
+    assert isinstance(observed, RecordObservation) and recipe.event_count == 1
+    assert list(recipe.on_timer(RECIPE_TIMER, 110)) == [SetTimer(RECIPE_TIMER, 30)]
+    assert find_completion(recipe.on_timer(RECIPE_TIMER, 140)).value == [1, None]
 
 
-def test_what_comes_for_a_frozen_client_is_handed_over_when_it_thaws() -> None:
-    def script(me: Recipe, op: Op) -> Running:
-        yield Freeze(200)
-        return ok(op, me.events)
+def test_paused_client_receives_buffered_input_on_resume() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
+        yield PauseClient(200)
+        return ok(op, composite.event_count)
 
-    recipe, effects = begun(script)
-    assert effects == [SetTimer(TIMER, 200)]
-    assert list(recipe.receive("n1", "event", 150)) == list(recipe.timer("post", 160)) == []
-    ended = list(recipe.timer(TIMER, 300))
-    assert isinstance(ended[0], Observe) and done(ended).value == 1
+    recipe, effects = start_recipe(script)
+    assert effects == [SetTimer(RECIPE_TIMER, 200)]
+    assert list(recipe.receive("n1", "event", 150)) == list(recipe.on_timer("post", 160)) == []
+    final_effects = list(recipe.on_timer(RECIPE_TIMER, 300))
+    assert (
+        isinstance(final_effects[0], RecordObservation)
+        and find_completion(final_effects).value == 1
+    )
 
 
-def test_freeze_goes_on_past_the_operations_limit_and_ends_it_unknown() -> None:
-    def script(me: Recipe, op: Op) -> Running:
-        yield Freeze(5 * LIMIT)
-        yield Sleep(1)
+def test_pause_outlasts_the_timeout_and_completes_as_info() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
+        yield PauseClient(5 * OP_TIMEOUT)
+        yield RecipeSleep(1)
         raise AssertionError("its time was up")
 
-    recipe, effects = begun(script)
-    assert effects == [SetTimer(TIMER, 5 * LIMIT)]
-    ended = done(recipe.timer(TIMER, 100 + 5 * LIMIT))
-    assert (ended.type, ended.error) == (INFO, "timeout")
+    recipe, effects = start_recipe(script)
+    assert effects == [SetTimer(RECIPE_TIMER, 5 * OP_TIMEOUT)]
+    completion = find_completion(recipe.on_timer(RECIPE_TIMER, 100 + 5 * OP_TIMEOUT))
+    assert (completion.type, completion.error) == (INFO, "timeout")
 
 
-def test_step_that_would_begin_after_the_limit_does_not_begin() -> None:
-    def script(me: Recipe, op: Op) -> Running:
+def test_no_step_starts_after_the_timeout() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
         while True:
-            yield Do("get")
+            yield SubOp("get")
 
-    recipe, _ = begun(script)
-    ended = list(recipe.receive("n1", "get", 100 + LIMIT))
-    assert (done(ended).type, done(ended).error) == (INFO, "timeout")
-    assert not any(isinstance(effect, Send) for effect in ended)
-
-
-def test_wait_is_cut_off_at_the_operations_limit() -> None:
-    recipe, effects = begun(lambda me, op: (yield Sleep(10 * LIMIT)))
-    assert effects == [SetTimer(TIMER, LIMIT)]
-    assert done(recipe.timer(TIMER, 100 + LIMIT)).error == "timeout"
+    recipe, _ = start_recipe(script)
+    final_effects = list(recipe.receive("n1", "get", 100 + OP_TIMEOUT))
+    assert (find_completion(final_effects).type, find_completion(final_effects).error) == (
+        INFO,
+        "timeout",
+    )
+    assert not any(isinstance(effect, Send) for effect in final_effects)
 
 
-def test_dead_client_hears_and_says_nothing() -> None:
-    def script(me: Recipe, op: Op) -> Running:
-        yield Do("get")
-        yield Die()
+def test_sleep_is_truncated_at_the_operation_timeout() -> None:
+    recipe, effects = start_recipe(lambda composite, op: (yield RecipeSleep(10 * OP_TIMEOUT)))
+    assert effects == [SetTimer(RECIPE_TIMER, OP_TIMEOUT)]
+    assert find_completion(recipe.on_timer(RECIPE_TIMER, 100 + OP_TIMEOUT)).error == "timeout"
+
+
+def test_crashed_client_ignores_messages_and_timers() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
+        yield SubOp("get")
+        yield CrashClient()
         raise AssertionError("a dead client went on")
 
-    recipe, _ = begun(script)
-    assert done(recipe.receive("n1", "get", 120)).error == "client died"
-    assert list(recipe.receive("n1", "event", 130)) == list(recipe.timer("post", 140)) == []
+    recipe, _ = start_recipe(script)
+    assert find_completion(recipe.receive("n1", "get", 120)).error == "client died"
+    assert list(recipe.receive("n1", "event", 130)) == list(recipe.on_timer("post", 140)) == []
 
 
-def test_counts_begin_anew_with_each_operation_and_what_an_object_keeps_stays() -> None:
-    recipe, _ = begun(two_steps)
+def test_counters_reset_per_operation_but_the_mailbox_persists() -> None:
+    recipe, _ = start_recipe(get_then_sleep)
     recipe.receive("n1", "event", 110)
     recipe.receive("n3", "get", 120)
-    recipe.timer(TIMER, 130)
+    recipe.on_timer(RECIPE_TIMER, 130)
     recipe.invoke(invoke("recipe", process=8), 200)
-    assert (recipe.requests, recipe.events, len(recipe.mailbox)) == (1, 0, 1)
+    assert (recipe.request_count, recipe.event_count, len(recipe.mailbox)) == (1, 0, 1)
 
 
-def test_second_operation_while_one_is_open_is_a_mistake_of_ours() -> None:
-    recipe, _ = begun(two_steps)
+def test_invoke_with_a_pending_operation_raises() -> None:
+    recipe, _ = start_recipe(get_then_sleep)
     with pytest.raises(AssertionError, match="invoked while"):
         recipe.invoke(invoke("recipe", process=7), 110)
 
 
-def test_recipe_may_end_without_a_step() -> None:
-    def script(me: Recipe, op: Op) -> Running:
+def test_recipe_may_complete_without_a_step() -> None:
+    def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
         return fail(op, "refused")
         yield
 
-    _, effects = begun(script)
-    assert done(effects).error == "refused"
+    _, effects = start_recipe(script)
+    assert find_completion(effects).error == "refused"

@@ -6,137 +6,158 @@ import pytest
 from msgspec import Struct
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.client.coroutine import TIMER, Ask, Running, Script, Sleep
-from weaklink.harness.contracts.state_machine import CancelTimer, Complete, Send, SetTimer
+from weaklink.harness.client.coroutine import (
+    COROUTINE_TIMER,
+    ClientCoroutine,
+    CoroutineClient,
+    SendAndWait,
+    Sleep,
+)
+from weaklink.harness.contracts.state_machine import CancelTimer, CompleteOp, Send, SetTimer
 from weaklink.harness.history.op import fail, info, invoke, ok
 
 
-class Get(Struct, frozen=True):
+class GetRequest(Struct, frozen=True):
     id: int
 
 
-class Got(Struct, frozen=True):
+class GetResponse(Struct, frozen=True):
     id: int
     value: int
 
 
-class Other(Struct, frozen=True):
+class UnrelatedMessage(Struct, frozen=True):
     text: str
 
 
-def two_tries(op, now) -> Running:
+def try_two_nodes(op, now) -> ClientCoroutine:
     """Ask n1, then n2, then sleep and give up."""
     for node in ("n1", "n2"):
-        reply = yield Ask(node, Get(1), 100 * MS)
+        reply = yield SendAndWait(node, GetRequest(1), 100 * MS)
         if reply is not None:
             return ok(op, reply.message.value, node=reply.source)
     yield Sleep(50 * MS)
     return fail(op, "unavailable")
 
 
-def script(run=two_tries, timeout=1000 * MS) -> Script:
-    return Script(run, timeout=timeout)
+def make_client(run=try_two_nodes, timeout=1000 * MS) -> CoroutineClient:
+    return CoroutineClient(run, timeout=timeout)
 
 
 READ = invoke("read", process=3)
 WRITE = invoke("write", 5, process=3)
 
 
-def test_ask_sends_and_arms_its_wait():
-    effects = list(script().invoke(READ, 10))
-    assert effects == [Send("n1", Get(1)), SetTimer(TIMER, 100 * MS)]
+def test_request_sends_the_message_and_sets_a_timer():
+    effects = list(make_client().invoke(READ, 10))
+    assert effects == [Send("n1", GetRequest(1)), SetTimer(COROUTINE_TIMER, 100 * MS)]
 
 
-def test_reply_resumes_and_completes_with_the_answering_node():
-    core = script()
-    core.invoke(READ, 0)
-    effects = list(core.receive("n1", Got(1, 42), 5))
-    assert effects == [CancelTimer(TIMER), Complete(ok(READ, 42, node="n1"))]
+def test_reply_completes_the_operation_with_the_responding_node():
+    client = make_client()
+    client.invoke(READ, 0)
+    effects = list(client.receive("n1", GetResponse(1, 42), 5))
+    assert effects == [CancelTimer(COROUTINE_TIMER), CompleteOp(ok(READ, 42, node="n1"))]
 
 
 def test_reply_to_another_request_is_ignored():
-    core = script()
-    core.invoke(READ, 0)
-    assert list(core.receive("n1", Got(2, 42), 5)) == []
-    assert list(core.receive("n1", Other("x"), 5)) == []
+    client = make_client()
+    client.invoke(READ, 0)
+    assert list(client.receive("n1", GetResponse(2, 42), 5)) == []
+    assert list(client.receive("n1", UnrelatedMessage("x"), 5)) == []
 
 
 def test_late_reply_after_the_completion_is_ignored():
-    core = script()
-    core.invoke(READ, 0)
-    core.receive("n1", Got(1, 42), 5)
-    assert list(core.receive("n1", Got(1, 42), 6)) == []
-    assert list(core.timer(TIMER, 100 * MS)) == []
+    client = make_client()
+    client.invoke(READ, 0)
+    client.receive("n1", GetResponse(1, 42), 5)
+    assert list(client.receive("n1", GetResponse(1, 42), 6)) == []
+    assert list(client.on_timer(COROUTINE_TIMER, 100 * MS)) == []
 
 
-def test_wait_that_passes_resumes_with_none():
-    core = script()
-    core.invoke(READ, 0)
-    assert list(core.timer(TIMER, 100 * MS)) == [Send("n2", Get(1)), SetTimer(TIMER, 100 * MS)]
+def test_request_timeout_resumes_with_none():
+    client = make_client()
+    client.invoke(READ, 0)
+    assert list(client.on_timer(COROUTINE_TIMER, 100 * MS)) == [
+        Send("n2", GetRequest(1)),
+        SetTimer(COROUTINE_TIMER, 100 * MS),
+    ]
 
 
-def test_late_reply_of_the_first_node_answers_the_same_request_sent_again():
-    core = script()
-    core.invoke(READ, 0)
-    core.timer(TIMER, 100 * MS)
-    assert list(core.receive("n1", Got(1, 7), 101 * MS))[-1] == Complete(ok(READ, 7, node="n1"))
+def test_late_reply_from_the_first_node_satisfies_the_retry():
+    client = make_client()
+    client.invoke(READ, 0)
+    client.on_timer(COROUTINE_TIMER, 100 * MS)
+    assert list(client.receive("n1", GetResponse(1, 7), 101 * MS))[-1] == CompleteOp(
+        ok(READ, 7, node="n1")
+    )
 
 
 def test_reply_during_a_sleep_is_ignored():
-    core = script()
-    core.invoke(READ, 0)
-    core.timer(TIMER, 100 * MS)
-    assert list(core.timer(TIMER, 200 * MS)) == [SetTimer(TIMER, 50 * MS)]
-    assert list(core.receive("n1", Got(1, 7), 201 * MS)) == []
-    assert list(core.timer(TIMER, 250 * MS))[-1] == Complete(fail(READ, "unavailable"))
+    client = make_client()
+    client.invoke(READ, 0)
+    client.on_timer(COROUTINE_TIMER, 100 * MS)
+    assert list(client.on_timer(COROUTINE_TIMER, 200 * MS)) == [SetTimer(COROUTINE_TIMER, 50 * MS)]
+    assert list(client.receive("n1", GetResponse(1, 7), 201 * MS)) == []
+    assert list(client.on_timer(COROUTINE_TIMER, 250 * MS))[-1] == CompleteOp(
+        fail(READ, "unavailable")
+    )
 
 
 def test_deadline_completes_a_read_as_fail_and_a_write_as_info():
-    for op, ends in ((READ, fail), (WRITE, info)):
-        core = script(timeout=150 * MS)
-        core.invoke(op, 0)
-        assert list(core.timer(TIMER, 100 * MS))[-1] == SetTimer(TIMER, 50 * MS)
-        assert list(core.timer(TIMER, 150 * MS)) == [Complete(ends(op, "timeout"))]
+    for op, complete in ((READ, fail), (WRITE, info)):
+        client = make_client(timeout=150 * MS)
+        client.invoke(op, 0)
+        assert list(client.on_timer(COROUTINE_TIMER, 100 * MS))[-1] == SetTimer(
+            COROUTINE_TIMER, 50 * MS
+        )
+        assert list(client.on_timer(COROUTINE_TIMER, 150 * MS)) == [
+            CompleteOp(complete(op, "timeout"))
+        ]
 
 
-def test_sends_and_notes_pass_through_without_a_wait():
-    def chatty(op, now) -> Running:
-        yield Send("n2", Get(9))
-        yield Ask("n1", Get(1), 10)
+def test_send_is_forwarded_without_waiting():
+    def send_then_request(op, now) -> ClientCoroutine:
+        yield Send("n2", GetRequest(9))
+        yield SendAndWait("n1", GetRequest(1), 10)
         return ok(op)
 
-    effects = list(script(chatty).invoke(READ, 0))
-    assert effects == [Send("n2", Get(9)), Send("n1", Get(1)), SetTimer(TIMER, 10)]
+    effects = list(make_client(send_then_request).invoke(READ, 0))
+    assert effects == [
+        Send("n2", GetRequest(9)),
+        Send("n1", GetRequest(1)),
+        SetTimer(COROUTINE_TIMER, 10),
+    ]
 
 
-def test_script_that_never_waits_completes_at_once():
-    def refuse(op, now):
+def test_coroutine_that_never_waits_completes_immediately():
+    def reject(op, now):
         return fail(op, "unsupported")
 
-    assert list(script(refuse).invoke(READ, 0)) == [Complete(fail(READ, "unsupported"))]
+    assert list(make_client(reject).invoke(READ, 0)) == [CompleteOp(fail(READ, "unsupported"))]
 
 
 @pytest.mark.parametrize(
-    ("step", "wrong"),
+    ("step", "message"),
     [
         (None, r"run returned None: expected ok\(op, ...\), fail"),
-        (Get(1), r"run yielded Get\(id=1\): expected Ask, Sleep, Send or Note"),
+        (GetRequest(1), r"run yielded Get\(id=1\): expected Ask, Sleep, Send or Note"),
         (Sleep(MS * 0.5), "run waits 500000.0: expected whole ns, such as SECOND // 10"),
     ],
 )
-def test_a_slip_in_a_script_is_named(step, wrong):
+def test_invalid_yield_or_return_raises_a_descriptive_error(step, message):
     def run(op, now):
         if step:
             yield step
 
-    with pytest.raises(TypeError, match=wrong):
-        script(run).invoke(READ, 0)
+    with pytest.raises(TypeError, match=message):
+        make_client(run).invoke(READ, 0)
 
 
-def test_one_script_serves_operation_after_operation():
-    core = script()
+def test_client_handles_consecutive_operations():
+    client = make_client()
     for value in (1, 2):
-        core.invoke(READ, value * 1000)
-        assert list(core.receive("n1", Got(1, value), value * 1000 + 1))[-1] == Complete(
-            ok(READ, value, node="n1")
-        )
+        client.invoke(READ, value * 1000)
+        assert list(client.receive("n1", GetResponse(1, value), value * 1000 + 1))[
+            -1
+        ] == CompleteOp(ok(READ, value, node="n1"))

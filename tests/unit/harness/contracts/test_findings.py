@@ -8,7 +8,7 @@ import re
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.harness.contracts.findings import Finding, FindingCode
 
 SOURCES = {
     path.relative_to(ROOT): path.read_text()
@@ -43,16 +43,16 @@ def test_reference_lists_each_code_with_its_identifying_fields() -> None:
     section = page.partition("\n## Verdict codes\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| `([a-z-]+)` \|([^|]*)\| \S", section, re.MULTILINE)
     documented = [(code, tuple(re.findall(r"`(\w+)`", fields))) for code, fields in rows]
-    assert documented == [(code.value, code.identifying_fields) for code in Code]
+    assert documented == [(code.value, code.identifying_fields) for code in FindingCode]
 
 
 def test_every_code_is_used() -> None:
     used = {name for source in SOURCES.values() for name in re.findall(r"\bCode\.(\w+)", source)}
-    assert set(Code.__members__) - used == set()
+    assert set(FindingCode.__members__) - used == set()
 
 
 def test_finding_separates_identifying_fields_from_details() -> None:
-    finding = Code.TRANSACTION_ANOMALY.finding("text", anomaly="G1a", pattern=None, index=0)
+    finding = FindingCode.TRANSACTION_ANOMALY.finding("text", anomaly="G1a", pattern=None, index=0)
     assert (finding.identity, finding.details) == ({"anomaly": "G1a"}, {"index": 0})
 
 

@@ -10,33 +10,33 @@ import yaml
 
 from tests.support.builders.programs import option_errors
 from tests.support.paths import ROOT
-from weaklink.harness.contracts.op_templates import custom_operations
-from weaklink.harness.contracts.properties import QueryProperty, Told, parse_properties
+from weaklink.harness.contracts.op_templates import parse_custom_operations
+from weaklink.harness.contracts.properties import AcknowledgedOps, QueryProperty, parse_properties
 
-KINDS = custom_operations(
+OP_TEMPLATES = parse_custom_operations(
     {"operations": {"order": {"post": "/", "json": {"id": "{unique}", "item": "{1..5}"}}}}
 )
 
 
-def told() -> Told:
+def recorded_orders() -> AcknowledgedOps:
     """Orders 1 and 2 were answered, nobody knows of 3, and 4 was refused."""
-    heard = Told()
+    orders = AcknowledgedOps()
     for number in (1, 2, 3, 4):
-        heard.note("order", number, {"id": number, "item": 5}, sure=number < 3)
-    heard.forget("order", 4)
-    return heard
+        orders.record("order", number, {"id": number, "item": 5}, is_acknowledged=number < 3)
+    orders.discard("order", 4)
+    return orders
 
 
-def promise(**question: Any) -> QueryProperty:
-    (made,) = parse_properties(
-        [{"name": "it holds", "eventually": {"sql": "select", **question}}], KINDS
+def make_property(**query: Any) -> QueryProperty:
+    (prop,) = parse_properties(
+        [{"name": "it holds", "eventually": {"sql": "select", **query}}], OP_TEMPLATES
     )
-    assert isinstance(made, QueryProperty)
-    return made
+    assert isinstance(prop, QueryProperty)
+    return prop
 
 
 @pytest.mark.parametrize(
-    ("question", "kept", "broken"),
+    ("query", "satisfying", "violating"),
     [
         ({"expect": "empty"}, [[], None, ""], [[[17]], "x"]),
         ({"expect": "not_empty"}, [[[17]]], [[], None]),
@@ -64,42 +64,61 @@ def promise(**question: Any) -> QueryProperty:
         ({"expect": "{order.count}"}, [2, 3, [["3"]]], [1, 4, []]),
     ],
 )
-def test_answer_keeps_a_promise_or_breaks_it(question: Any, kept: Any, broken: Any) -> None:
-    made = promise(**question)
-    assert [answer for answer in kept if made.broken(answer, told())] == []
-    assert [answer for answer in broken if not made.broken(answer, told())] == []
+def test_response_satisfies_or_violates_a_property(
+    query: Any, satisfying: Any, violating: Any
+) -> None:
+    prop = make_property(**query)
+    assert [
+        response for response in satisfying if prop.find_violation(response, recorded_orders())
+    ] == []
+    assert [
+        response for response in violating if not prop.find_violation(response, recorded_orders())
+    ] == []
 
 
-def test_question_with_words_of_an_operation_is_asked_for_each() -> None:
-    given = {"get": "/orders/{order.id}", "value_path": "item", "expect": "{order.item}"}
-    (made,) = parse_properties([{"name": "orders can be seen", "eventually": given}], KINDS)
-    assert isinstance(made, QueryProperty)
-    assert made.for_each == "order" and made.query.get == "/orders/{id}"
-    assert made.broken([[{"id": 1, "item": 5}, 5], [{"id": 2, "item": 5}, 5]], told()) is None
-    broken = made.broken([[{"id": 1, "item": 5}, 5], [{"id": 2, "item": 5}, None]], told())
-    assert broken and "found nothing, not 5" in broken.words and 2 in broken.touched
+def test_query_with_placeholders_runs_once_per_operation() -> None:
+    config = {"get": "/orders/{order.id}", "value_path": "item", "expect": "{order.item}"}
+    (prop,) = parse_properties([{"name": "orders can be seen", "eventually": config}], OP_TEMPLATES)
+    assert isinstance(prop, QueryProperty)
+    assert prop.for_each == "order" and prop.query.get == "/orders/{id}"
+    assert (
+        prop.find_violation(
+            [[{"id": 1, "item": 5}, 5], [{"id": 2, "item": 5}, 5]], recorded_orders()
+        )
+        is None
+    )
+    violation = prop.find_violation(
+        [[{"id": 1, "item": 5}, 5], [{"id": 2, "item": 5}, None]], recorded_orders()
+    )
+    assert (
+        violation and "found nothing, not 5" in violation.message and 2 in violation.related_values
+    )
 
 
-PAGE = (ROOT / "docs/reference/doubt.md").read_text()
-LIES = re.findall(r"^\| `(expect: .+?)` \| (\w+) \| (\w+) \|$", PAGE, re.MULTILINE)
+MUTATION_DOCS = (ROOT / "docs/reference/doubt.md").read_text()
+DOCUMENTED_MUTATIONS = re.findall(
+    r"^\| `(expect: .+?)` \| (\w+) \| (\w+) \|$", MUTATION_DOCS, re.MULTILINE
+)
 
 
-@pytest.mark.parametrize(("finds", "dropped", "twice"), LIES)
-def test_promise_notices_the_lies_that_the_page_says(finds: str, dropped: str, twice: str) -> None:
-    made, heard = promise(**yaml.safe_load(f"{{{finds}}}")), Told()
+@pytest.mark.parametrize(("expectation", "dropped", "duplicated"), DOCUMENTED_MUTATIONS)
+def test_property_detects_mutations_as_documented(
+    expectation: str, dropped: str, duplicated: str
+) -> None:
+    prop, recorded = make_property(**yaml.safe_load(f"{{{expectation}}}")), AcknowledgedOps()
     for number in (1, 2):
-        heard.note("order", number, {"id": number}, sure=True)
+        recorded.record("order", number, {"id": number}, is_acknowledged=True)
 
-    def comes_of(orders: list[int]) -> str:
-        answer = len(orders) if "count" in finds else orders
-        return "noticed" if made.broken(answer, heard) else "allowed"
+    def classify(orders: list[int]) -> str:
+        response = len(orders) if "count" in expectation else orders
+        return "noticed" if prop.find_violation(response, recorded) else "allowed"
 
-    assert comes_of([1, 2]) == "allowed"
-    assert (comes_of([1]), comes_of([1, 2, 2])) == (dropped, twice)
+    assert classify([1, 2]) == "allowed"
+    assert (classify([1]), classify([1, 2, 2])) == (dropped, duplicated)
 
 
 @pytest.mark.parametrize(
-    ("given", "path", "code"),
+    ("config", "path", "code"),
     [
         ({}, "0", "missing-key"),
         ({"allways": {}}, "0.allways", "unknown-key"),
@@ -118,12 +137,12 @@ def test_promise_notices_the_lies_that_the_page_says(finds: str, dropped: str, t
         ({"always": {"get": "/{order.id}", "expect": 1}}, "0.always.get", "conflict"),
     ],
 )
-def test_error_has_the_path_of_its_property(given: Any, path: str, code: str) -> None:
-    errors = option_errors(lambda: parse_properties([{"name": "a", **given}], KINDS))
+def test_error_has_the_path_of_its_property(config: Any, path: str, code: str) -> None:
+    errors = option_errors(lambda: parse_properties([{"name": "a", **config}], OP_TEMPLATES))
     assert errors == [(path, code)]
 
 
-def test_two_promises_of_one_name_are_refused() -> None:
-    one = {"name": "a", "always": {"sql": "select", "expect": 1}}
-    errors = option_errors(lambda: parse_properties([one, one], KINDS))
+def test_duplicate_property_names_are_rejected() -> None:
+    entry = {"name": "a", "always": {"sql": "select", "expect": 1}}
+    errors = option_errors(lambda: parse_properties([entry, entry], OP_TEMPLATES))
     assert errors == [("1.name", "duplicate-key")]

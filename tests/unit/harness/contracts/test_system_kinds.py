@@ -42,11 +42,11 @@ class SystemWithoutKind(System):
     client = None
 
 
-def create(name: str, **options: Any) -> Any:
+def create_system(name: str, **options: Any) -> Any:
     return components.build_system(SystemSpec(name, 3, options))
 
 
-def implemented(system: external.ExternalSystem) -> set[str]:
+def implemented_protocols(system: external.ExternalSystem) -> set[str]:
     return {name for name, protocol in PROTOCOLS.items() if system.implements(protocol)}
 
 
@@ -61,7 +61,7 @@ def implemented(system: external.ExternalSystem) -> set[str]:
 def test_kind_of_system_selects_the_driver(
     name: str, options: dict[str, Any], kind: type, simulator: DriverKind | None
 ) -> None:
-    system = create(name, **options)
+    system = create_system(name, **options)
     assert isinstance(system, kind)
     assert hasattr(system, "node") == (kind is StateMachineSystem)
     assert system.drivers.get(DriverMode.SIM) is simulator
@@ -71,18 +71,18 @@ def test_kind_of_system_selects_the_driver(
 
 def test_system_must_be_one_of_the_three_kinds() -> None:
     with pytest.raises(UserError, match="StateMachineSystem"):
-        create(f"{__name__}:SystemWithoutKind")
+        create_system(f"{__name__}:SystemWithoutKind")
 
 
 def test_adapter_needs_only_launch_and_open_client() -> None:
-    adapter = create(f"{__name__}:MinimalAdapter")
+    adapter = create_system(f"{__name__}:MinimalAdapter")
     assert external.ExternalSystem.__abstractmethods__ == {"launch", "open_client"}
-    assert implemented(adapter) == set()
+    assert implemented_protocols(adapter) == set()
     assert not adapter.reports_state
     assert asyncio.run(external.check_ready(adapter, NODE)) is True
     assert asyncio.run(external.fetch_role(adapter, NODE)) is None
     assert asyncio.run(external.fetch_state(adapter, NODE)) is None
-    assert adapter.urls({"n1": NODE}) == {"n1": "10.0.0.1:7000"}
+    assert adapter.url_placeholders({"n1": NODE}) == {"n1": "10.0.0.1:7000"}
 
 
 @pytest.mark.parametrize(
@@ -98,11 +98,14 @@ def test_adapter_needs_only_launch_and_open_client() -> None:
     ],
 )
 def test_built_in_adapters_implement_their_protocols(name: str, expected: str) -> None:
-    assert implemented(create(name)) == set(expected.split())
+    assert implemented_protocols(create_system(name)) == set(expected.split())
 
 
 def test_program_implements_only_the_protocols_that_its_plan_configures() -> None:
-    plain = implemented(create("program", **PROGRAM))
+    plain = implemented_protocols(create_system("program", **PROGRAM))
     sections = {"dump": {"get": "/all"}, "backup": ["save"], "restore": ["load"]}
     assert plain == {"Readiness", "Url"}
-    assert implemented(create("program", **PROGRAM, **sections)) - plain == {"StateDump", "Backup"}
+    assert implemented_protocols(create_system("program", **PROGRAM, **sections)) - plain == {
+        "StateDump",
+        "Backup",
+    }

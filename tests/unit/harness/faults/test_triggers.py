@@ -9,10 +9,15 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.paths import ROOT
-from weaklink.harness.analysis.fault_intervals import Event, events
+from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.faults.triggers import LINE, Awaited, moments, moments_of
-from weaklink.harness.fuzz.shrinker import explicit
+from weaklink.harness.faults.triggers import (
+    MAX_LINE_BYTES,
+    TriggerSet,
+    candidate_triggers,
+    parse_triggers,
+)
+from weaklink.harness.fuzz.shrinker import extract_applied_faults
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
@@ -20,83 +25,110 @@ from weaklink.harness.runner import build, plan_info
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
-PROGRAM = ROOT / "docs/examples/kvd.yaml"
+PROGRAM_PLAN = ROOT / "docs/examples/kvd.yaml"
 RAFT = {"name": "raft", "snapshot_every": 5}
-BEHIND = {"fault": "partition", "targets": "follower", "at": "500ms", "duration": "600ms"}
-MEMBER = {"fault": "membership", "targets": "follower", "at": "600ms", "duration": "400ms"}
+PARTITION_FOLLOWER = {
+    "fault": "partition",
+    "targets": "follower",
+    "at": "500ms",
+    "duration": "600ms",
+}
+MEMBERSHIP_CHANGE = {
+    "fault": "membership",
+    "targets": "follower",
+    "at": "600ms",
+    "duration": "400ms",
+}
 
 
-def plan(*faults: dict[str, Any], **more: Any) -> Plan:
-    given = {"system": RAFT, "workload": "register", "time_limit": "2s", "recovery_time": "1s"}
-    loaded = build.load_built_plan({**given, "rate": 40, "nemesis": list(faults), **more}).plan
+def make_plan(*faults: dict[str, Any], **plan_keys: Any) -> Plan:
+    defaults = {"system": RAFT, "workload": "register", "time_limit": "2s", "recovery_time": "1s"}
+    loaded = build.load_built_plan(
+        {**defaults, "rate": 40, "nemesis": list(faults), **plan_keys}
+    ).plan
     return replace(loaded, thresholds=NO_THRESHOLDS)
 
 
-def history(plan: Plan) -> History:
-    seen: list[Any] = []
+def run_history(plan: Plan) -> History:
+    snapshots: list[Any] = []
     now = datetime.now(UTC)
-    came = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: seen.append(ops)))
-    assert came.exit == 0, came.headline
-    return History(seen[-1])
+    result = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: snapshots.append(ops)))
+    assert result.exit == 0, result.headline
+    return History(snapshots[-1])
 
 
-def kills(history: History) -> list[Event]:
-    return [event for event in events(history) if event.f == "kill"]
+def kill_events(history: History) -> list[NemesisEvent]:
+    return [event for event in nemesis_events(history) if event.f == "kill"]
 
 
-def of_clients(history: History) -> list[Op]:
+def client_ops(history: History) -> list[Op]:
     return [op for op in history.ops if op.process != "nemesis"]
 
 
 @pytest.mark.parametrize(
-    ("before", "when", "words"),
+    ("setup_fault", "trigger", "description"),
     [
-        (BEHIND, {"sends": "Install"}, "sends Install"),
-        (BEHIND, {"receives": "install"}, "receives Install"),
-        (BEHIND, {"persists": "Snapshot"}, "persists Snapshot"),
-        (BEHIND, "snapshot", "says snapshot"),
-        (BEHIND | {"targets": "leader"}, "leader", "becomes leader"),
-        (MEMBER, "member-added", "is added as a member"),
-        (MEMBER, "member-removed", "is removed as a member"),
+        (PARTITION_FOLLOWER, {"sends": "Install"}, "sends Install"),
+        (PARTITION_FOLLOWER, {"receives": "install"}, "receives Install"),
+        (PARTITION_FOLLOWER, {"persists": "Snapshot"}, "persists Snapshot"),
+        (PARTITION_FOLLOWER, "snapshot", "says snapshot"),
+        (PARTITION_FOLLOWER | {"targets": "leader"}, "leader", "becomes leader"),
+        (MEMBERSHIP_CHANGE, "member-added", "is added as a member"),
+        (MEMBERSHIP_CHANGE, "member-removed", "is removed as a member"),
     ],
 )
-def test_a_fault_hits_the_node_of_its_moment_and_fixed_times_give_the_same(before, when, words):
-    waiting = plan(
-        before, {"fault": "kill", "trigger": when, "not_before": "550ms", "duration": "100ms"}
+def test_fault_hits_the_trigger_node_and_replays_with_fixed_times(
+    setup_fault, trigger, description
+):
+    triggered_plan = make_plan(
+        setup_fault,
+        {"fault": "kill", "trigger": trigger, "not_before": "550ms", "duration": "100ms"},
     )
-    first = history(waiting)
-    (kill,) = kills(first)
-    assert kill.moment == f"{kill.nodes[0]} {words}"
-    again = history(replace(waiting, nemesis=explicit(waiting, first)))
-    assert of_clients(again) == of_clients(first)
+    first = run_history(triggered_plan)
+    (kill,) = kill_events(first)
+    assert kill.trigger == f"{kill.nodes[0]} {description}"
+    replayed = run_history(
+        replace(triggered_plan, nemesis=extract_applied_faults(triggered_plan, first))
+    )
+    assert client_ops(replayed) == client_ops(first)
 
 
-def test_a_power_cut_at_a_record_comes_before_its_sync():
+def test_power_failure_on_persist_precedes_the_sync():
     fault = {"fault": "lose-unsynced", "trigger": {"persists": "Suffix"}, "duration": "100ms"}
-    cuts = [e for e in events(history(plan(fault | {"interval": "300ms"}))) if e.moment]
-    assert 2 <= len(cuts) <= 7
-    assert all(cut.proof["lost"] for cut in cuts)
+    failures = [
+        e
+        for e in nemesis_events(run_history(make_plan(fault | {"interval": "300ms"})))
+        if e.trigger
+    ]
+    assert 2 <= len(failures) <= 7
+    assert all(failure.evidence["lost"] for failure in failures)
 
 
-def test_a_moment_that_never_comes_changes_nothing():
+def test_trigger_that_never_fires_changes_nothing():
     never = {"fault": "kill", "trigger": {"sends": "TimeoutNow"}, "duration": "1s"}
-    with_it, without = history(plan(never)), history(plan())
-    assert not kills(with_it)
-    assert [op.value for op in of_clients(with_it)] == [op.value for op in of_clients(without)]
+    with_fault, without_fault = run_history(make_plan(never)), run_history(make_plan())
+    assert not kill_events(with_fault)
+    assert [op.value for op in client_ops(with_fault)] == [
+        op.value for op in client_ops(without_fault)
+    ]
 
 
-def test_live_cores_tell_of_their_moments():
+def test_triggers_fire_with_the_live_driver():
     faults = [
         {"fault": "pause", "trigger": {verb: name}, "not_before": "0s", "duration": "10ms"}
         for verb, name in (("sends", "Written"), ("receives", "Write"), ("persists", "Write"))
     ]
-    ran = history(plan(*faults, system="toy", driver="live", time_limit="1s", recovery_time="0s"))
-    said = {event.moment.partition(" ")[2] for event in events(ran) if event.moment}
-    assert said == {"sends Written", "receives Write", "persists Write"}
+    history = run_history(
+        make_plan(*faults, system="toy", driver="live", time_limit="1s", recovery_time="0s")
+    )
+    descriptions = {
+        event.trigger.partition(" ")[2] for event in nemesis_events(history) if event.trigger
+    }
+    assert descriptions == {"sends Written", "receives Write", "persists Write"}
 
 
 @pytest.mark.parametrize(
-    ("options", "words"),
+    ("options", "message"),
     [
         ({"trigger": "leeder"}, "did you mean 'leader'"),
         ({"trigger": "Install"}, "did you mean {sends: Install}"),
@@ -104,47 +136,53 @@ def test_live_cores_tell_of_their_moments():
         ({"trigger": {"writes": "*"}}, "`writes` cannot be seen in 'raft'"),
     ],
 )
-def test_a_wrong_moment_is_one_clear_error(options, words):
+def test_invalid_trigger_gives_one_error_with_a_hint(options, message):
     with pytest.raises(PlanError) as raised:
-        plan({"fault": "kill", "duration": "1s", **options})
-    assert words in str(raised.value)
+        make_plan({"fault": "kill", "duration": "1s", **options})
+    assert message in str(raised.value)
     assert str(raised.value).count("nemesis.0") == 1
 
 
 @pytest.mark.parametrize("system", ["toy", "raft", "zookeeper", "craq", "etcd", "program"])
-def test_every_moment_worth_drawing_may_stand_in_a_plan(system):
-    base = build.load_plan(PROGRAM) if system == "program" else plan(system=system, driver="live")
-    worth = moments_of(plan_info.system_of(base))
-    fault = replace(base.workload, name="kill", options={"trigger": worth, "duration": "1s"})
-    assert not build.validate(replace(base, nemesis=(fault,)))
+def test_every_fuzzable_trigger_is_valid_in_a_plan(system):
+    base = (
+        build.load_plan(PROGRAM_PLAN)
+        if system == "program"
+        else make_plan(system=system, driver="live")
+    )
+    triggers = candidate_triggers(plan_info.build_plan_system(base))
+    fault = replace(base.workload, name="kill", options={"trigger": triggers, "duration": "1s"})
+    assert not build.find_plan_errors(replace(base, nemesis=(fault,)))
 
 
-def test_only_whole_lines_of_a_log_and_files_that_fit_are_moments():
-    told: list[str] = []
-    when = [{"logs": "^compact.ng$"}, {"creates": "*.snap"}, {"writes": "log"}]
-    awaited = Awaited(moments({"trigger": when}), lambda node, _, words: told.append(words))
-    awaited.log("n1", b"compacting soon\ncompact")
-    awaited.log("n2", b"ing\n")
-    awaited.file("n1", "7.snap", is_new=False)
-    assert not told
-    awaited.log("n1", b"ing\n")
-    awaited.file("n1", "old/7.snap", is_new=True)
-    awaited.file("n1", "wal/log", is_new=False)
-    assert told == ["logs 'compacting'", "creates old/7.snap", "writes wal/log"]
+def test_only_complete_log_lines_and_matching_files_fire_triggers():
+    fired: list[str] = []
+    trigger = [{"logs": "^compact.ng$"}, {"creates": "*.snap"}, {"writes": "log"}]
+    matcher = TriggerSet(
+        parse_triggers({"trigger": trigger}), lambda node, _, description: fired.append(description)
+    )
+    matcher.on_log_output("n1", b"compacting soon\ncompact")
+    matcher.on_log_output("n2", b"ing\n")
+    matcher.on_file_change("n1", "7.snap", is_new=False)
+    assert not fired
+    matcher.on_log_output("n1", b"ing\n")
+    matcher.on_file_change("n1", "old/7.snap", is_new=True)
+    matcher.on_file_change("n1", "wal/log", is_new=False)
+    assert fired == ["logs 'compacting'", "creates old/7.snap", "writes wal/log"]
 
 
-def test_a_common_record_is_rare_after_a_message_that_it_seldom_follows():
-    told = []
-    awaited = Awaited(["persists rare"], lambda *it: told.append(it))
+def test_common_record_is_rare_after_an_unusual_message():
+    fired = []
+    matcher = TriggerSet(["persists rare"], lambda *args: fired.append(args))
     for message in ["Append"] * 100 + ["Install"]:
-        awaited.named("n1", "receives", message)
-        awaited.named("n1", "persists", "Image")
-    assert len(told) == 5 + 1
+        matcher.on_typed_event("n1", "receives", message)
+        matcher.on_typed_event("n1", "persists", "Image")
+    assert len(fired) == 5 + 1
 
 
-def test_a_line_that_never_ends_is_not_kept_whole():
-    told = []
-    awaited = Awaited(["logs ^begin.*x$"], lambda *it: told.append(it))
-    for more in (b"begin", b"." * LINE, b"x", b"\n", b"begin x\n"):
-        awaited.log("n1", more)
-    assert len(told) == 1
+def test_overlong_log_line_is_truncated():
+    fired = []
+    matcher = TriggerSet(["logs ^begin.*x$"], lambda *args: fired.append(args))
+    for chunk in (b"begin", b"." * MAX_LINE_BYTES, b"x", b"\n", b"begin x\n"):
+        matcher.on_log_output("n1", chunk)
+    assert len(fired) == 1

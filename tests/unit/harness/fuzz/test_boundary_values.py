@@ -10,135 +10,152 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.base.durations import MS, SECOND, duration
+from weaklink.harness.base.durations import MS, SECOND, parse_duration
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.contracts.system import for_plans
-from weaklink.harness.fuzz import boundary_values, drawn, drawn_settings
+from weaklink.harness.contracts.system import plugin
+from weaklink.harness.fuzz import boundary_values, generate_plan, list_fuzzable_settings
 from weaklink.harness.plan.schema import Plan, dump_plan
-from weaklink.harness.plan.tunables import times_in
+from weaklink.harness.plan.tunables import find_source_durations
 from weaklink.harness.runner import components, plan_info
 from weaklink.harness.runner.build import load_built_plan, load_plan
-from weaklink.harness.runner.plan_info import settings_of
-from weaklink.systems.toy import Toy
+from weaklink.harness.runner.plan_info import tunable_settings
+from weaklink.systems.toy import ToySystem
 
-CLIENT = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}}
-STORE = {
+HTTP_CLIENT = {"http": {"read": {"get": "/{key}"}, "write": {"put": "/{key}", "text": "{value}"}}}
+STORE_PROGRAM = {
     "command": ["sleep", "{client}", "--snapshot-every", "10000", "--lease-ms=600", "--port", "90"],
     "environment": {"PING_MS": "100", "SNAPSHOT_DIR": "7days"},
     "files": {"kv.conf": "maxBatch = 64\nlisten = 127.0.0.1:80\n", "kv.py": "BATCH = 100\n"},
-    "client": CLIENT,
+    "client": HTTP_CLIENT,
 }
 
 
-def plan_of(system: Any, **more: Any) -> Plan:
-    given = {"name": "x", "system": system, "workload": "register", "driver": "live", **more}
-    return load_built_plan(given).plan
+def make_plan(system: Any, **extra: Any) -> Plan:
+    config = {"name": "x", "system": system, "workload": "register", "driver": "live", **extra}
+    return load_built_plan(config).plan
 
 
-def test_a_programs_settings_are_in_its_command_environment_and_files() -> None:
-    found = settings_of(plan_of(STORE))
-    assert found == {
+def test_settings_are_found_in_command_environment_and_files() -> None:
+    settings = tunable_settings(make_plan(STORE_PROGRAM))
+    assert settings == {
         **{"--snapshot-every": 10000, "--lease-ms": 600, "--port": 90, "PING_MS": 100},
         **{"maxBatch": 64, "timeout": "1s", "startup_timeout": "30s"},
     }
-    drawable = {"--snapshot-every", "maxBatch", "--lease-ms", "PING_MS"}
-    assert set(drawn_settings(plan_of(STORE))) == drawable
+    fuzzable = {"--snapshot-every", "maxBatch", "--lease-ms", "PING_MS"}
+    assert set(list_fuzzable_settings(make_plan(STORE_PROGRAM))) == fuzzable
 
 
-def test_tune_changes_a_setting_where_it_is_written_and_nothing_else() -> None:
-    tune = {"--lease-ms": 610, "maxBatch": 2, "PING_MS": 101}
-    options = components.system_spec(plan_of(STORE, overrides=tune)).options
-    assert options["command"] == [word.replace("600", "610") for word in STORE["command"]]
+def test_override_changes_only_its_setting() -> None:
+    overrides = {"--lease-ms": 610, "maxBatch": 2, "PING_MS": 101}
+    options = components.system_spec(make_plan(STORE_PROGRAM, overrides=overrides)).options
+    assert options["command"] == [arg.replace("600", "610") for arg in STORE_PROGRAM["command"]]
     assert options["environment"] == {"PING_MS": "101", "SNAPSHOT_DIR": "7days"}
     assert options["files"] == {
-        **STORE["files"],
+        **STORE_PROGRAM["files"],
         "kv.conf": "maxBatch = 2\nlisten = 127.0.0.1:80\n",
     }
 
 
 def test_services_and_databases_have_settings_too() -> None:
-    services = {"db": {"etcd": {}, "replicas": 3}, "api": {**STORE, "replicas": 3}}
-    load = {"name": "register", "service": "api"}
-    plan = plan_of({"services": services}, workload=load)
-    tunes = [drawn([plan], seed).overrides for seed in range(1, 20)]
+    services = {"db": {"etcd": {}, "replicas": 3}, "api": {**STORE_PROGRAM, "replicas": 3}}
+    workload = {"name": "register", "service": "api"}
+    plan = make_plan({"services": services}, workload=workload)
+    all_overrides = [generate_plan([plan], seed).overrides for seed in range(1, 20)]
     for name in ("db snapshot_every", "api --snapshot-every"):
-        assert any(tune.get(name, 99) <= 30 for tune in tunes)
+        assert any(overrides.get(name, 99) <= 30 for overrides in all_overrides)
     small = next(
-        one for seed in range(1, 20) if "api replicas" in (one := drawn([plan], seed)).overrides
+        candidate
+        for seed in range(1, 20)
+        if "api replicas" in (candidate := generate_plan([plan], seed)).overrides
     )
-    assert plan_info.system_of(small).services == {"db": ("db1", "db2"), "api": ("api1", "api2")}  # type: ignore[attr-defined]
+    assert plan_info.build_plan_system(small).services == {
+        "db": ("db1", "db2"),
+        "api": ("api1", "api2"),
+    }  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize(
-    ("tune", "said"),
+    ("overrides", "message"),
     [
         ({"snapshot_evry": 3}, "no setting 'snapshot_evry': did you mean 'snapshot_every'"),
         ({"snapshot_every": "1s"}, "overrides.snapshot_every: expected a number such as 10000"),
         ({"snapshot_every": "often"}, "overrides.snapshot_every: expected a number"),
     ],
 )
-def test_a_wrong_tune_is_refused(tune: Any, said: str) -> None:
-    with pytest.raises(PlanError, match=said):
-        plan_of("raft", overrides=tune)
+def test_invalid_override_is_rejected(overrides: Any, message: str) -> None:
+    with pytest.raises(PlanError, match=message):
+        make_plan("raft", overrides=overrides)
 
 
-def test_what_a_plan_tunes_is_held() -> None:
-    plan = plan_of(STORE, overrides={"--snapshot-every": 10000})
-    assert {drawn([plan], seed).overrides["--snapshot-every"] for seed in range(12)} == {10000}
+def test_overridden_setting_is_not_fuzzed() -> None:
+    plan = make_plan(STORE_PROGRAM, overrides={"--snapshot-every": 10000})
+    assert {generate_plan([plan], seed).overrides["--snapshot-every"] for seed in range(12)} == {
+        10000
+    }
 
 
-def test_a_program_gets_fewer_nodes_unless_it_is_told_a_number_of_them() -> None:
-    told = {**STORE, "command": [*STORE["command"], "--faults", "1"]}
-    for system, sizes in ((STORE, {2, 3}), (told, {3})):
-        assert {drawn([plan_of(system)], seed).nodes for seed in range(12)} == sizes
+def test_node_count_is_reduced_unless_the_command_depends_on_it() -> None:
+    size_dependent = {**STORE_PROGRAM, "command": [*STORE_PROGRAM["command"], "--faults", "1"]}
+    for system, sizes in ((STORE_PROGRAM, {2, 3}), (size_dependent, {3})):
+        assert {generate_plan([make_plan(system)], seed).nodes for seed in range(12)} == sizes
 
 
-def test_nudged_times_are_no_multiples_and_no_margin_shrinks() -> None:
+def test_perturbed_durations_are_not_multiples_and_keep_margins() -> None:
     settings = {"--ping-ms": 100, "--lease-ms": 600, "--grace-ms": 600, "--election-ms": 650}
     for seed in range(50):
         ping, lease, grace, election = (
-            settings | boundary_values.times(settings, Random(seed))
+            settings | boundary_values.perturb_durations(settings, Random(seed))
         ).values()
         assert isinstance(lease, int) and isinstance(election, int) and ping == 100
         assert lease == grace and lease % 100 and 650 * lease <= 600 * election + 600
-        assert election <= 650 * (1 + boundary_values.NUDGE) + 1
+        assert election <= 650 * (1 + boundary_values.MAX_DURATION_GROWTH) + 1
 
 
-def test_delays_are_drawn_just_over_a_time_in_the_programs_source(tmp_path: Path) -> None:
+def test_delays_cluster_just_above_durations_in_the_source(tmp_path: Path) -> None:
     (tmp_path / "kv.py").write_text("ELECTION_TIMEOUT = 0.37\n")
-    plan = plan_of({"command": ["python3", str(tmp_path / "kv.py"), "{client}"], "client": CLIENT})
-    assert 370 * MS in boundary_values.own_times(plan, settings_of(plan))
-    spans = [boundary_values.span([370], 1, 1000, Random(seed)) for seed in range(400)]
+    plan = make_plan(
+        {"command": ["python3", str(tmp_path / "kv.py"), "{client}"], "client": HTTP_CLIENT}
+    )
+    assert 370 * MS in boundary_values.find_system_durations(plan, tunable_settings(plan))
+    spans = [
+        boundary_values.sample_near_boundary([370], 1, 1000, Random(seed)) for seed in range(400)
+    ]
     assert sum(370 < span < 444 for span in spans) > 40  # by chance alone about 10
 
 
-def test_a_drawn_plan_keeps_a_secret_beside_a_setting(
+def test_generated_plan_does_not_leak_a_secret_next_to_a_setting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOKEN", "hunter2hunter2")
-    system = {**STORE, "files": {"kv.conf": "token = ${TOKEN}\nbatch = 64\n"}}
-    given = {"system": system, "workload": "register", "driver": "live"}
-    (tmp_path / "x.yaml").write_text(json.dumps(given))
+    system = {**STORE_PROGRAM, "files": {"kv.conf": "token = ${TOKEN}\nbatch = 64\n"}}
+    config = {"system": system, "workload": "register", "driver": "live"}
+    (tmp_path / "x.yaml").write_text(json.dumps(config))
     plan = load_plan(tmp_path / "x.yaml")
-    tuned = next(one for seed in range(20) if "batch" in (one := drawn([plan], seed)).overrides)
-    assert "hunter2" not in dump_plan(tuned)
+    generated = next(
+        candidate
+        for seed in range(20)
+        if "batch" in (candidate := generate_plan([plan], seed)).overrides
+    )
+    assert "hunter2" not in dump_plan(generated)
 
 
-def test_bundled_systems_often_have_two_nodes_few_entries_and_other_ratios() -> None:
-    plans = [drawn([plan_of("craq", driver="sim")], seed) for seed in range(40)]
+def test_fuzzing_varies_size_thresholds_and_leases_of_bundled_systems() -> None:
+    plans = [generate_plan([make_plan("craq", driver="sim")], seed) for seed in range(40)]
     assert sum(plan.nodes == 2 for plan in plans) >= 3
-    leases = [duration(plan.overrides["lease"]) for plan in plans if "lease" in plan.overrides]
+    leases = [
+        parse_duration(plan.overrides["lease"]) for plan in plans if "lease" in plan.overrides
+    ]
     assert sum(bool(lease % (100 * MS)) for lease in leases) > 5
-    plans = [drawn([plan_of("raft", driver="sim")], seed) for seed in range(40)]
+    plans = [generate_plan([make_plan("raft", driver="sim")], seed) for seed in range(40)]
     assert sum(plan.overrides.get("snapshot_every", 99) <= 30 for plan in plans) > 8
 
 
-def program(*words: Any, **more: Any) -> dict[str, Any]:
-    return {"command": ["sleep", "{client}", *words], "client": CLIENT, **more}
+def make_program(*args: Any, **extra: Any) -> dict[str, Any]:
+    return {"command": ["sleep", "{client}", *args], "client": HTTP_CLIENT, **extra}
 
 
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [
         "--election-port 3888 --snapshot-listen 7000 --batch-id 17 --snapshot-mode 644",
         "--tickets 100 --throttle 500 --release 2024 --selection 50",
@@ -147,11 +164,11 @@ def program(*words: Any, **more: Any) -> dict[str, Any]:
         "--ttl 999999999999s",
     ],
 )
-def test_a_number_that_only_sounds_like_a_threshold_or_a_time_is_not_drawn(words: str) -> None:
-    for system in (program(*words.split()), program("sh", "-c", words)):
-        plan = plan_of(system)
-        assert not boundary_values.thresholds(settings_of(plan), Random(0))
-        assert set(drawn_settings(plan)) <= {"--batch-ttl"}  # which is a time
+def test_numbers_with_misleading_names_are_not_fuzzed(args: str) -> None:
+    for system in (make_program(*args.split()), make_program("sh", "-c", args)):
+        plan = make_plan(system)
+        assert not boundary_values.sample_low_thresholds(tunable_settings(plan), Random(0))
+        assert set(list_fuzzable_settings(plan)) <= {"--batch-ttl"}  # which is a time
 
 
 def test_settings_are_found_in_json_yaml_and_toml() -> None:
@@ -160,11 +177,14 @@ def test_settings_are_found_in_json_yaml_and_toml() -> None:
         "a.yaml": "log: {batch: 64, sync: true}",
         "a.toml": "[log]\ncompact_after = 10_000\ncheckpoint = 20_000",
     }
-    tune = {"snapshot_every": 1, "batch": 2, "compact_after": 3}
-    assert set(drawn_settings(plan_of(program(files=files)))) == {*tune, "checkpoint"}
-    assert components.system_spec(plan_of(program(files=files), overrides=tune)).options[
-        "files"
-    ] == {
+    overrides = {"snapshot_every": 1, "batch": 2, "compact_after": 3}
+    assert set(list_fuzzable_settings(make_plan(make_program(files=files)))) == {
+        *overrides,
+        "checkpoint",
+    }
+    assert components.system_spec(
+        make_plan(make_program(files=files), overrides=overrides)
+    ).options["files"] == {
         "a.json": '{"snapshot_every": 1, "batches": "10,20"}',
         "a.yaml": "log: {batch: 2, sync: true}",
         "a.toml": "[log]\ncompact_after = 3\ncheckpoint = 20_000",
@@ -172,53 +192,55 @@ def test_settings_are_found_in_json_yaml_and_toml() -> None:
 
 
 def test_a_number_in_a_command_needs_no_quotes() -> None:
-    plan = plan_of(program("--batch", 64), overrides={"--batch": 2})
+    plan = make_plan(make_program("--batch", 64), overrides={"--batch": 2})
     assert components.system_spec(plan).options["command"][-2:] == ["--batch", "2"]
 
 
-def test_a_time_can_be_tuned_to_a_number_of_seconds() -> None:
-    assert components.system_spec(plan_of("raft", overrides={"timeout": 2})).options["timeout"] == 2
+def test_duration_can_be_overridden_with_a_number_of_seconds() -> None:
+    assert (
+        components.system_spec(make_plan("raft", overrides={"timeout": 2})).options["timeout"] == 2
+    )
 
 
-def test_thresholds_keep_their_order_and_a_time_stays_a_time() -> None:
+def test_lowered_thresholds_keep_their_order_and_durations_their_unit() -> None:
     counts = {"api --batch": 64, "worker --batch": 64, "--compact-items": 500}
     times = {"--snapshot-interval-ms": 60_000, "snapshot_interval": 60 * SECOND}
     for seed in range(20):
-        lower = boundary_values.thresholds(counts | times, Random(seed))
-        assert [lower.pop(name) for name in times] == [1000, SECOND]
-        api, worker, compact = map(int, lower.values())
+        lowered = boundary_values.sample_low_thresholds(counts | times, Random(seed))
+        assert [lowered.pop(name) for name in times] == [1000, SECOND]
+        api, worker, compact = map(int, lowered.values())
         assert api == worker <= compact <= 30
 
 
-def test_a_time_does_not_grow_past_one_that_cannot_grow() -> None:
+def test_duration_does_not_grow_past_a_fixed_duration() -> None:
     settings: Any = {"--ping-ms": 100, "--renew-ms": 600, "--trust-ms": 1990, "--lease": "2s"}
-    assert set(boundary_values.times(settings, Random(0))) == {"--renew-ms"}
+    assert set(boundary_values.perturb_durations(settings, Random(0))) == {"--renew-ms"}
 
 
-def test_a_long_word_in_a_source_is_read_at_once() -> None:
-    assert [*times_in(f"KEY = '{'a' * 1_000_000}'\nLEASE = 2")] == [2 * SECOND]
+def test_long_token_in_source_is_scanned_quickly() -> None:
+    assert [*find_source_durations(f"KEY = '{'a' * 1_000_000}'\nLEASE = 2")] == [2 * SECOND]
 
 
 def test_no_setting_is_named_after_a_secret(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KEY", "s3cret/batchKey")
-    system = program(files={"users": "${KEY} 500\nbatch_size 64"})
+    system = make_program(files={"users": "${KEY} 500\nbatch_size 64"})
     (tmp_path / "x.yaml").write_text(json.dumps({"system": system, "workload": "register"}))
-    assert drawn_settings(load_plan(tmp_path / "x.yaml")) == ["batch_size"]
+    assert list_fuzzable_settings(load_plan(tmp_path / "x.yaml")) == ["batch_size"]
 
 
-@for_plans
-def odd(nodes: int, quorum: int = 2, lease: float = math.inf, drift: str = "5ms") -> Toy:
-    return Toy(nodes)
+@plugin
+def odd(nodes: int, quorum: int = 2, lease: float = math.inf, drift: str = "5ms") -> ToySystem:
+    return ToySystem(nodes)
 
 
-def test_the_defaults_of_a_system_of_ones_own_are_respected() -> None:
-    plan = plan_of(f"{__name__}:odd", driver="sim")
-    assert {drawn([plan], seed).nodes for seed in range(12)} == {3}
+def test_defaults_of_a_custom_system_are_respected() -> None:
+    plan = make_plan(f"{__name__}:odd", driver="sim")
+    assert {generate_plan([plan], seed).nodes for seed in range(12)} == {3}
 
 
-def test_a_strangers_plan_with_tune_imports_nothing(
+def test_loading_an_untrusted_plan_with_overrides_imports_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "stranger.py").write_text("raise SystemExit('imported')")
@@ -227,7 +249,7 @@ def test_a_strangers_plan_with_tune_imports_nothing(
         load_plan({"name": "x", "system": system, "workload": workload, "overrides": {"spares": 1}})
 
 
-def test_a_wrong_tune_of_a_service_is_named() -> None:
+def test_invalid_service_override_is_reported() -> None:
     system = {"services": {"db": {"etcd": {}, "replicas": 3}}}
     with pytest.raises(PlanError, match="expected a number such as 100000"):
-        plan_of(system, overrides={"db snapshot_every": "1s"})
+        make_plan(system, overrides={"db snapshot_every": "1s"})

@@ -12,17 +12,22 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from weaklink.bugs.hunts import trial_of
+from weaklink.bugs.search import run_trial
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.commands import shrink
-from weaklink.harness.cli.execution import attempt
+from weaklink.harness.cli.execution import run_catching_errors
 from weaklink.harness.cli.main import main
-from weaklink.harness.contracts.checker import Result
-from weaklink.harness.fuzz.shrinker import Failed, _listed, explicit, shrunk
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.fuzz.shrinker import (
+    FailingRun,
+    _make_ops_explicit,
+    extract_applied_faults,
+    shrink_run,
+)
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import invoke
-from weaklink.harness.plan.schema import Named, Plan, dump_plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
@@ -37,26 +42,26 @@ FAULTS = [
 ]
 
 
-def ran(plan: Plan, folder: Path) -> History:
-    outcome = run_plan(plan, RunOptions(results=folder, retention=Retention.HISTORIES))
-    assert outcome.folder is not None
-    return load_run(outcome.folder).history
+def run_and_load_history(plan: Plan, directory: Path) -> History:
+    result = run_plan(plan, RunOptions(results_dir=directory, retention=Retention.HISTORIES))
+    assert result.folder is not None
+    return load_run(result.folder).history
 
 
-def happened(history: History) -> list[tuple[str, str, int]]:
+def applied_faults(history: History) -> list[tuple[str, str, int]]:
     """Which faults took hold, on whom, and when they were asked for, in whole ms."""
-    asked: dict[str, int] = {}
-    told = []
+    requested_at: dict[str, int] = {}
+    applied = []
     for op in history.ops:
         if op.process == "nemesis" and "state" not in op.value:
-            asked[op.value["package"]] = op.time // 1_000_000
+            requested_at[op.value["package"]] = op.time // 1_000_000
         elif op.process == "nemesis" and op.value["state"] == "installed":
             name = op.value.get("package") or op.value["fault"]
-            told.append((op.value["fault"], op.value["shape"], asked[name]))
-    return sorted(told, key=lambda one: one[2])
+            applied.append((op.value["fault"], op.value["shape"], requested_at[name]))
+    return sorted(applied, key=lambda fault: fault[2])
 
 
-def test_clients_see_the_same_again(tmp_path: Path) -> None:
+def test_explicit_fault_schedule_reproduces_the_client_history(tmp_path: Path) -> None:
     """What one run in a hundred shows would not be there otherwise."""
     plan = load_plan(
         {
@@ -67,36 +72,36 @@ def test_clients_see_the_same_again(tmp_path: Path) -> None:
             "rate": 50,
         }
     )
-    first = ran(plan, tmp_path)
-    faults = explicit(plan, first)
-    assert len(faults) == len(happened(first)) > 6
-    assert {"hears"} & {word for _, shape, _ in happened(first) for word in shape.split()}
-    again = ran(replace(plan, nemesis=faults), tmp_path)
-    seen = [
+    first = run_and_load_history(plan, tmp_path)
+    faults = extract_applied_faults(plan, first)
+    assert len(faults) == len(applied_faults(first)) > 6
+    assert {"hears"} & {word for _, shape, _ in applied_faults(first) for word in shape.split()}
+    replayed = run_and_load_history(replace(plan, nemesis=faults), tmp_path)
+    client_ops = [
         [op for op in history.ops if isinstance(op.process, int) and op.time < 9 * SECOND]
-        for history in (first, again)
+        for history in (first, replayed)
     ]
-    assert happened(again) == happened(first)
-    facts = [[(op.time, op.process, op.type, op.value) for op in ops] for ops in seen]
-    assert facts[0] == facts[1] and len(facts[0]) > 500
+    assert applied_faults(replayed) == applied_faults(first)
+    summaries = [[(op.time, op.process, op.type, op.value) for op in ops] for ops in client_ops]
+    assert summaries[0] == summaries[1] and len(summaries[0]) > 500
 
 
-def first_run(plan: Plan) -> tuple[Failed, shrink._Tries]:
+def start_shrinking(plan: Plan) -> tuple[FailingRun, shrink._TrialRunner]:
     """A plan's run, which has to fail, and what tries other plans for the same failure."""
-    seen: list[tuple[History, Mapping[str, Result]]] = []
-    outcome = run_plan(plan, RunOptions(on_checked=lambda *it: seen.append(it)))
-    wrong = failure_signatures(outcome.results)[0]
-    first = shrink._failed(plan, *seen[0], outcome.figures, wrong)
-    return first, shrink._Tries(wrong, first, longest=600)
+    captured: list[tuple[History, Mapping[str, CheckResult]]] = []
+    result = run_plan(plan, RunOptions(on_checked=lambda *args: captured.append(args)))
+    signature = failure_signatures(result.results)[0]
+    first = shrink._make_failing_run(plan, *captured[0], result.figures, signature)
+    return first, shrink._TrialRunner(signature, first, timeout_s=600)
 
 
-def history_of(plan: Plan) -> History:
-    seen: list[History] = []
-    run_plan(plan, RunOptions(on_checked=lambda it, _: seen.append(it)))
-    return seen[0]
+def run_history(plan: Plan) -> History:
+    captured: list[History] = []
+    run_plan(plan, RunOptions(on_checked=lambda history, _: captured.append(history)))
+    return captured[0]
 
 
-def planted(bug: str, workload: str) -> Plan:
+def find_failing_plan(bug: str, workload: str) -> Plan:
     """Leaders of Raft are cut off, and other faults come that the bug does not need."""
     faults = [
         {
@@ -115,25 +120,28 @@ def planted(bug: str, workload: str) -> Plan:
     }
     plan |= {"time_limit": "4s", "recovery_time": "1s", "rate": 80}
     plans = (load_plan(plan | {"seed": seed}) for seed in range(20))
-    return next(plan for plan in plans if trial_of(plan, plan.seed, 0, 0).accused_by)
+    return next(plan for plan in plans if run_trial(plan, plan.seed, 0, 0).accused_by)
 
 
 @pytest.mark.parametrize(
     ("bug", "workload"), [("reads-without-round", "cas-register"), ("txn-reads-apart", "bank")]
 )
-def test_faults_and_operations_go_and_the_correct_system_passes(bug: str, workload: str) -> None:
+def test_shrinking_removes_faults_and_ops_without_a_false_positive(bug: str, workload: str) -> None:
     """One workload's operations are spelled out, the other's are only times."""
-    first, tries = first_run(planted(bug, workload))
-    small = shrunk(first, tries, lambda: tries.count / 80)
-    assert first.faults > 4 and first.ops > 100
-    assert small.faults <= 1 and small.ops <= 20
-    plan = load_plan(yaml.safe_load(dump_plan(small.plan)))
+    first, runner = start_shrinking(find_failing_plan(bug, workload))
+    minimal = shrink_run(first, runner, lambda: runner.run_count / 80)
+    assert first.fault_count > 4 and first.op_count > 100
+    assert minimal.fault_count <= 1 and minimal.op_count <= 20
+    plan = load_plan(yaml.safe_load(dump_plan(minimal.plan)))
     assert plan.ops and bool(plan.ops[0].f) == (workload == "cas-register")
     assert plan.system == first.plan.system  # the promise may rest on its options
     assert plan.recovery_time == first.plan.recovery_time
-    again = tries.once(plan)
-    assert again and (again.faults, again.ops) == (small.faults, small.ops)
-    correct = run_plan(replace(plan, system=Named("raft")))
+    replayed = runner.run_once(plan)
+    assert replayed and (replayed.fault_count, replayed.op_count) == (
+        minimal.fault_count,
+        minimal.op_count,
+    )
+    correct = run_plan(replace(plan, system=ComponentSpec("raft")))
     assert correct.exit == 0, correct.headline
 
 
@@ -141,42 +149,46 @@ def test_faults_and_operations_go_and_the_correct_system_passes(bug: str, worklo
 def test_listed_operations_give_the_same_history(workload: str) -> None:
     plan = {"system": "raft", "workload": workload, "nemesis": FAULTS, "rate": 50}
     first = load_plan(plan | {"time_limit": "3s", "recovery_time": 0})
-    history = history_of(first)
-    listed = _listed(Failed(first, history, 0))
+    history = run_history(first)
+    listed = _make_ops_explicit(FailingRun(first, history, 0))
     assert listed is not None
-    again = history_of(load_plan(yaml.safe_load(dump_plan(listed))))
+    replayed = run_history(load_plan(yaml.safe_load(dump_plan(listed))))
     before, after = (
-        [(op.time, op.process, op.type, op.f) for op in it if op.is_client and op.time < 3 * SECOND]
-        for it in (history, again)
+        [
+            (op.time, op.process, op.type, op.f)
+            for op in recorded
+            if op.is_client and op.time < 3 * SECOND
+        ]
+        for recorded in (history, replayed)
     )
     assert before == after and len(before) > 100
 
 
 @pytest.mark.real
 @pytest.mark.ci
-def test_a_lower_threshold_takes_fewer_operations() -> None:
+def test_lowering_a_threshold_reduces_the_operations_needed() -> None:
     """No snapshot is taken before 60 entries, unless the setting changes."""
     system = {"name": "raft", "bug": "image-forgets-vote", "snapshot_every": 60}
     kill = {"fault": "kill", "targets": "all", "at": "1500ms", "duration": "50ms", "every": "700ms"}
     plan = {"system": system, "workload": "kv", "nemesis": [kill], "rate": 150}
-    first, tries = first_run(load_plan(plan | {"time_limit": "3s", "recovery_time": "1s"}))
-    small = shrunk(first, tries, lambda: tries.count / 80)
-    assert small.plan.overrides["snapshot_every"] < 60 and small.ops < 40
+    first, runner = start_shrinking(load_plan(plan | {"time_limit": "3s", "recovery_time": "1s"}))
+    minimal = shrink_run(first, runner, lambda: runner.run_count / 80)
+    assert minimal.plan.overrides["snapshot_every"] < 60 and minimal.op_count < 40
 
 
-def test_a_busy_client_holds_up_no_other() -> None:
+def test_busy_client_does_not_block_other_clients() -> None:
     ops = [
         {"at": "1s", "client": n, "f": "write", "key": 1, "value": v}
         for v, n in enumerate((0, 0, 1))
     ]
     plan = {"system": "toy", "workload": "register", "time_limit": "2s", "ops": ops}
-    *asked, last = (call.invoke for call in history_of(load_plan(plan)).calls)
-    assert [(op.value, op.time == SECOND) for op in asked] == [(0, True), (2, True), (1, False)]
+    *writes, last = (call.invoke for call in run_history(load_plan(plan)).calls)
+    assert [(op.value, op.time == SECOND) for op in writes] == [(0, True), (2, True), (1, False)]
     assert last.f == "read"  # the only final read
 
 
 @pytest.mark.parametrize(
-    ("workload", "op", "said"),
+    ("workload", "op", "message"),
     [
         ("register", "{at: 1s, f: read}", "ops.0.client: "),
         ("register", "{at: soon}", "ops.0.at: "),
@@ -191,54 +203,65 @@ def test_a_busy_client_holds_up_no_other() -> None:
         ("bank", "{at: 1s, client: 0, f: read}", "give only their times"),
     ],
 )
-def test_wrong_operations_are_refused(workload: str, op: str, said: str) -> None:
-    with pytest.raises(PlanError, match=said):
+def test_invalid_listed_operations_are_rejected(workload: str, op: str, message: str) -> None:
+    with pytest.raises(PlanError, match=message):
         load_plan({"system": "raft", "workload": workload}, [f"ops=[{op}]"])
 
 
 @pytest.mark.parametrize(("faults", "ops"), [(3, 1), (0, 11)])
-def test_more_faults_or_more_operations_are_no_gain(faults: int, ops: int) -> None:
+def test_candidate_with_more_faults_or_operations_is_rejected(faults: int, ops: int) -> None:
     """Though the run is much smaller in the other respect."""
 
-    def run(plan: Plan, faults: int, ops: int) -> Failed:
+    def run(plan: Plan, faults: int, ops: int) -> FailingRun:
         reads = [replace(invoke("read", process=n, time=n), index=n) for n in range(ops)]
-        return Failed(plan, History(reads), faults)
+        return FailingRun(plan, History(reads), faults)
 
-    first, looks = run(load_plan({"system": "toy", "workload": "register"}), 2, 10), count()
-    assert shrunk(first, lambda plan: run(plan, faults, ops), lambda: next(looks) / 200) is first
+    first, polls = run(load_plan({"system": "toy", "workload": "register"}), 2, 10), count()
+    assert (
+        shrink_run(first, lambda plan: run(plan, faults, ops), lambda: next(polls) / 200) is first
+    )
 
 
-def test_a_run_that_hangs_shows_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_candidate_that_hangs_does_not_reproduce_the_failure(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(shrink, "run_plan", lambda *_, **__: time.sleep(600))
     plan = load_plan({"system": "toy", "workload": "register"})
-    assert shrink._Tries("", Failed(plan, History([]), 0), longest=0.1)(plan) is None
+    assert shrink._TrialRunner("", FailingRun(plan, History([]), 0), timeout_s=0.1)(plan) is None
 
 
-def test_the_plan_stays_where_the_last_run_is_larger(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], here: None
+def test_plan_is_unchanged_if_the_final_run_is_larger(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    in_process_runs: None,
 ) -> None:
     """As may happen live, where no two runs are alike."""
     monkeypatch.chdir(tmp_path)
     assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0
     monkeypatch.setattr(
         shrink,
-        "attempt",
-        lambda plan, **how: attempt(replace(plan, ops=None, time_limit=15 * SECOND), **how),
+        "run_catching_errors",
+        lambda plan, **kwargs: run_catching_errors(
+            replace(plan, ops=None, time_limit=15 * SECOND), **kwargs
+        ),
     )
     assert main(["shrink", "latest", "--budget", "1ms"]) == 0
     assert "the plan stays as it is" in capsys.readouterr().out
-    (folder,) = tmp_path.glob("results/toy-split-brain/2*")
-    assert not (folder / "shrunk.yaml").exists() and Path("results/latest").resolve() == folder
+    (directory,) = tmp_path.glob("results/toy-split-brain/2*")
+    assert (
+        not (directory / "shrunk.yaml").exists() and Path("results/latest").resolve() == directory
+    )
 
 
-def test_a_shrunk_run_fails_again(
+def test_shrunk_plan_reproduces_the_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0  # which expects it
     assert main(["shrink", "latest", "--budget", "2s"]) == 0
-    said = capsys.readouterr().out
-    assert ": making its plan smaller for 2 s" in said and "DOES NOT fail" not in said
+    output = capsys.readouterr().out
+    assert ": making its plan smaller for 2 s" in output and "DOES NOT fail" not in output
     (path,) = tmp_path.glob("results/toy-split-brain/*/shrunk.yaml")
     assert main(["run", str(path)]) == 0
     assert main(["run", "toy-split-brain", "--set", "nemesis=[]", "--time-limit", "5s"]) == 1

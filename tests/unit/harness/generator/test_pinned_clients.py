@@ -30,53 +30,55 @@ PLAN = {
 }
 
 
-def asked(**changes: Any) -> list[Op]:
+def run_invocations(**changes: Any) -> list[Op]:
     """The invocations of a run before its final reads."""
-    test, ops = build.test(load_plan({**PLAN, **changes})), list[Op]()
-    test.driver.drive(test.setup, Interpreter(test.generator, 10, ops.append), lambda status: None)
+    test, ops = build.assemble_test(load_plan({**PLAN, **changes})), list[Op]()
+    test.driver.drive(
+        test.driver_config, Interpreter(test.generator, 10, ops.append), lambda status: None
+    )
     return [op for op in ops if op.type == INVOKE and op.time < 3 * SECOND]
 
 
-def thread(op: Op) -> int:
+def thread_index(op: Op) -> int:
     return int(op.process) % 10
 
 
-def test_they_rest_until_a_fault_and_then_stay_where_it_was() -> None:
-    theirs = [op for op in asked() if thread(op) >= 2]
-    assert min(op.time for op in theirs) > SECOND
-    assert {op.node for op in theirs if op.time < 2 * SECOND} == {"n2"}
-    assert {op.node for op in theirs if op.time > 2010 * MS} == {"n3"}
-    assert {op.f for op in theirs if thread(op) < 4} == {"read"}
-    assert {op.f for op in theirs if thread(op) >= 4} == {"write"}
+def test_pinned_clients_idle_until_a_fault_and_then_use_its_node() -> None:
+    pinned_ops = [op for op in run_invocations() if thread_index(op) >= 2]
+    assert min(op.time for op in pinned_ops) > SECOND
+    assert {op.node for op in pinned_ops if op.time < 2 * SECOND} == {"n2"}
+    assert {op.node for op in pinned_ops if op.time > 2010 * MS} == {"n3"}
+    assert {op.f for op in pinned_ops if thread_index(op) < 4} == {"read"}
+    assert {op.f for op in pinned_ops if thread_index(op) >= 4} == {"write"}
 
 
-def test_writes_go_out_while_others_wait_and_some_are_left_for_later() -> None:
+def test_pinned_writes_are_spread_over_the_fault() -> None:
     pause = {"fault": "pause", "targets": "all", "at": "500ms", "duration": "3s"}
-    ops = asked(system={"name": "raft", "timeout": "3s"}, nemesis=[pause])
-    times = [op.time for op in ops if op.f == "write" and thread(op) >= 4]
+    ops = run_invocations(system={"name": "raft", "timeout": "3s"}, nemesis=[pause])
+    times = [op.time for op in ops if op.f == "write" and thread_index(op) >= 4]
     assert len(times) == 6
     assert times[1] - times[0] < 300 * MS and times[-1] - times[0] > 1500 * MS
 
 
-def test_a_workload_that_only_writes_leaves_readers_idle() -> None:
-    ops = asked(workload={"name": "register", "read_ratio": 0})
-    assert len(ops) > 50 and not [op for op in ops if thread(op) in (2, 3)]
+def test_write_only_workload_leaves_readers_idle() -> None:
+    ops = run_invocations(workload={"name": "register", "read_ratio": 0})
+    assert len(ops) > 50 and not [op for op in ops if thread_index(op) in (2, 3)]
 
 
-def test_they_are_saved_with_the_plan(tmp_path: Path) -> None:
+def test_pinned_clients_are_saved_with_the_plan(tmp_path: Path) -> None:
     plan = load_plan(PLAN)
     (tmp_path / "x.yaml").write_text(dump_plan(plan))
     assert load_plan(tmp_path / "x.yaml").pinned_clients == plan.pinned_clients
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "message"),
     [
         ({"concurrency": 8}, "they are 8 of the 8 clients"),
         ({"system": "zookeeper", "workload": "lock"}, "pinned_clients: .* lock cannot be moved"),
         ({"pinned_clients": {"reader": 1}}, "did you mean 'readers'"),
     ],
 )
-def test_what_cannot_have_them_is_refused(changes: dict[str, Any], said: str) -> None:
-    with pytest.raises(PlanError, match=said):
+def test_invalid_pinned_clients_are_rejected(changes: dict[str, Any], message: str) -> None:
+    with pytest.raises(PlanError, match=message):
         load_plan({**PLAN, **changes})

@@ -7,23 +7,23 @@ from typing import Any
 import pytest
 
 from weaklink.harness.history.formatting import (
-    bare,
-    describe,
-    few,
-    listed,
-    route,
-    say,
-    several,
-    show_error,
-    value,
-    zxid,
+    describe_call,
+    format_call_label,
+    format_op_error,
+    format_route,
+    format_unquoted,
+    format_value,
+    format_zxid,
+    join_truncated,
+    join_with_conjunction,
+    pluralize,
 )
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import fail, info, invoke, ok
 
 
 @pytest.mark.parametrize(
-    ("f", "given", "answer", "sentence", "label"),
+    ("f", "argument", "result", "sentence", "label"),
     [
         ("write", "{a}", "{a}", 'write "{a}" was acknowledged', "write {a} ✓"),
         ("write", None, None, "write null was acknowledged", "write null ✓"),
@@ -41,64 +41,75 @@ from weaklink.harness.history.op import fail, info, invoke, ok
         ("delete", ["a", 1], None, 'delete ["a", 1] was acknowledged', 'delete ["a", 1] ✓'),
     ],
 )
-def test_sentence_and_label(f: str, given: Any, answer: Any, sentence: str, label: str) -> None:
-    call = Call(asked := invoke(f, given), ok(asked, answer))
-    assert (f"{say(call).what} {say(call).came}", describe(call)) == (sentence, label)
+def test_sentence_and_label(f: str, argument: Any, result: Any, sentence: str, label: str) -> None:
+    call = Call(invocation := invoke(f, argument), ok(invocation, result))
+    assert (
+        f"{describe_call(call).request_text} {describe_call(call).outcome}",
+        format_call_label(call),
+    ) == (sentence, label)
 
 
-def test_take_that_was_refused_as_empty_found_nothing() -> None:
-    asked = invoke("dequeue", process=3, key="q", node="n2")
-    call = Call(asked, fail(asked, "empty"))
-    assert say(call, False).whole == 'dequeue of key "q" by process 3 through n2 found nothing'
-    assert (describe(call), route(call)) == ("dequeue → nothing", "process 3 → n2")
+def test_dequeue_that_failed_as_empty_is_described_as_finding_nothing() -> None:
+    invocation = invoke("dequeue", process=3, key="q", node="n2")
+    call = Call(invocation, fail(invocation, "empty"))
+    assert (
+        describe_call(call, False).full_text
+        == 'dequeue of key "q" by process 3 through n2 found nothing'
+    )
+    assert (format_call_label(call), format_route(call)) == ("dequeue → nothing", "process 3 → n2")
 
 
 def test_counts_and_lists() -> None:
-    assert [several(1, "run"), several(1277, "run")] == ["1 run", "1,277 runs"]
-    assert [few("ab"), few("abcde")] == ["a, b", "a, b, c and 2 more"]
-    assert [listed("a", "or"), listed("abc", "or")] == ["a", "a, b or c"]
-    assert [zxid(2 << 32 | 15), zxid(89)] == ["2:15", "89"]
-
-
-def test_value_hides_what_a_terminal_would_obey() -> None:
-    assert value("a\u202e  \x1b") == '"a�  \\u001b"'
-
-
-def test_operations_in_words() -> None:
-    write, read, cas = invoke("write", 7), invoke("read"), invoke("cas", (3, 5))
-    refused = fail(cas, "precondition-failed", observed=4)
-    told = [
-        describe(Call(write, ok(write, 7))),
-        describe(Call(write, info(write, "timeout"))),
-        describe(Call(write, None)),
-        describe(Call(read, ok(read, 4))),
-        describe(Call(read, ok(read, None))),
-        describe(Call(read, fail(read, ["timeout", "n1"]))),
-        describe(Call(cas, ok(cas, (3, 5)))),
-        describe(Call(cas, refused)),
-        describe(Call(cas, fail(cas, None))),
+    assert [pluralize(1, "run"), pluralize(1277, "run")] == ["1 run", "1,277 runs"]
+    assert [join_truncated("ab"), join_truncated("abcde")] == ["a, b", "a, b, c and 2 more"]
+    assert [join_with_conjunction("a", "or"), join_with_conjunction("abc", "or")] == [
+        "a",
+        "a, b or c",
     ]
-    assert told == [
+    assert [format_zxid(2 << 32 | 15), format_zxid(89)] == ["2:15", "89"]
+
+
+def test_terminal_control_characters_are_escaped() -> None:
+    assert format_value("a\u202e  \x1b") == '"a�  \\u001b"'
+
+
+def test_operation_labels() -> None:
+    write, read, cas = invoke("write", 7), invoke("read"), invoke("cas", (3, 5))
+    rejected = fail(cas, "precondition-failed", observed=4)
+    labels = [
+        format_call_label(Call(write, ok(write, 7))),
+        format_call_label(Call(write, info(write, "timeout"))),
+        format_call_label(Call(write, None)),
+        format_call_label(Call(read, ok(read, 4))),
+        format_call_label(Call(read, ok(read, None))),
+        format_call_label(Call(read, fail(read, ["timeout", "n1"]))),
+        format_call_label(Call(cas, ok(cas, (3, 5)))),
+        format_call_label(Call(cas, rejected)),
+        format_call_label(Call(cas, fail(cas, None))),
+    ]
+    assert labels == [
         "write 7 ✓", "write 7 ?", "write 7 ?", "read → 4", "read → nothing", "read ✗ timeout",
         "cas 3→5 ✓", "cas 3→5 ✗ saw 4", "cas 3→5 ✗",
     ]  # fmt: skip
 
 
-def test_transactions_in_words_by_their_parts() -> None:
-    asked = invoke("txn", [["append", "x", 3], ["r", "y", None]])
+def test_transaction_labels_list_micro_operations() -> None:
+    invocation = invoke("txn", [["append", "x", 3], ["r", "y", None]])
     long = invoke("txn", [["r", "y", None]] * 4)
-    told = [
-        describe(Call(asked, ok(asked, [["append", "x", 3], ["r", "y", [1, 2]]]))),
-        describe(Call(asked, info(asked, "timeout"))),
-        describe(Call(asked, fail(asked, "aborted"))),
-        describe(Call(long, ok(long, [["r", "y", [*range(30)]]] * 4))),
+    labels = [
+        format_call_label(
+            Call(invocation, ok(invocation, [["append", "x", 3], ["r", "y", [1, 2]]]))
+        ),
+        format_call_label(Call(invocation, info(invocation, "timeout"))),
+        format_call_label(Call(invocation, fail(invocation, "aborted"))),
+        format_call_label(Call(long, ok(long, [["r", "y", [*range(30)]]] * 4))),
     ]
-    assert told == [
+    assert labels == [
         "append x 3, r y [1, 2] ✓", "append x 3, r y ?", "append x 3, r y ✗ aborted",
         "r y [..., 27, 28, 29] (30), " * 2 + "r y [..., 27, 28, 29] (30) and 1 more ✓",
     ]  # fmt: skip
 
 
-def test_long_values_are_cut() -> None:
-    assert show_error("x" * 100 + "new", 10) == "xxxxxxx..."
-    assert bare("x" * 100 + "new", 20) == "..." + "x" * 14 + "new"
+def test_long_values_are_truncated() -> None:
+    assert format_op_error("x" * 100 + "new", 10) == "xxxxxxx..."
+    assert format_unquoted("x" * 100 + "new", 20) == "..." + "x" * 14 + "new"

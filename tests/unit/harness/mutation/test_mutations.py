@@ -14,35 +14,36 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from tests.support.fakes.perfect_store import play
+from tests.support.fakes.generator_runner import run_generator
 from tests.support.options import build_workload
 from tests.support.paths import ROOT
-from weaklink.checker.base.budget import Unlimited
+from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.contracts.state_machine import Complete, Effect, SetTimer
+from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, ok
-from weaklink.harness.mutation import LIES
-from weaklink.harness.mutation.allowed import LEGAL, why_legal
-from weaklink.harness.mutation.client import Believer
-from weaklink.harness.plan.schema import Named, Plan
+from weaklink.harness.mutation import MUTATIONS
+from weaklink.harness.mutation.mutating_client import MutatingClient
+from weaklink.harness.mutation.permitted_anomalies import PERMITTED_MUTATIONS, explain_why_permitted
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
-from weaklink.workloads.external import PROGRAM
+from weaklink.workloads.external_program import PROGRAM_WORKLOADS
 
-PAGE = ROOT / "docs/reference/doubt.md"
-ROW = re.compile(
+MUTATION_DOCS = ROOT / "docs/reference/doubt.md"
+TABLE_ROW = re.compile(
     r"^\| (of programs: )?(`.*?) \| (\S+) \| (\S+) \| (\S+) \| (\S+) \|$", re.MULTILINE
 )
-ZNODES = "weaklink.workloads.zookeeper_recipes", "weaklink.workloads.znode_tree"  # what uses them
-SPAN = SECOND
-SEEDS = 10  # in one of which a lie has to be noticed
+# what uses them
+ZNODE_WORKLOAD_MODULES = ("weaklink.workloads.zookeeper_recipes", "weaklink.workloads.znode_tree")
+PHASE_DURATION = SECOND
+MAX_SEEDS = 10  # in one of which a lie has to be noticed
 
 
-class Store:
+class InMemoryStore:
     """All that workloads ask for but znodes, in memory, and always right."""
 
     def __init__(self, name: str) -> None:
@@ -55,8 +56,8 @@ class Store:
 
     def invoke(self, op: Op, now: int) -> Iterable[Effect]:
         self.position += 1
-        done = getattr(self, op.f.replace("-", "_"))(op)
-        return [Complete(replace(done, position=self.position))]
+        completion = getattr(self, op.f.replace("-", "_"))(op)
+        return [CompleteOp(replace(completion, position=self.position))]
 
     def read(self, op: Op) -> Op:
         return ok(op, dict(self.accounts) if self.is_bank else self.keys.get(op.key))
@@ -115,108 +116,140 @@ class Store:
     unlock = release
 
     def txn(self, op: Op) -> Op:
-        told = []
+        micro_ops = []
         for f, key, value in op.value:
             if f == "append":
                 self.keys[key] = [*(self.keys.get(key) or ()), value]
             elif f == "w":
                 self.keys[key] = value
-            told.append([f, key, self.keys.get(key) if f == "r" else value])
-        return ok(op, told)
+            micro_ops.append([f, key, self.keys.get(key) if f == "r" else value])
+        return ok(op, micro_ops)
 
 
-def in_memory(name: str, options: dict[str, Any], lie: Any, seed: int) -> Iterator[str]:
+def failed_checks_in_memory(
+    name: str, options: dict[str, Any], mutation: Any, seed: int
+) -> Iterator[str]:
     """The names of the checks that a lie breaks, told by a store in memory."""
-    of_program = name.startswith("program ")
-    make = PROGRAM[name.removeprefix("program ")] if of_program else REGISTRY[name]
-    load = build_workload(make, nodes=("n1",), rng=Random(seed), **options)
-    if of_program:
-        load = load.for_system(frozenset(dir(Store)))
-    store, clients = Store(name), dict[Any, Believer]()
+    is_program = name.startswith("program ")
+    factory = PROGRAM_WORKLOADS[name.removeprefix("program ")] if is_program else REGISTRY[name]
+    workload = build_workload(factory, nodes=("n1",), rng=Random(seed), **options)
+    if is_program:
+        workload = workload.for_system(frozenset(dir(InMemoryStore)))
+    store, clients = InMemoryStore(name), dict[Any, MutatingClient]()
 
-    def answer(op: Op, rng: Random) -> Op:
+    def respond(op: Op, rng: Random) -> Op:
         if op.process not in clients:
-            inner: Any = load.wrap(store, f"c{op.process}", rng) if load.wrap else store  # type: ignore[arg-type]
-            clients[op.process] = Believer(inner, lie)
+            inner: Any = (
+                workload.wrap_client(store, f"c{op.process}", rng)
+                if workload.wrap_client
+                else store
+            )  # type: ignore[arg-type]
+            clients[op.process] = MutatingClient(inner, mutation)
         effects = list(clients[op.process].invoke(op, op.time))
-        while not any(isinstance(effect, Complete) for effect in effects):  # it waits
-            (alarm,) = (effect for effect in effects if isinstance(effect, SetTimer))
-            effects = list(clients[op.process].timer(alarm.name, op.time + alarm.delay))
-        return next(effect.op for effect in effects if isinstance(effect, Complete))
+        while not any(isinstance(effect, CompleteOp) for effect in effects):  # it waits
+            (timer,) = (effect for effect in effects if isinstance(effect, SetTimer))
+            effects = list(clients[op.process].on_timer(timer.name, op.time + timer.delay))
+        return next(effect.op for effect in effects if isinstance(effect, CompleteOp))
 
-    calm = gen.stagger(2 * MS, load.generator, Random(seed))  # so that few are open at a time
-    stages = [gen.time_limit(SPAN, gen.clients(calm)), gen.sleep(SPAN)]
-    stages += [gen.clients(load.final)] if load.final else []
-    ops = play(gen.phases(*stages), 5, takes=lambda rng: rng.randrange(1, MS), answer=answer)
-    for check, checker in load.checkers.items():
-        result = checker.check(History(ops), Unlimited())
+    # so that few are open at a time
+    staggered = gen.stagger(2 * MS, workload.generator, Random(seed))
+    phases = [gen.time_limit(PHASE_DURATION, gen.clients(staggered)), gen.sleep(PHASE_DURATION)]
+    phases += [gen.clients(workload.final_generator)] if workload.final_generator else []
+    ops = run_generator(
+        gen.phases(*phases), 5, latency=lambda rng: rng.randrange(1, MS), respond=respond
+    )
+    for check, checker in workload.checkers.items():
+        result = checker.check(History(ops), UnlimitedBudget())
         assert result.verdict != "unknown", result.cause
         if result.verdict == "invalid":
             yield check
 
 
-def simulated(name: str, options: dict[str, Any], lie: Any, seed: int) -> Iterator[str]:
+def failed_checks_in_simulation(
+    name: str, options: dict[str, Any], mutation: Any, seed: int
+) -> Iterator[str]:
     """The same where a simulated system tells it: ZooKeeper, unless `system.name` is another."""
-    of_system = {key[7:]: value for key, value in options.items() if key.startswith("system.")}
-    of_workload = {key: value for key, value in options.items() if not key.startswith("system.")}
+    system_options = {key[7:]: value for key, value in options.items() if key.startswith("system.")}
+    workload_options = {
+        key: value for key, value in options.items() if not key.startswith("system.")
+    }
     document = {
-        "system": {"name": "zookeeper", **of_system},
-        "workload": {"name": name, **of_workload},
+        "system": {"name": "zookeeper", **system_options},
+        "workload": {"name": name, **workload_options},
         "time_limit": "6s",
         "rate": 60,
         "seed": seed,
     }
     plan = load_plan(document)
-    run = run_plan(plan, RunOptions(hook=lie))
-    return (check for check, judged in run.results.items() if judged.verdict == "invalid")
+    run = run_plan(plan, RunOptions(hook=mutation))
+    return (check for check, result in run.results.items() if result.verdict == "invalid")
 
 
-def told(name: str, options: dict[str, Any], lie: str, seed: int) -> tuple[str, list[str]]:
+def run_mutation(
+    name: str, options: dict[str, Any], mutation_name: str, seed: int
+) -> tuple[str, list[str]]:
     """A lie that was told, in words, and the checks that noticed it."""
-    takes_system = "system.name" in options or (
-        name in REGISTRY and REGISTRY[name].__module__.startswith(ZNODES)
+    needs_system = "system.name" in options or (
+        name in REGISTRY and REGISTRY[name].__module__.startswith(ZNODE_WORKLOAD_MODULES)
     )
-    limit = (6 if takes_system else 1) * SPAN
-    plan = Plan("lies", Named("store"), Named(name, options), seed=seed, time_limit=limit)
-    one = LIES[lie](plan)
-    noticed = list((simulated if takes_system else in_memory)(name, options, one, seed))
-    return one.effect, noticed
+    limit = (6 if needs_system else 1) * PHASE_DURATION
+    plan = Plan(
+        "lies", ComponentSpec("store"), ComponentSpec(name, options), seed=seed, time_limit=limit
+    )
+    mutation = MUTATIONS[mutation_name](plan)
+    detected_by = list(
+        (failed_checks_in_simulation if needs_system else failed_checks_in_memory)(
+            name, options, mutation, seed
+        )
+    )
+    return mutation.effect, detected_by
 
 
-def rows() -> Iterator[tuple[str, dict[str, Any], str, str]]:
+def documented_cases() -> Iterator[tuple[str, dict[str, Any], str, str]]:
     """Of each workload in the page's table, with its options: a lie, and what is said of it."""
-    for program, who, *cells in ROW.findall(PAGE.read_text()):
-        words = re.findall(r"`(.*?)`", who)
-        options = {k: v for word in words if ": " in word for k, v in yaml.safe_load(word).items()}
-        for name in (word for word in words if ": " not in word):
-            for lie, said in zip(("dropped", "old", "twice", "half"), cells, strict=True):
-                yield f"program {name}" if program else name, options, lie, said
+    for program, first_cell, *cells in TABLE_ROW.findall(MUTATION_DOCS.read_text()):
+        code_spans = re.findall(r"`(.*?)`", first_cell)
+        options = {
+            k: v
+            for code_span in code_spans
+            if ": " in code_span
+            for k, v in yaml.safe_load(code_span).items()
+        }
+        for name in (code_span for code_span in code_spans if ": " not in code_span):
+            for mutation, expected in zip(("dropped", "old", "twice", "half"), cells, strict=True):
+                yield f"program {name}" if program else name, options, mutation, expected
 
 
-@pytest.mark.parametrize(("name", "options", "lie", "said"), list(rows()))
-def test_lie_is_noticed_allowed_or_impossible_as_the_page_says(
-    name: str, options: dict[str, Any], lie: str, said: str
+@pytest.mark.parametrize(("name", "options", "mutation", "expected"), list(documented_cases()))
+def test_mutation_outcome_matches_the_documentation(
+    name: str, options: dict[str, Any], mutation: str, expected: str
 ) -> None:
-    make = PROGRAM[name[8:]] if name.startswith("program") else REGISTRY[name]
-    own = {key: value for key, value in options.items() if not key.startswith("system.")}
-    checks = build_workload(make, nodes=("n1", "n2", "n3"), rng=Random(0), **own).checkers
-    assert bool(why_legal(checks, options, lie)) is (said == "allowed")
-    was_told = False
-    for seed in range(SEEDS):
-        words, noticed = told(name, options, lie, seed)
-        was_told |= bool(words)
-        if noticed:
-            assert said == "noticed", f"seed {seed}: {words}: {noticed}"
+    factory = PROGRAM_WORKLOADS[name[8:]] if name.startswith("program") else REGISTRY[name]
+    workload_options = {
+        key: value for key, value in options.items() if not key.startswith("system.")
+    }
+    checks = build_workload(
+        factory, nodes=("n1", "n2", "n3"), rng=Random(0), **workload_options
+    ).checkers
+    assert bool(explain_why_permitted(checks, options, mutation)) is (expected == "allowed")
+    was_injected = False
+    for seed in range(MAX_SEEDS):
+        description, detected_by = run_mutation(name, options, mutation, seed)
+        was_injected |= bool(description)
+        if detected_by:
+            assert expected == "noticed", f"seed {seed}: {description}: {detected_by}"
             return
-        if said != "noticed" and seed and was_told is (said == "allowed"):
+        if expected != "noticed" and seed and was_injected is (expected == "allowed"):
             return
-    assert said != "noticed" and was_told is (said == "allowed"), f"told: {was_told}"
+    assert expected != "noticed" and was_injected is (expected == "allowed"), (
+        f"told: {was_injected}"
+    )
 
 
-def test_page_has_every_workload_and_every_reason() -> None:
-    named = {name for name, *_ in rows()}
-    named.add("etcd-robustness")  # which no simulated store can run, as the page says
-    assert named >= {*REGISTRY, *(f"program {name}" for name in PROGRAM)}
-    _, _, whys = PAGE.read_text().partition("## Why some lies are allowed")
-    reasons = re.findall(r"^\| `([\w-]+)` \| (\w+) \| (.*?) \|$", whys, re.MULTILINE)
-    assert reasons == [(it.check, it.lie, it.why) for it in LEGAL]
+def test_documentation_lists_every_workload_and_every_reason() -> None:
+    documented = {name for name, *_ in documented_cases()}
+    documented.add("etcd-robustness")  # which no simulated store can run, as the page says
+    assert documented >= {*REGISTRY, *(f"program {name}" for name in PROGRAM_WORKLOADS)}
+    _, _, section = MUTATION_DOCS.read_text().partition("## Why some lies are allowed")
+    reasons = re.findall(r"^\| `([\w-]+)` \| (\w+) \| (.*?) \|$", section, re.MULTILINE)
+    assert reasons == [(rule.check, rule.mutation, rule.reason) for rule in PERMITTED_MUTATIONS]

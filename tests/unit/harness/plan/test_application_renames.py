@@ -11,20 +11,20 @@ import yaml
 from weaklink.harness.plan.parser import ParsedPlan, parse_plan
 from weaklink.harness.plan.schema import dump_plan
 
-EACH = "{contains_each: '{a.id}'}"
+CONTAINS_EACH = "{contains_each: '{a.id}'}"
 # Every old key also occurs in user data, where it must stay as it is.
-DATA = "{value: 1, at: 2, keep: 3, missing: 4, once: 5, nodes: 6, finds: nothing, wait: 7}"
+USER_DATA = "{value: 1, at: 2, keep: 3, missing: 4, once: 5, nodes: 6, finds: nothing, wait: 7}"
 ENVIRONMENT = "{wait: a, first: b, nodes: c, once: d, value: e}"
 
 
-def read(directory: Path, text: str, *overrides: str, **environ: str) -> ParsedPlan:
+def parse_text(directory: Path, text: str, *overrides: str, **environ: str) -> ParsedPlan:
     path = directory / "plan.yaml"
-    path.write_text(text.replace("DATA", DATA).replace("ENVIRONMENT", ENVIRONMENT))
+    path.write_text(text.replace("DATA", USER_DATA).replace("ENVIRONMENT", ENVIRONMENT))
     return parse_plan(path, overrides, environ)
 
 
 def assert_equivalent(directory: Path, old: str, new: str, *overrides: str) -> None:
-    expected, translated = read(directory, new), read(directory, old, *overrides)
+    expected, translated = parse_text(directory, new), parse_text(directory, old, *overrides)
     assert translated.require_valid() == expected.require_valid()
     assert translated.deprecations and not expected.deprecations
 
@@ -130,7 +130,7 @@ def with_property(entry: Any) -> str:
         ("finds: '{order.id}'", "expect: {contains_each: '{order.id}'}"),
         ("json: '{order.id}', finds: '{order.item}'", "json: '{order.id}', expect: '{order.item}'"),
         *(
-            (f"finds: '{{a.id}}', times: {old}", f"expect: {EACH}, occurs: {new}")
+            (f"finds: '{{a.id}}', times: {old}", f"expect: {CONTAINS_EACH}, occurs: {new}")
             for old, new in [
                 ("once", "exactly_once"),
                 ("at least once", "at_least_once"),
@@ -141,7 +141,10 @@ def with_property(entry: Any) -> str:
         ("finds: empty", "expect: {equals: empty}"),
         ("finds: {min: 1}", "expect: {equals: {min: 1}}"),
         ("finds: {at least: 1, a: 2}", "expect: {equals: {at least: 1, a: 2}}"),
-        (f"json: {DATA}, finds: {DATA}", f"json: {DATA}, expect: {{equals: {DATA}}}"),
+        (
+            f"json: {USER_DATA}, finds: {USER_DATA}",
+            f"json: {USER_DATA}, expect: {{equals: {USER_DATA}}}",
+        ),
     ],
 )
 @pytest.mark.parametrize("kinds", [("always", "always"), ("in the end", "eventually")])
@@ -183,6 +186,8 @@ def test_secrets_under_old_keys_are_not_saved(tmp_path: Path) -> None:
       - it holds:
           in the end: {post: /, json: {at: "${TOKEN}", expect: "${TOKEN}"}, finds: "${TOTAL}"}
     """
-    saved = dump_plan(read(tmp_path, text, TOKEN="s3cret-token", TOTAL="a total").require_valid())
+    saved = dump_plan(
+        parse_text(tmp_path, text, TOKEN="s3cret-token", TOTAL="a total").require_valid()
+    )
     assert "s3cret-token" not in saved
     assert "expect: a total" in saved  # Checking the saved run again needs this value.

@@ -12,32 +12,34 @@ from tests.support.paths import bundled_system_plans
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import PlanError, UserError, ValidationIssue
 from weaklink.harness.contracts.driver_kind import DriverMode
-from weaklink.harness.contracts.service_time import Costs
+from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.schema import Named, Plan, Thresholds, dump_plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, dump_plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.store.history_loader import load as load_history
 
-PLANS = bundled_system_plans()
-GOOD = "system: craq\nworkload: register\n"
+BUNDLED_PLANS = bundled_system_plans()
+MINIMAL_PLAN = "system: craq\nworkload: register\n"
 
 
-def load(tmp_path: Path, text: str, *changes: str, **environ: str) -> Plan:
+def read_plan_text(tmp_path: Path, text: str, *overrides: str, **environ: str) -> Plan:
     """The plan x.yaml with this text; names are not looked up."""
     path = tmp_path / "x.yaml"
     path.write_text(text)
-    return read_plan(path, changes, environ=environ)
+    return read_plan(path, overrides, environ=environ)
 
 
-def issues(tmp_path: Path, text: str, *changes: str) -> list[ValidationIssue]:
-    with pytest.raises(PlanError) as caught:
-        load(tmp_path, text, *changes)
-    return list(caught.value.issues)
+def validation_issues(tmp_path: Path, text: str, *overrides: str) -> list[ValidationIssue]:
+    with pytest.raises(PlanError) as raised:
+        read_plan_text(tmp_path, text, *overrides)
+    return list(raised.value.issues)
 
 
-def test_short_plan_has_the_defaults_and_its_files_name(tmp_path: Path) -> None:
-    plan = load(tmp_path, GOOD)
-    assert plan == Plan("x", Named("craq"), Named("register"), path=tmp_path / "x.yaml")
+def test_minimal_plan_has_defaults_and_is_named_after_its_file(tmp_path: Path) -> None:
+    plan = read_plan_text(tmp_path, MINIMAL_PLAN)
+    assert plan == Plan(
+        "x", ComponentSpec("craq"), ComponentSpec("register"), path=tmp_path / "x.yaml"
+    )
 
 
 def test_every_key_is_read(tmp_path: Path) -> None:
@@ -67,15 +69,18 @@ stop_on: ''
 service_times: {update: 20ms, request/read: 48.7us, send: {update: 1ms}, nodes: {n2: 10x, n3: 0.5}}
 driver_options: {latency: 1ms}
 """
-    assert load(tmp_path, text) == Plan(
+    assert read_plan_text(tmp_path, text) == Plan(
         name="all",
         title="A title",
         description="What it shows",
         seed=7,
         driver=DriverMode.SIM,
-        system=Named("craq", {"apportioned": False}),
-        workload=Named("register", {"keys": 5}),
-        nemesis=(Named("partition", {"targets": ["n1", "n2"], "interval": "2s"}), Named("kill")),
+        system=ComponentSpec("craq", {"apportioned": False}),
+        workload=ComponentSpec("register", {"keys": 5}),
+        nemesis=(
+            ComponentSpec("partition", {"targets": ["n1", "n2"], "interval": "2s"}),
+            ComponentSpec("kill"),
+        ),
         nemesis_interval=3 * SECOND,
         time_limit=90 * SECOND,
         concurrency=10,
@@ -86,7 +91,7 @@ driver_options: {latency: 1ms}
         checkers=("stats",),
         expect={"linearizable": "invalid"},
         thresholds=Thresholds(min_ok_ops=0),
-        service_times=Costs(
+        service_times=ServiceTimes(
             {"update": 20 * MS, "request/read": 48_700},
             {"update": 1 * MS},
             {"n2": 10.0, "n3": 0.5},
@@ -97,88 +102,91 @@ driver_options: {latency: 1ms}
 
 
 # The text of a plan, and its issues as "line path code".
-WRONG = {
+INVALID_PLANS = {
     "worklod: register\nsystem: craq": ["1 worklod unknown-key", "1 workload missing-key"],
-    GOOD + "rate: fast": ["3 rate wrong-type"],
-    GOOD + "rate: 1:30": ["3 rate wrong-type"],  # YAML 1.1 would read it as 90.
-    GOOD + "seed: 010": ["3 seed wrong-type"],  # YAML 1.1 would read it as 8.
-    GOOD + f"name: {'x' * 81}": ["3 name out-of-range"],
-    GOOD + 'title: "\\ud83d"': ["3 title invalid-yaml"],
-    GOOD + f"driver_options: {'[' * 400 + ']' * 400}": ["3  invalid-yaml"],
-    GOOD + "rate: true": ["3 rate wrong-type"],
-    GOOD + "rate: -1": ["3 rate out-of-range"],
-    GOOD + "rate: .nan": ["3 rate out-of-range"],
-    GOOD + "rate: 1.0e-300": ["3 rate out-of-range"],
-    GOOD + "driver_options:\n  check_every: -.inf\n  latency: 1.0e+999\nseed: " + "9" * 400: [
+    MINIMAL_PLAN + "rate: fast": ["3 rate wrong-type"],
+    MINIMAL_PLAN + "rate: 1:30": ["3 rate wrong-type"],  # YAML 1.1 would read it as 90.
+    MINIMAL_PLAN + "seed: 010": ["3 seed wrong-type"],  # YAML 1.1 would read it as 8.
+    MINIMAL_PLAN + f"name: {'x' * 81}": ["3 name out-of-range"],
+    MINIMAL_PLAN + 'title: "\\ud83d"': ["3 title invalid-yaml"],
+    MINIMAL_PLAN + f"driver_options: {'[' * 400 + ']' * 400}": ["3  invalid-yaml"],
+    MINIMAL_PLAN + "rate: true": ["3 rate wrong-type"],
+    MINIMAL_PLAN + "rate: -1": ["3 rate out-of-range"],
+    MINIMAL_PLAN + "rate: .nan": ["3 rate out-of-range"],
+    MINIMAL_PLAN + "rate: 1.0e-300": ["3 rate out-of-range"],
+    MINIMAL_PLAN
+    + "driver_options:\n  check_every: -.inf\n  latency: 1.0e+999\nseed: "
+    + "9" * 400: [
         "4 driver_options.check_every out-of-range",
         "5 driver_options.latency out-of-range",
         "6 seed out-of-range",
     ],
-    GOOD + f"title: {'x' * 1_000_000}": ["0  unreadable-file"],
-    GOOD + "time_limit: 5 parsecs": ["3 time_limit invalid-value"],
-    GOOD + "time_limit: 9999999999999h": ["3 time_limit invalid-value"],
-    GOOD + "concurrency: 99999999999": ["3 concurrency out-of-range"],
-    GOOD + "concurrency: 9999999n": ["3 concurrency out-of-range"],
-    GOOD + "nodes: 1000000": ["3 nodes out-of-range"],
-    GOOD + "time_limit: 0s": ["3 time_limit out-of-range"],
-    GOOD + "recovery_time: -3": ["3 recovery_time out-of-range"],
-    GOOD + "recovery_time: [1s]": ["3 recovery_time wrong-type"],
-    GOOD + "seed: 1.5": ["3 seed wrong-type"],
-    GOOD + "seed: -1": ["3 seed out-of-range"],
-    GOOD + "nodes: 0": ["3 nodes out-of-range"],
-    GOOD + "concurrency: 0n": ["3 concurrency invalid-value"],
-    GOOD + "title: [a]": ["3 title wrong-type"],
-    GOOD + "driver: lve": ["3 driver invalid-value"],
-    GOOD + "seed: 1\nrate: 2\nseed: 3": ["5 seed duplicate-key"],
-    GOOD + "name: a/b": ["3 name invalid-value"],
-    GOOD + "name: latest": ["3 name invalid-value"],
-    GOOD + "name: ${NOPE:-x}": ["3 name invalid-value"],
-    GOOD + "nemesis:\n  - 3\n  - {targets: one}": [
+    MINIMAL_PLAN + f"title: {'x' * 1_000_000}": ["0  unreadable-file"],
+    MINIMAL_PLAN + "time_limit: 5 parsecs": ["3 time_limit invalid-value"],
+    MINIMAL_PLAN + "time_limit: 9999999999999h": ["3 time_limit invalid-value"],
+    MINIMAL_PLAN + "concurrency: 99999999999": ["3 concurrency out-of-range"],
+    MINIMAL_PLAN + "concurrency: 9999999n": ["3 concurrency out-of-range"],
+    MINIMAL_PLAN + "nodes: 1000000": ["3 nodes out-of-range"],
+    MINIMAL_PLAN + "time_limit: 0s": ["3 time_limit out-of-range"],
+    MINIMAL_PLAN + "recovery_time: -3": ["3 recovery_time out-of-range"],
+    MINIMAL_PLAN + "recovery_time: [1s]": ["3 recovery_time wrong-type"],
+    MINIMAL_PLAN + "seed: 1.5": ["3 seed wrong-type"],
+    MINIMAL_PLAN + "seed: -1": ["3 seed out-of-range"],
+    MINIMAL_PLAN + "nodes: 0": ["3 nodes out-of-range"],
+    MINIMAL_PLAN + "concurrency: 0n": ["3 concurrency invalid-value"],
+    MINIMAL_PLAN + "title: [a]": ["3 title wrong-type"],
+    MINIMAL_PLAN + "driver: lve": ["3 driver invalid-value"],
+    MINIMAL_PLAN + "seed: 1\nrate: 2\nseed: 3": ["5 seed duplicate-key"],
+    MINIMAL_PLAN + "name: a/b": ["3 name invalid-value"],
+    MINIMAL_PLAN + "name: latest": ["3 name invalid-value"],
+    MINIMAL_PLAN + "name: ${NOPE:-x}": ["3 name invalid-value"],
+    MINIMAL_PLAN + "nemesis:\n  - 3\n  - {targets: one}": [
         "4 nemesis.0 wrong-type",
         "5 nemesis.1 missing-key",
     ],
-    GOOD + "expect:\n  linearizable: invalidd\n  stats: 3": [
+    MINIMAL_PLAN + "expect:\n  linearizable: invalidd\n  stats: 3": [
         "4 expect.linearizable invalid-value",
         "5 expect.stats wrong-type",
     ],
-    GOOD + "thresholds:\n  okk: 1\n  min_ok_ops: x": [
+    MINIMAL_PLAN + "thresholds:\n  okk: 1\n  min_ok_ops: x": [
         "4 thresholds.okk unknown-key",
         "5 thresholds.min_ok_ops wrong-type",
     ],
-    GOOD + "service_times: 5ms": ["3 service_times wrong-type"],
-    GOOD + "service_times:\n  update: fast\n  send:\n    update: -1\n  nodes:\n    n2: slow": [
+    MINIMAL_PLAN + "service_times: 5ms": ["3 service_times wrong-type"],
+    MINIMAL_PLAN
+    + "service_times:\n  update: fast\n  send:\n    update: -1\n  nodes:\n    n2: slow": [
         "4 service_times.update invalid-value",
         "6 service_times.send.update out-of-range",
         "8 service_times.nodes.n2 invalid-value",
     ],
-    GOOD + "service_times:\n  update: 5\n  send: {update: 0.5}\n  request: 0": [
+    MINIMAL_PLAN + "service_times:\n  update: 5\n  send: {update: 0.5}\n  request: 0": [
         "4 service_times.update invalid-value",
         "5 service_times.send.update invalid-value",
     ],
-    GOOD + "ops:\n  - {at: 1s}\n  - {at: 1s, f: read}\n  - {f: read, client: 0}": [
+    MINIMAL_PLAN + "ops:\n  - {at: 1s}\n  - {at: 1s, f: read}\n  - {f: read, client: 0}": [
         "5 ops.1.client missing-key",
         "6 ops.2.at missing-key",
     ],
-    GOOD + "overrides:\n  a.b: 1\n  c.d: often": ["5 overrides.c.d invalid-value"],
-    GOOD + "checkers: [stats, 3]": ["3 checkers.1 wrong-type"],
-    GOOD + "driver_options: 5ms": ["3 driver_options wrong-type"],
-    GOOD + "hosts: namespace": ["3 hosts invalid-value"],
-    GOOD + "hosts: 3": ["3 hosts wrong-type"],
-    GOOD + "hosts: [ssh://n1:99999, n2, ssh://root:secret@n3]": [
+    MINIMAL_PLAN + "overrides:\n  a.b: 1\n  c.d: often": ["5 overrides.c.d invalid-value"],
+    MINIMAL_PLAN + "checkers: [stats, 3]": ["3 checkers.1 wrong-type"],
+    MINIMAL_PLAN + "driver_options: 5ms": ["3 driver_options wrong-type"],
+    MINIMAL_PLAN + "hosts: namespace": ["3 hosts invalid-value"],
+    MINIMAL_PLAN + "hosts: 3": ["3 hosts wrong-type"],
+    MINIMAL_PLAN + "hosts: [ssh://n1:99999, n2, ssh://root:secret@n3]": [
         f"3 hosts.{index} invalid-value" for index in range(3)
     ],
-    GOOD + "hosts: root:secret@n3": ["3 hosts invalid-value"],
+    MINIMAL_PLAN + "hosts: root:secret@n3": ["3 hosts invalid-value"],
     "system: {nam: craq}\nworkload: register": ["1 system missing-key"],
     "system: {name: 3}\nworkload: [register]": [
         "1 system.name wrong-type",
         "2 workload wrong-type",
     ],
-    GOOD + "title: ${NOPE}": ["3 title unset-variable"],
-    GOOD + "checkers: &a [*a]": ["3 checkers.0 invalid-yaml"],
-    GOOD + "title: !!python/name:os.system x": ["3 title invalid-yaml"],
-    GOOD + "seed: 1\n\trate: 2": ["4  invalid-yaml"],
-    GOOD + "title: 'a": ["3  invalid-yaml"],
-    GOOD + "---\nseed: 1": ["3  invalid-yaml"],
+    MINIMAL_PLAN + "title: ${NOPE}": ["3 title unset-variable"],
+    MINIMAL_PLAN + "checkers: &a [*a]": ["3 checkers.0 invalid-yaml"],
+    MINIMAL_PLAN + "title: !!python/name:os.system x": ["3 title invalid-yaml"],
+    MINIMAL_PLAN + "seed: 1\n\trate: 2": ["4  invalid-yaml"],
+    MINIMAL_PLAN + "title: 'a": ["3  invalid-yaml"],
+    MINIMAL_PLAN + "---\nseed: 1": ["3  invalid-yaml"],
     "": ["0  missing-key"],
     "# only words": ["0  missing-key"],
     "just text": ["1  wrong-type"],
@@ -187,16 +195,18 @@ WRONG = {
 }
 
 
-@pytest.mark.parametrize("text", WRONG, ids=range(len(WRONG)))
+@pytest.mark.parametrize("text", INVALID_PLANS, ids=range(len(INVALID_PLANS)))
 def test_issue_has_its_line_path_and_code(tmp_path: Path, text: str) -> None:
-    found = issues(tmp_path, text)
-    assert [f"{it.location.line} {it.path} {it.code}" for it in found] == WRONG[text]
-    assert {it.location.source for it in found} == {str(tmp_path / "x.yaml")}
-    assert not any("secret@" in str(it) for it in found)
+    issues = validation_issues(tmp_path, text)
+    assert [
+        f"{issue.location.line} {issue.path} {issue.code}" for issue in issues
+    ] == INVALID_PLANS[text]
+    assert {issue.location.source for issue in issues} == {str(tmp_path / "x.yaml")}
+    assert not any("secret@" in str(issue) for issue in issues)
 
 
 def test_issue_is_formatted_as_location_path_and_message(tmp_path: Path) -> None:
-    (issue,) = issues(tmp_path, GOOD + "time_limt: 1s")
+    (issue,) = validation_issues(tmp_path, MINIMAL_PLAN + "time_limt: 1s")
     assert str(issue) == f"{tmp_path}/x.yaml:3: time_limt: {issue.message}"
     assert "'time_limit'" in issue.message
 
@@ -212,22 +222,22 @@ def test_issue_is_formatted_as_location_path_and_message(tmp_path: Path) -> None
         ("hosts: ssh://n1, ssh://n2", ("ssh://n1", "ssh://n2")),
     ],
 )
-def test_hosts_are_a_word_or_addresses(tmp_path: Path, text: str, hosts: object) -> None:
-    assert load(tmp_path, GOOD + text).hosts == hosts
+def test_hosts_are_a_keyword_or_addresses(tmp_path: Path, text: str, hosts: object) -> None:
+    assert read_plan_text(tmp_path, MINIMAL_PLAN + text).hosts == hosts
 
 
-def test_missing_file_is_named(tmp_path: Path) -> None:
+def test_missing_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(PlanError, match=r"nope\.yaml: no such file"):
         load_plan(tmp_path / "nope.yaml")
 
 
-def test_file_that_is_no_text_is_named(tmp_path: Path) -> None:
+def test_binary_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "x.yaml").write_bytes(b"\xff\xfe\x00")
     with pytest.raises(PlanError, match="not UTF-8 text"):
         load_plan(tmp_path / "x.yaml")
 
 
-def test_device_that_never_ends_is_not_read() -> None:
+def test_device_file_is_rejected() -> None:
     with pytest.raises(PlanError, match="/dev/zero: is a device"):
         load_plan(Path("/dev/zero"))
     with pytest.raises(UserError, match="/dev/zero: is a device"):
@@ -235,29 +245,31 @@ def test_device_that_never_ends_is_not_read() -> None:
 
 
 OVERRIDES = {
-    "system.bug=stale": {"system": Named("craq", {"bug": "stale"})},
-    "system=raft": {"system": Named("raft")},
-    "workload={name: list, keys: 2}": {"workload": Named("list", {"keys": 2})},
+    "system.bug=stale": {"system": ComponentSpec("craq", {"bug": "stale"})},
+    "system=raft": {"system": ComponentSpec("raft")},
+    "workload={name: list, keys: 2}": {"workload": ComponentSpec("list", {"keys": 2})},
     "time_limit=2m": {"time_limit": 120 * SECOND},
     "rate=5": {"rate": 5.0},
     "thresholds.min_ok_ops=0": {"thresholds": Thresholds(min_ok_ops=0)},
     "expect.linearizable=invalid": {"expect": {"linearizable": "invalid"}},
-    "nemesis.0.interval=2s": {"nemesis": (Named("kill", {"interval": "2s"}), Named("pause"))},
-    "nemesis.1=partition": {"nemesis": (Named("kill"), Named("partition"))},
+    "nemesis.0.interval=2s": {
+        "nemesis": (ComponentSpec("kill", {"interval": "2s"}), ComponentSpec("pause"))
+    },
+    "nemesis.1=partition": {"nemesis": (ComponentSpec("kill"), ComponentSpec("partition"))},
     "nemesis=[]": {"nemesis": ()},
     "driver_options.network.latency=1ms": {"driver_options": {"network": {"latency": "1ms"}}},
     "title=": {},
 }
 
 
-@pytest.mark.parametrize("change", OVERRIDES)
-def test_override_changes_one_field(tmp_path: Path, change: str) -> None:
-    text = GOOD + "nemesis: [kill, {fault: pause}]\n"
-    plain = load(tmp_path, text)
-    assert load(tmp_path, text, change) == replace(plain, **OVERRIDES[change])
+@pytest.mark.parametrize("override", OVERRIDES)
+def test_override_changes_one_field(tmp_path: Path, override: str) -> None:
+    text = MINIMAL_PLAN + "nemesis: [kill, {fault: pause}]\n"
+    plain = read_plan_text(tmp_path, text)
+    assert read_plan_text(tmp_path, text, override) == replace(plain, **OVERRIDES[override])
 
 
-WRONG_OVERRIDES = {
+INVALID_OVERRIDES = {
     "zz=1": ("zz", "unknown-key"),
     "rate=fast": ("rate", "wrong-type"),
     "rate=[1": ("rate", "invalid-yaml"),
@@ -269,70 +281,73 @@ WRONG_OVERRIDES = {
 }
 
 
-@pytest.mark.parametrize("change", WRONG_OVERRIDES)
-def test_wrong_override_is_named_with_its_flag(tmp_path: Path, change: str) -> None:
-    (issue,) = issues(tmp_path, GOOD + "seed: 3\nnemesis: [kill]", change)
-    assert str(issue.location) == f"--set {change}"
-    assert (issue.path, issue.code) == WRONG_OVERRIDES[change]
+@pytest.mark.parametrize("override", INVALID_OVERRIDES)
+def test_invalid_override_is_reported_with_its_flag(tmp_path: Path, override: str) -> None:
+    (issue,) = validation_issues(tmp_path, MINIMAL_PLAN + "seed: 3\nnemesis: [kill]", override)
+    assert str(issue.location) == f"--set {override}"
+    assert (issue.path, issue.code) == INVALID_OVERRIDES[override]
 
 
-def test_variables_are_put_in_before_types_are_told_but_not_in_a_title(
+def test_variables_expand_before_type_inference_except_in_the_title(
     tmp_path: Path,
 ) -> None:
-    text = GOOD + "rate: ${RATE}\ntitle: '${WHO}, $${WHO} and ${NONE:-nobody}'"
-    plan = load(tmp_path, text, RATE="2.5", WHO="me")
+    text = MINIMAL_PLAN + "rate: ${RATE}\ntitle: '${WHO}, $${WHO} and ${NONE:-nobody}'"
+    plan = read_plan_text(tmp_path, text, RATE="2.5", WHO="me")
     assert (plan.rate, plan.title) == (2.5, "${WHO}, ${WHO} and ${NONE:-nobody}")
 
 
-def test_merge_key_and_alias_are_taken_as_yaml_has_them(tmp_path: Path) -> None:
-    text = GOOD + "nemesis:\n  - &a {fault: kill, targets: one}\n  - &b {<<: *a, targets: all}\n"
-    one, other, third = load(tmp_path, text + "  - {<<: *b}\n").nemesis
-    assert third == other
-    assert (one.options["targets"], other.options["targets"]) == ("one", "all")
-    assert one.name == other.name == "kill"
+def test_yaml_merge_keys_and_aliases_are_supported(tmp_path: Path) -> None:
+    text = (
+        MINIMAL_PLAN
+        + "nemesis:\n  - &a {fault: kill, targets: one}\n  - &b {<<: *a, targets: all}\n"
+    )
+    first, second, third = read_plan_text(tmp_path, text + "  - {<<: *b}\n").nemesis
+    assert third == second
+    assert (first.options["targets"], second.options["targets"]) == ("one", "all")
+    assert first.name == second.name == "kill"
 
 
-@pytest.mark.parametrize("path", PLANS, ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", BUNDLED_PLANS, ids=lambda path: path.stem)
 def test_bundled_plan_is_the_same_after_a_round_trip(tmp_path: Path, path: Path) -> None:
     plan = read_plan(path)
-    again = load(tmp_path, dump_plan(plan, "weaklink run x"))
-    assert replace(again, path=plan.path) == plan
+    reloaded = read_plan_text(tmp_path, dump_plan(plan, "weaklink run x"))
+    assert replace(reloaded, path=plan.path) == plan
 
 
-def test_dump_keeps_odd_values(tmp_path: Path) -> None:
+def test_dump_preserves_unusual_values(tmp_path: Path) -> None:
     plan = Plan(
         "x",
-        Named("mine:factory", {"a": None, "b": [1, {"c": "${D}"}], "on": "no"}),
-        Named("register"),
+        ComponentSpec("mine:factory", {"a": None, "b": [1, {"c": "${D}"}], "on": "no"}),
+        ComponentSpec("register"),
         time_limit=1,
         rate=1e20,
         description="two\nlines: # not a comment\n",
         path=tmp_path / "x.yaml",
     )
-    assert load(tmp_path, dump_plan(plan)) == plan
+    assert read_plan_text(tmp_path, dump_plan(plan)) == plan
 
 
-def test_dump_keeps_variables_where_they_may_be_secrets_and_values_elsewhere(
+def test_dump_keeps_variables_only_where_they_may_be_secrets(
     tmp_path: Path,
 ) -> None:
     rest = "workload: {name: kv, keys: '${N}'}\nrate: ${N}\nnodes: 7\n"
-    mine = load(
+    custom = read_plan_text(
         tmp_path,
         "system:\n  name: a:B\n  pin: ${N}\n  text: '${N}'\n  x: [7, '${N}']\n" + rest,
         N="7",
     )
-    saved = dump_plan(mine)
+    saved = dump_plan(custom)
     assert "  pin: ${N}\n  text: '${N}'\n  x:\n  - 7\n  - '${N}'\n" in saved
-    again = load(tmp_path, saved, N="8")
-    assert again.system.options == {"pin": 8, "text": "8", "x": [7, "8"]}
-    assert (again.workload.options, again.rate, again.nodes) == ({"keys": "7"}, 7.0, 7)
-    program = load(tmp_path, "system: {command: [x, '--pin=${N}']}\n" + rest, N="7")
+    reloaded = read_plan_text(tmp_path, saved, N="8")
+    assert reloaded.system.options == {"pin": 8, "text": "8", "x": [7, "8"]}
+    assert (reloaded.workload.options, reloaded.rate, reloaded.nodes) == ({"keys": "7"}, 7.0, 7)
+    program = read_plan_text(tmp_path, "system: {command: [x, '--pin=${N}']}\n" + rest, N="7")
     assert "- '--pin=${N}'" in dump_plan(program)
-    bundled = load(tmp_path, "system: {name: toy, timeout: '${N}'}\n" + rest, N="7")
+    bundled = read_plan_text(tmp_path, "system: {name: toy, timeout: '${N}'}\n" + rest, N="7")
     assert "${" not in dump_plan(bundled)
 
 
-def test_aliases_that_multiply_are_refused_before_they_fill_the_memory(tmp_path: Path) -> None:
+def test_exponential_alias_expansion_is_rejected(tmp_path: Path) -> None:
     lines = ["a: &a [x, x, x, x, x, x, x, x]"]
     lines += [f"{k}: &{k} [{', '.join([f'*{j}'] * 8)}]" for j, k in pairwise("abcdefgh")]
     path = tmp_path / "x.yaml"

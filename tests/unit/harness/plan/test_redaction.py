@@ -8,15 +8,15 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.errors import ErrorInfo, PlanError, shortened
+from weaklink.harness.base.errors import ErrorInfo, PlanError, truncate_middle
 from weaklink.harness.cli.main import main
-from weaklink.harness.history.op import ASSERTION, NEMESIS, WATCH, Op, seen
+from weaklink.harness.history.op import ASSERTION_F, NEMESIS, WATCH, Op, observation
 from weaklink.harness.plan.parser import read_plan
-from weaklink.harness.plan.redaction import Secrets
+from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import dump_plan
 
 TOKEN = 'sk/9Xq"7-live'
-TELLTALE = """
+LEAKY_PROGRAM = """
 import http.server, json, os, sys
 from urllib.parse import quote
 
@@ -59,33 +59,33 @@ recovery_time: 100ms
 """
 
 
-def secrets_of(system: str, **environ: str) -> Secrets:
+def plan_secrets(system: str, **environ: str) -> SecretRedactor:
     Path("p.yaml").write_text(f"system: {system}\nworkload: register\n")
-    return Secrets(read_plan(Path("p.yaml"), environ=environ))
+    return SecretRedactor(read_plan(Path("p.yaml"), environ=environ))
 
 
 @pytest.fixture(autouse=True)
-def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize(("dies", "code"), [("no", 1), ("yes", 255)])
-def test_a_program_that_tells_its_secret_everywhere_leaves_it_nowhere(
-    dies: str, code: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(("crashes", "code"), [("no", 1), ("yes", 255)])
+def test_secret_leaked_by_a_program_is_redacted_everywhere(
+    crashes: str, code: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Path("app.py").write_text(TELLTALE)
+    Path("app.py").write_text(LEAKY_PROGRAM)
     Path("p.yaml").write_text(PLAN.replace("PYTHON", sys.executable))
-    for name, value in {"TOKEN": TOKEN, "DIES": dies, "EVERY": "100ms"}.items():
+    for name, value in {"TOKEN": TOKEN, "DIES": crashes, "EVERY": "100ms"}.items():
         monkeypatch.setenv(name, value)
     assert main(["run", "p.yaml", "--driver", "sim"]) == code
-    said = "".join(capsys.readouterr())
-    assert "${TOKEN}" in said and "9Xq" not in said
+    output = "".join(capsys.readouterr())
+    assert "${TOKEN}" in output and "9Xq" not in output
     files = [path for path in Path("results").rglob("*") if path.is_file()]
     assert [path for path in files if b"9Xq" in path.read_bytes() and path.suffix != ".png"] == []
     assert [path.name for path in Path("results/p").glob("2*/n1/data/key-*")] == ["key-${TOKEN}"]
     (data,) = Path("results/p").glob("2*/n1/data/db")
     assert data.read_bytes() == b"\0\1" + b"*" * len(TOKEN) + b"\2"
-    if dies == "no":
+    if crashes == "no":
         assert main(["replay", "latest"]) == 1
         assert "the same history" in capsys.readouterr().out
         monkeypatch.delenv("TOKEN")
@@ -93,62 +93,62 @@ def test_a_program_that_tells_its_secret_everywhere_leaves_it_nowhere(
         assert main(["check", "results/latest"]) == 1
 
 
-def test_a_secret_is_known_by_its_parts_and_in_its_forms() -> None:
+def test_parts_and_encodings_of_a_secret_are_redacted() -> None:
     environ = {
         "URL": "postgres://app:p%40ssw0rd@db/x",
         "PEM": "first line\nsecond line",
         "T": TOKEN,
     }
-    secrets = secrets_of("{command: [app, '${URL}', '${PEM}', '--t=${T}']}", **environ)
-    said = {"why": ["p@ssw0rd", "> second line", json.dumps(TOKEN), f"/?t={quote(TOKEN, '')}"]}
-    assert secrets.hidden(said) == {"why": ["${URL}", "> ${PEM}", '"${T}"', "/?t=${T}"]}
+    secrets = plan_secrets("{command: [app, '${URL}', '${PEM}', '--t=${T}']}", **environ)
+    output = {"why": ["p@ssw0rd", "> second line", json.dumps(TOKEN), f"/?t={quote(TOKEN, '')}"]}
+    assert secrets.redact(output) == {"why": ["${URL}", "> ${PEM}", '"${T}"', "/?t=${T}"]}
 
 
 @pytest.mark.parametrize("value", ["on", "20417123", "register"])
-def test_what_is_short_or_a_number_or_in_the_plan_anyway_is_no_secret(value: str) -> None:
-    assert not secrets_of("{command: [app, '${X}']}", X=value)
+def test_short_numeric_or_already_public_values_are_not_secrets(value: str) -> None:
+    assert not plan_secrets("{command: [app, '${X}']}", X=value)
 
 
-def test_a_word_is_hidden_neither_within_others_nor_in_faults_and_roles() -> None:
-    secrets = secrets_of("{command: [app, '${X}']}", X="leader")
-    assert secrets.hidden("leader, leaderless") == "${X}, leaderless"
+def test_redaction_skips_longer_words_faults_and_roles() -> None:
+    secrets = plan_secrets("{command: [app, '${X}']}", X="leader")
+    assert secrets.redact("leader, leaderless") == "${X}, leaderless"
     for op in (
         Op(0, 0, WATCH, "info", "role", ["leader", 1]),
         Op(0, 0, NEMESIS, "info", "kill", "leader"),
     ):
-        assert secrets.hidden_op(op) == op
+        assert secrets.redact_op(op) == op
 
 
-def test_the_dots_of_a_printed_command_are_not_taken_for_the_secret() -> None:
+def test_ellipsis_placeholder_is_rejected_as_a_secret() -> None:
     with pytest.raises(PlanError, match="in place of the dots in X="):
-        secrets_of("{command: [app, '${X}']}", X="...")
+        plan_secrets("{command: [app, '${X}']}", X="...")
 
 
-def test_the_kind_of_an_assertion_is_not_hidden() -> None:
-    secrets = secrets_of("{command: [app, '${SYNC}']}", SYNC="sometimes")
-    op = seen(ASSERTION, {"kind": "sometimes", "holds": False}, node="n1")
-    assert secrets.hidden_op(op) == op
+def test_assertion_kind_is_not_redacted() -> None:
+    secrets = plan_secrets("{command: [app, '${SYNC}']}", SYNC="sometimes")
+    op = observation(ASSERTION_F, {"kind": "sometimes", "holds": False}, node="n1")
+    assert secrets.redact_op(op) == op
 
 
-def test_no_end_of_a_secret_is_left_where_a_text_is_shortened() -> None:
+def test_truncated_text_leaks_no_fragment_of_a_secret() -> None:
     token = "AbCdEfGhIjKlMnOpQrStUvWxYz"
-    secrets = secrets_of("{command: [app, '${X}']}", X=token)
+    secrets = plan_secrets("{command: [app, '${X}']}", X=token)
     for before in range(40):
-        said = secrets.hidden(shortened("." * before + token + "." * (40 - before), 45))
-        assert not any(token[start : start + 6] in said for start in range(len(token) - 5))
-    Path("weaklink.log").write_text(shortened(f"a {token} b", 25))
-    secrets.hide_in([Path("weaklink.log")])
+        output = secrets.redact(truncate_middle("." * before + token + "." * (40 - before), 45))
+        assert not any(token[start : start + 6] in output for start in range(len(token) - 5))
+    Path("weaklink.log").write_text(truncate_middle(f"a {token} b", 25))
+    secrets.redact_files([Path("weaklink.log")])
     assert Path("weaklink.log").read_text() == "a ${X} ... ${X} b"
 
 
-def test_a_secret_is_known_in_the_json_of_other_languages() -> None:
-    secrets = secrets_of("{command: [app, '${X}']}", X="a&b+c/d=")
+def test_json_escapes_of_other_languages_are_redacted() -> None:
+    secrets = plan_secrets("{command: [app, '${X}']}", X="a&b+c/d=")
     go, gson = r"a\u0026b+c/d=", r"a\u0026b+c/d\u003d"
     dotnet, php = r"a\u0026b\u002Bc/d=", r"a&b+c\/d="
-    assert secrets.hidden([go, gson, dotnet, php]) == ["${X}"] * 4
+    assert secrets.redact([go, gson, dotnet, php]) == ["${X}"] * 4
 
 
-def test_faults_and_patterns_keep_their_variables_in_a_smaller_plan() -> None:
+def test_shrunk_plan_keeps_variables_in_faults_and_log_patterns() -> None:
     Path("p.yaml").write_text("""
 system: {command: [app], logs: {forbid: "${A}"}}
 workload: register
@@ -164,22 +164,22 @@ nemesis:
 
 
 def test_no_file_is_changed_outside_the_run() -> None:
-    secrets = secrets_of("{command: [app, '${X}']}", X=TOKEN)
+    secrets = plan_secrets("{command: [app, '${X}']}", X=TOKEN)
     Path("theirs").write_text(TOKEN)
     Path("soft").symlink_to("theirs")
     Path("hard").hardlink_to("theirs")
-    secrets.hide_in([Path("soft"), Path("hard")])
+    secrets.redact_files([Path("soft"), Path("hard")])
     assert (Path("theirs").read_text(), Path("hard").read_text()) == (TOKEN, "${X}")
 
 
 def test_redaction_keeps_the_code_and_field_names_of_an_error() -> None:
-    secrets = secrets_of("{command: [app, '${A}', '${B}']}", A="node-crashed", B="log_tail")
+    secrets = plan_secrets("{command: [app, '${A}', '${B}']}", A="node-crashed", B="log_tail")
     error = ErrorInfo("node-crashed", "node-crashed", {"log_tail": "log_tail"})
-    assert secrets.hidden(error) == ErrorInfo("node-crashed", "${A}", {"log_tail": "${B}"})
+    assert secrets.redact(error) == ErrorInfo("node-crashed", "${A}", {"log_tail": "${B}"})
 
 
 def test_secrets_are_replaced_in_file_names_and_link_targets() -> None:
-    secrets = secrets_of("{command: [app, '${X}', '${Y}']}", X=TOKEN, Y="weaklink")
+    secrets = plan_secrets("{command: [app, '${X}', '${Y}']}", X=TOKEN, Y="weaklink")
     in_url = quote(TOKEN, "")
     files = [f"run/n1/{TOKEN}/f-{in_url}", f"run/n1/{in_url}", "run/weaklink.log", f"out/{in_url}"]
     for name in files:
@@ -188,7 +188,7 @@ def test_secrets_are_replaced_in_file_names_and_link_targets() -> None:
     Path("run/link").symlink_to(f"n1/{TOKEN}")
     Path("run/outside").symlink_to("../out")
 
-    secrets.hide_in_names(Path("run"))
+    secrets.redact_file_names(Path("run"))
 
     names = {str(path.relative_to("run")) for path in Path("run").rglob("*")}
     nested = {name for name in names if name.endswith("/f-${X}")}

@@ -14,14 +14,14 @@ from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.rename_rules import RenamedComponent, RenamedKey, RenamedValue
 from weaklink.harness.plan.renames import RENAMES
-from weaklink.harness.plan.schema import Named, Plan, Thresholds, dump_plan
-from weaklink.harness.plan.tunables import settings, tuned
-from weaklink.harness.plan.yaml_source import AsWritten
+from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds, dump_plan
+from weaklink.harness.plan.tunables import find_settings, override_settings
+from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.runner.build import load_plan, load_saved_plan
 from weaklink.harness.runner.plan_loader import options_from_flags
 
-BASE = "system: craq\nworkload: register\n"
-OLD = """\
+MINIMAL_PLAN = "system: craq\nworkload: register\n"
+OLD_KEYS_PLAN = """\
 system: {name: craq, ping: 50ms, logs: {never: panic, known: false}}
 workload: {name: register, read_share: 0.25}
 nemesis:
@@ -39,7 +39,7 @@ costs: {update: 1ms}
 options: {settle: 1s}
 tune: {detect: 900ms}
 """
-NEW = """\
+NEW_KEYS_PLAN = """\
 system: {name: craq, heartbeat: 50ms, logs: {forbid: panic, builtin_patterns: false}}
 workload: {name: register, read_ratio: 0.25}
 nemesis:
@@ -64,38 +64,38 @@ def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def write(text: str, name: str = "x.yaml") -> Path:
+def write_file(text: str, name: str = "x.yaml") -> Path:
     Path(name).write_text(text)
     return Path(name)
 
 
-def read(text: str, *overrides: str) -> Plan:
-    return read_plan(write(text), overrides)
+def read_plan_text(text: str, *overrides: str) -> Plan:
+    return read_plan(write_file(text), overrides)
 
 
-def issues(text: str, *overrides: str) -> list[tuple[str, str, str]]:
+def validation_issues(text: str, *overrides: str) -> list[tuple[str, str, str]]:
     with pytest.raises(PlanError) as raised, pytest.warns(PlanDeprecationWarning):
-        load_plan(write(text), overrides)
-    return [(str(it.location), it.path, it.code) for it in raised.value.issues]
+        load_plan(write_file(text), overrides)
+    return [(str(issue.location), issue.path, issue.code) for issue in raised.value.issues]
 
 
 def test_old_keys_give_the_same_plan_as_new_keys() -> None:
-    assert read(OLD) == read(NEW)
-    assert parse_plan(write(NEW)).deprecations == []
+    assert read_plan_text(OLD_KEYS_PLAN) == read_plan_text(NEW_KEYS_PLAN)
+    assert parse_plan(write_file(NEW_KEYS_PLAN)).deprecations == []
 
 
 def test_only_new_keys_are_saved() -> None:
-    assert parse_plan(write(dump_plan(read(OLD)))).deprecations == []
+    assert parse_plan(write_file(dump_plan(read_plan_text(OLD_KEYS_PLAN)))).deprecations == []
 
 
 def test_warning_names_the_line_and_both_spellings() -> None:
     with pytest.warns(PlanDeprecationWarning, match=r"^x.yaml:3: `recovery`.*`recovery_time`$"):
-        load_plan(write(BASE + "recovery: 1s"))
+        load_plan(write_file(MINIMAL_PLAN + "recovery: 1s"))
 
 
 def test_command_prints_each_warning_once(capsys: pytest.CaptureFixture[str]) -> None:
-    write(BASE + "recovery: 1s", "a.yaml")
-    write(BASE, "b.yaml")
+    write_file(MINIMAL_PLAN + "recovery: 1s", "a.yaml")
+    write_file(MINIMAL_PLAN, "b.yaml")
     assert main(["validate", "a.yaml", "a.yaml", "b.yaml", "--set", "require.min_ok_ops=1"]) == 0
     printed = capsys.readouterr()
     assert [line.split(": ")[:2] for line in printed.err.splitlines()] == [
@@ -107,7 +107,7 @@ def test_command_prints_each_warning_once(capsys: pytest.CaptureFixture[str]) ->
 
 @pytest.mark.filterwarnings("error")
 def test_saved_plan_loads_without_warnings() -> None:
-    assert load_saved_plan(write(BASE + "recovery: 0s")).plan.recovery_time == 0
+    assert load_saved_plan(write_file(MINIMAL_PLAN + "recovery: 0s")).plan.recovery_time == 0
 
 
 def test_error_has_the_line_and_the_path_that_the_user_wrote() -> None:
@@ -125,7 +125,7 @@ require:
 options:
   latncy: 1ms
 """
-    assert issues(text, "recovery=soon") == [
+    assert validation_issues(text, "recovery=soon") == [
         ("x.yaml:3", "system.ping", "invalid-value"),
         ("x.yaml:8", "nemesis.0.for", "wrong-type"),
         ("x.yaml:10", "require.ok", "wrong-type"),
@@ -135,19 +135,19 @@ options:
 
 
 def test_both_spellings_are_an_error() -> None:
-    text = BASE + "recovery_time: 1s\nrecovery: 2s\nburst: 0"
-    assert issues(text) == [("x.yaml:4", "recovery", "duplicate-key")]
+    text = MINIMAL_PLAN + "recovery_time: 1s\nrecovery: 2s\nburst: 0"
+    assert validation_issues(text) == [("x.yaml:4", "recovery", "duplicate-key")]
 
 
 def test_removed_option_names_its_replacement() -> None:
     with pytest.raises(PlanError, match="`fuse`") as raised:
-        read(BASE + "options: {disk: lazyfs}")
-    assert [(it.path, it.code) for it in raised.value.issues] == [
+        read_plan_text(MINIMAL_PLAN + "options: {disk: lazyfs}")
+    assert [(issue.path, issue.code) for issue in raised.value.issues] == [
         ("options.disk", "removed-option")
     ]
 
 
-@pytest.mark.parametrize("text", [OLD, NEW], ids=["old file", "new file"])
+@pytest.mark.parametrize("text", [OLD_KEYS_PLAN, NEW_KEYS_PLAN], ids=["old file", "new file"])
 @pytest.mark.parametrize(
     "overrides",
     [
@@ -158,12 +158,14 @@ def test_removed_option_names_its_replacement() -> None:
     ids=["old", "new", "both"],
 )
 def test_override_in_either_spelling_changes_one_value(text: str, overrides: list[str]) -> None:
-    expected = NEW.replace("ops: 2", "ops: 7").replace("2s}", "3s}").replace("50ms", "20ms")
-    assert read(text, *overrides) == read(expected)
+    expected = (
+        NEW_KEYS_PLAN.replace("ops: 2", "ops: 7").replace("2s}", "3s}").replace("50ms", "20ms")
+    )
+    assert read_plan_text(text, *overrides) == read_plan_text(expected)
 
 
 def test_override_of_a_whole_mapping_replaces_it() -> None:
-    assert read(NEW, "require={ok: 7}").thresholds == Thresholds(min_ok_ops=7)
+    assert read_plan_text(NEW_KEYS_PLAN, "require={ok: 7}").thresholds == Thresholds(min_ok_ops=7)
 
 
 def test_flags_of_commands_without_a_plan_are_translated() -> None:
@@ -174,8 +176,10 @@ def test_flags_of_commands_without_a_plan_are_translated() -> None:
 
 
 def test_system_keys_are_translated_wherever_they_occur() -> None:
-    write("services:\n  api: {command: [a], wait: 1s}\n  db: {etcd: {patience: 1s}}", "app.yaml")
-    plan = read("""\
+    write_file(
+        "services:\n  api: {command: [a], wait: 1s}\n  db: {etcd: {patience: 1s}}", "app.yaml"
+    )
+    plan = read_plan_text("""\
 system: app.yaml
 workload: register
 nemesis: [{fault: upgrade, to: {wait: 2s}}, {fault: upgrade, to: {etcd: {patience: 2s}}}]
@@ -193,30 +197,30 @@ tune: {api wait: 3s, db patience: 3s}
 
 
 def test_keys_of_user_defined_components_are_left_alone() -> None:
-    plan = read("""\
+    plan = read_plan_text("""\
 system: {name: "my:store", ping: 1, logs: {never: x}}
 workload: {name: "my:load", read_share: 1}
 nemesis: {fault: "my:fault", each: 1, at: 1s, for: 1s}
 expect: {lost: invalid}
 """)
-    assert plan.system == Named("my:store", {"ping": 1, "logs": {"never": "x"}})
-    assert plan.workload == Named("my:load", {"read_share": 1})
-    assert plan.nemesis == (Named("my:fault", {"each": 1, "at": "1s", "duration": "1s"}),)
+    assert plan.system == ComponentSpec("my:store", {"ping": 1, "logs": {"never": "x"}})
+    assert plan.workload == ComponentSpec("my:load", {"read_share": 1})
+    assert plan.nemesis == (ComponentSpec("my:fault", {"each": 1, "at": "1s", "duration": "1s"}),)
     assert plan.expect == {"lost": "invalid"}
 
 
 def test_variable_under_an_old_key_is_saved_as_written() -> None:
-    text = BASE + "options: {identity: '${KEY}'}\nlogs: {never: '${KEY}'}"
-    plan = read_plan(write(text), environ={"KEY": "s3cret-value"})
+    text = MINIMAL_PLAN + "options: {identity: '${KEY}'}\nlogs: {never: '${KEY}'}"
+    plan = read_plan(write_file(text), environ={"KEY": "s3cret-value"})
     saved = dump_plan(plan)
     assert "s3cret" not in saved
-    again = read_plan(write(saved), environ={"KEY": "s3cret-value"})
-    assert replace(again, variables={}) == replace(plan, variables={})
+    reloaded = read_plan(write_file(saved), environ={"KEY": "s3cret-value"})
+    assert replace(reloaded, variables={}) == replace(plan, variables={})
 
 
 def test_no_plan_in_the_repository_uses_an_old_key() -> None:
-    parsed = (parse_plan(path, environ=AsWritten()) for path in repository_plans())
-    assert [warning for it in parsed for warning in it.deprecations] == []
+    parsed = (parse_plan(path, environ=UnexpandedEnviron()) for path in repository_plans())
+    assert [warning for plan in parsed for warning in plan.deprecations] == []
 
 
 def test_no_example_in_the_documentation_uses_an_old_key() -> None:
@@ -226,10 +230,10 @@ def test_no_example_in_the_documentation_uses_an_old_key() -> None:
             if re.search(r"^command:", block, re.MULTILINE):  # A separate system file.
                 block = "system:\n" + re.sub(r"(?m)^", "  ", block)
             try:
-                parsed = parse_plan(write(block), environ=AsWritten())
+                parsed = parse_plan(write_file(block), environ=UnexpandedEnviron())
             except PlanError:  # Not a part of a plan, or it refers to another file.
                 continue
-            warnings += [f"{page.name}: {it}" for it in parsed.deprecations]
+            warnings += [f"{page.name}: {warning}" for warning in parsed.deprecations]
     assert warnings == []
 
 
@@ -246,9 +250,11 @@ def test_every_rename_is_documented() -> None:
 @pytest.mark.parametrize("step", [1, -1])
 def test_old_keys_are_translated_for_the_component_that_an_override_selects(step: int) -> None:
     text = "system: zookeeper\nworkload: {name: tree, spread: 0.5}"
-    plan = read(text, *["workload.name=register", "workload.spread=true"][::step])
-    assert plan.workload == Named("register", {"round_robin_reads": True})
-    plan = read(BASE + "nemesis: [{fault: kill, each: 1s}]", "nemesis.0.fault=restart")
+    plan = read_plan_text(text, *["workload.name=register", "workload.spread=true"][::step])
+    assert plan.workload == ComponentSpec("register", {"round_robin_reads": True})
+    plan = read_plan_text(
+        MINIMAL_PLAN + "nemesis: [{fault: kill, each: 1s}]", "nemesis.0.fault=restart"
+    )
     assert plan.nemesis[0].options == {"node_interval": "1s"}
 
 
@@ -263,16 +269,18 @@ def test_old_keys_are_translated_for_the_component_that_an_override_selects(step
 )
 def test_replacing_database_options_discards_their_old_keys(changes: list[str], nodes: int) -> None:
     text = "system: {services: {db: {postgres: {nodes: 2}}}}\nworkload: register"
-    assert read(text, *(f"system.services.db.{it}" for it in changes)).nodes == nodes
+    assert (
+        read_plan_text(text, *(f"system.services.db.{issue}" for issue in changes)).nodes == nodes
+    )
 
 
 @pytest.mark.parametrize("name", ["wait", "startup_timeout"])
 def test_own_setting_of_a_program_takes_precedence_over_a_renamed_option(name: str) -> None:
     system = f"system: {{command: [a], files: {{c: {name}=5}}}}"
-    plan = read(f"{system}\nworkload: register\ntune: {{{name}: 7}}")
+    plan = read_plan_text(f"{system}\nworkload: register\ntune: {{{name}: 7}}")
     options, defaults = plan.system.options, lambda _: {"startup_timeout": "30s"}
-    assert settings("program", options, defaults)[name] == 5
-    changed = tuned("program", options, defaults, plan.overrides)
+    assert find_settings("program", options, defaults)[name] == 5
+    changed = override_settings("program", options, defaults, plan.overrides)
     assert changed == {**options, "files": {"c": f"{name}=7"}}
 
 
@@ -292,8 +300,8 @@ nemesis:
     duration: 1s
 """
     with pytest.raises(PlanError) as caught, pytest.warns(PlanDeprecationWarning):
-        load_plan(write(text))
-    assert [(it.location.line, it.path) for it in caught.value.issues] == [
+        load_plan(write_file(text))
+    assert [(issue.location.line, issue.path) for issue in caught.value.issues] == [
         (6, "workload.readers.node"),
         (11, "nemesis.0.when.1.sends"),
     ]

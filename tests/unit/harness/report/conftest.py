@@ -5,31 +5,40 @@ from __future__ import annotations
 import pytest
 
 from tests.support.builders.anomalies import (
-    Builder,
-    cas_chain,
-    crowd,
-    micro,
-    six_cycle,
-    stale_read,
+    AnomalyBuilder,
+    conflicting_cas_example,
+    many_processes_example,
+    microsecond_ops_example,
+    six_op_cycle_example,
+    stale_read_example,
 )
 from weaklink.harness.contracts.checker import Anomaly
 from weaklink.harness.history.history import History
 
 
 @pytest.fixture
-def builder() -> Builder:
+def builder() -> AnomalyBuilder:
     """An empty history to add to."""
-    return Builder()
+    return AnomalyBuilder()
 
 
-@pytest.fixture(params=[stale_read, six_cycle, micro, cas_chain, crowd], ids=lambda f: f.__name__)
-def example(request: pytest.FixtureRequest) -> tuple[History, Anomaly]:
+@pytest.fixture(
+    params=[
+        stale_read_example,
+        six_op_cycle_example,
+        microsecond_ops_example,
+        conflicting_cas_example,
+        many_processes_example,
+    ],
+    ids=lambda f: f.__name__,
+)
+def example_anomaly(request: pytest.FixtureRequest) -> tuple[History, Anomaly]:
     """Each example history with its anomaly."""
-    made: tuple[History, Anomaly] = request.param()
-    return made
+    history_and_anomaly: tuple[History, Anomaly] = request.param()
+    return history_and_anomaly
 
 
 @pytest.fixture(scope="session")
-def stale() -> tuple[History, Anomaly]:
+def stale_read_anomaly() -> tuple[History, Anomaly]:
     """The stale read."""
-    return stale_read()
+    return stale_read_example()

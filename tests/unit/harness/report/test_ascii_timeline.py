@@ -8,99 +8,119 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from weaklink.harness.contracts.checker import Anomaly, Fold
+from weaklink.harness.contracts.checker import Anomaly, FoldedChain
 from weaklink.harness.history.history import History
-from weaklink.harness.report.ascii_timeline import lines, summary
+from weaklink.harness.report.ascii_timeline import anomaly_to_dict, format_timeline
 from weaklink.harness.report.plots.swimlanes import index_calls
 
 
-def test_bars_show_what_had_returned_before_what_was_called(stale: tuple[History, Anomaly]) -> None:
-    history, anomaly = stale
-    shown = lines(anomaly, index_calls(history))
-    bars = {line.split()[2]: line for line in shown if "process" in line}
+def test_bars_show_real_time_order(stale_read_anomaly: tuple[History, Anomaly]) -> None:
+    history, anomaly = stale_read_anomaly
+    output = format_timeline(anomaly, index_calls(history))
+    bars = {line.split()[2]: line for line in output if "process" in line}
     assert len(bars) == 3
     assert bars["2"].rindex("|") < bars["3"].index("|")
     assert "|===|" in bars["3"] and bars["3"].endswith("cannot be placed")
 
 
-def test_text_needs_only_letters_that_every_terminal_has(example: tuple[History, Anomaly]) -> None:
-    history, anomaly = example
-    wide = {c for line in lines(anomaly, index_calls(history)) for c in line if ord(c) > 127}
-    assert wide <= {"ü"}  # a value of the history itself
+def test_timeline_is_ascii_except_for_history_values(
+    example_anomaly: tuple[History, Anomaly],
+) -> None:
+    history, anomaly = example_anomaly
+    non_ascii = {
+        c for line in format_timeline(anomaly, index_calls(history)) for c in line if ord(c) > 127
+    }
+    assert non_ascii <= {"ü"}  # a value of the history itself
 
 
-def test_only_the_calls_that_are_wanted_are_looked_up(stale: tuple[History, Anomaly]) -> None:
-    history, anomaly = stale
-    some = index_calls(history, set(anomaly.core))
-    assert set(some) == set(anomaly.core)
-    assert lines(anomaly, some) == lines(anomaly, index_calls(history))
+def test_timeline_needs_only_the_counterexample_calls(
+    stale_read_anomaly: tuple[History, Anomaly],
+) -> None:
+    history, anomaly = stale_read_anomaly
+    selected_calls = index_calls(history, set(anomaly.counterexample))
+    assert set(selected_calls) == set(anomaly.counterexample)
+    assert format_timeline(anomaly, selected_calls) == format_timeline(
+        anomaly, index_calls(history)
+    )
 
 
-def test_a_chain_is_one_line_and_what_needs_no_answer_is_said(builder: Any) -> None:
+def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> None:
     b = builder
-    first = b.op(0, "write", 1, 10, 20)
-    links = [b.op(0, "cas", [n, n + 1], 20 * n + 10, 20 * n + 20) for n in (1, 2, 3)]
-    read = b.op(1, "read", None, 100, 110, result=1)
-    history = b.history()
+    first = b.add_op(0, "write", 1, 10, 20)
+    links = [b.add_op(0, "cas", [n, n + 1], 20 * n + 10, 20 * n + 20) for n in (1, 2, 3)]
+    read = b.add_op(1, "read", None, 100, 110, result=1)
+    history = b.build_history()
     core = [first, links[-1], read]
     edges = [(first, links[-1], "ww", "2 cas between"), (links[-1], read, "rt", "")]
-    made = b.anomaly(history, core, read, edges, "said")
-    hidden = tuple(b.index(link) for link in links[:-1])
-    chain = Fold(b.index(first), b.index(links[-1]), hidden)
+    base_anomaly = b.build_anomaly(history, core, read, edges, "said")
+    hidden = tuple(b.history_index(link) for link in links[:-1])
+    chain = FoldedChain(b.history_index(first), b.history_index(links[-1]), hidden)
     anomaly = Anomaly(
-        made.sentence, made.at, made.core, made.ops, made.window, made.edges,
-        verified=True, folded=(chain,), forgotten=(b.index(first),), starts=("1", "another value"),
+        base_anomaly.description, base_anomaly.violating_op, base_anomaly.counterexample, base_anomaly.window_ops, base_anomaly.window, base_anomaly.edges,
+        verified=True, folded_chains=(chain,), optional_ops=(b.history_index(first),), start_states=("1", "another value"),
     )  # fmt: skip
-    text = lines(anomaly, index_calls(history))
+    text = format_timeline(anomaly, index_calls(history))
     assert text[0] == (
         "3 operations and 2 compare-and-sets between them that no order allows, whatever there was "
         "before (judged by themselves):"
     )
     assert text[1].endswith("may already have taken effect")
-    why = " 1 before 2 (version order): a chain of 2 compare-and-sets leads from one to the other"
-    assert why in text
-    data = summary(anomaly, index_calls(history))
+    explanation = (
+        " 1 before 2 (version order): a chain of 2 compare-and-sets leads from one to the other"
+    )
+    assert explanation in text
+    data = anomaly_to_dict(anomaly, index_calls(history))
     assert data["verified"] is True and data["starts"] == ["1", "another value"]
 
 
-def test_a_history_without_times_shows_none(stale: tuple[History, Anomaly]) -> None:
-    history, anomaly = stale
-    assert not any(" s" in line for line in lines(anomaly, index_calls(history), timed=False)[1:4])
+def test_untimed_history_shows_no_timestamps(stale_read_anomaly: tuple[History, Anomaly]) -> None:
+    history, anomaly = stale_read_anomaly
+    assert not any(
+        " s" in line for line in format_timeline(anomaly, index_calls(history), timed=False)[1:4]
+    )
 
 
-def test_of_many_operations_the_last_are_told_and_all_are_counted(builder: Any) -> None:
+def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> None:
     b = builder
-    writes = [b.op(0, "write", n, 20 * n, 20 * n + 10) for n in range(30)]
-    history = b.history()
+    writes = [b.add_op(0, "write", n, 20 * n, 20 * n + 10) for n in range(30)]
+    history = b.build_history()
     edges = [(a, z, "rt", "") for a, z in pairwise(writes)]
-    made = replace(b.anomaly(history, writes, writes[-1], edges, "said"), verified=True, more=70)
-    text = lines(made, index_calls(history))
+    anomaly = replace(
+        b.build_anomaly(history, writes, writes[-1], edges, "said"),
+        verified=True,
+        omitted_op_count=70,
+    )
+    text = format_timeline(anomaly, index_calls(history))
     assert text[0] == "the last 20 of 100 operations that no order allows (judged by themselves):"
     assert text[-1] == "real time: the bars show which had returned before which was called"
     assert not [line for line in text if " before " in line and "(real time)" in line]
-    alone = replace(b.anomaly(history, writes[:1], writes[0], [], "said"), verified=True)
-    head = "one operation that no order allows (judged by itself):"
-    assert lines(alone, index_calls(history))[0] == head
+    single_op_anomaly = replace(
+        b.build_anomaly(history, writes[:1], writes[0], [], "said"), verified=True
+    )
+    header = "one operation that no order allows (judged by itself):"
+    assert format_timeline(single_op_anomaly, index_calls(history))[0] == header
 
 
-def test_short_operations_late_in_a_history_say_how_long_they_were(builder: Any) -> None:
+def test_short_op_late_in_history_shows_its_duration(builder: Any) -> None:
     b = builder
-    read = b.op(0, "read", None, 5_547_000_100_000, 5_547_000_112_000, result=1)
-    write = b.op(1, "write", 1, 10, 20)
-    history = b.history()
-    text = lines(b.anomaly(history, [write, read], read, [], "said"), index_calls(history))
+    read = b.add_op(0, "read", None, 5_547_000_100_000, 5_547_000_112_000, result=1)
+    write = b.add_op(1, "write", 1, 10, 20)
+    history = b.build_history()
+    text = format_timeline(
+        b.build_anomaly(history, [write, read], read, [], "said"), index_calls(history)
+    )
     assert text[1].endswith("10 ns to 20 ns")
     assert text[2].endswith("5547.000 s, for 12 us; cannot be placed")
 
 
-def test_data_has_values_as_the_history_has_them(builder: Any) -> None:
+def test_json_summary_preserves_history_values(builder: Any) -> None:
     b = builder
-    cas = b.op(0, "cas", [1, 2], 10, 20)
-    odd = b.op(1, "write", {("a", 1): {2}}, 30, 40)
-    read = b.op(2, "read", None, 50, 60, result=list(range(5000)))
-    history = b.history()
-    anomaly = b.anomaly(history, [cas, odd, read], read, [], "said")
-    core: Any = summary(anomaly, index_calls(history))["core"]
+    cas = b.add_op(0, "cas", [1, 2], 10, 20)
+    non_json_write = b.add_op(1, "write", {("a", 1): {2}}, 30, 40)
+    read = b.add_op(2, "read", None, 50, 60, result=list(range(5000)))
+    history = b.build_history()
+    anomaly = b.build_anomaly(history, [cas, non_json_write, read], read, [], "said")
+    core: Any = anomaly_to_dict(anomaly, index_calls(history))["core"]
     assert [op["type"] for op in core] == ["ok", "ok", "ok"]
     assert (core[0]["value"], core[2]["value"]) == ([1, 2], None)
     assert isinstance(core[1]["value"], str)

@@ -12,233 +12,284 @@ import yaml
 from markdown_it import MarkdownIt
 from msgspec.structs import replace
 
-from tests.support.builders.anomalies import Builder, stale_read
+from tests.support.builders.anomalies import AnomalyBuilder, stale_read_example
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.notes import NoteCode, RunNote
-from weaklink.harness.contracts.checker import Quote, Result, Verdict
-from weaklink.harness.contracts.findings import Code, Finding
-from weaklink.harness.fuzz.shrinker import removed
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.contracts.checker import CheckResult, LogExcerpt, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.fuzz.shrinker import describe_removals
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import NEMESIS, Op, seen
-from weaklink.harness.plan.schema import Named, Plan, dump_plan
+from weaklink.harness.history.op import NEMESIS, Op, observation
+from weaklink.harness.plan.schema import ComponentSpec, Plan, dump_plan
 from weaklink.harness.report import failure_report
-from weaklink.harness.report.failure_report import Brief, NodeState, Shrinking
+from weaklink.harness.report.failure_report import FailureReport, ReportedNodeState, ShrinkSummary
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_info import describe_system
-from weaklink.harness.runner.plan_loader import bundled_plan
-from weaklink.harness.store.run_result import judge
+from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.store.run_result import compare_with_expected
 
-PLAN = Plan("stale", Named("zookeeper"), Named("register"), nemesis=(Named("partition"),))
-KILLED = {"fault": "kill", "state": "installed", "targets": ["n2"], "proof": {"killed": 1}}
+PLAN = Plan(
+    "stale",
+    ComponentSpec("zookeeper"),
+    ComponentSpec("register"),
+    nemesis=(ComponentSpec("partition"),),
+)
+KILL_COMPLETION = {"fault": "kill", "state": "installed", "targets": ["n2"], "proof": {"killed": 1}}
 
 
-def written(
-    folder: Path,
-    results: dict[str, Result],
+def write_failure_report(
+    directory: Path,
+    results: dict[str, CheckResult],
     history: History | None = None,
     expect: dict[str, str] | None = None,
-    **more: Any,
-) -> Brief:
-    judged = {name: judge(name, result, expect or {}) for name, result in results.items()}
-    folder.mkdir(exist_ok=True)
+    **kwargs: Any,
+) -> FailureReport:
+    outcomes = {
+        name: compare_with_expected(name, result, expect or {}) for name, result in results.items()
+    }
+    directory.mkdir(exist_ok=True)
     history = History([]) if history is None else history
-    failure_report.write(
-        folder,
+    failure_report.write_failure_report(
+        directory,
         PLAN,
         history,
         results,
-        judged,
+        outcomes,
         system=describe_system(PLAN),
         command="weaklink run x.yaml",
-        **more,
+        **kwargs,
     )
-    return msgspec.json.decode((folder / "brief.json").read_bytes(), type=Brief)
+    return msgspec.json.decode((directory / "brief.json").read_bytes(), type=FailureReport)
 
 
-def with_roles(builder: Builder, *roles: tuple[int, str, str, int]) -> None:
+def add_role_changes(builder: AnomalyBuilder, *roles: tuple[int, str, str, int]) -> None:
     for time, node, role, term in roles:
-        builder._line(time, replace(seen("role", [role, term], node=node), time=time))
+        builder._add_event(time, replace(observation("role", [role, term], node=node), time=time))
 
 
-def test_operations_are_in_order_each_with_the_roles_and_faults_of_its_moment(
-    tmp_path: Path, builder: Builder
+def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
+    tmp_path: Path, builder: AnomalyBuilder
 ) -> None:
-    with_roles(builder, (0, "n1", "leader", 1), (0, "n2", "follower", 1), (0, "n3", "follower", 1))
-    with_roles(builder, (3 * SECOND, "n2", "leader", 2), (9 * SECOND, "n1", "follower", 2))
-    cut = {"fault": "partition", "state": "installed", "targets": ["n1"], "shape": "[n1] | [n2 n3]"}
-    builder.fault("start-partition", 2 * SECOND, cut)
-    old = builder.op(1, "write", 4, SECOND, SECOND + MS, key=5, node="n1")
-    read = builder.op(3, "read", None, 5 * SECOND, 5 * SECOND + MS, result=4, key=5, node="n1")
-    new = builder.op(2, "write", 7, 4 * SECOND, 4 * SECOND + MS, key=5, node="n2")
-    history = builder.history()
-    anomaly = builder.anomaly(history, [read, new, old], read, [(new, read, "rt", "")], "stale")
-    told = written(
-        tmp_path, {"linearizable": Result(Verdict.INVALID, "key 5", {}, (anomaly,))}, history
+    add_role_changes(
+        builder, (0, "n1", "leader", 1), (0, "n2", "follower", 1), (0, "n3", "follower", 1)
     )
-    assert [(op.what, bool(op.wrong)) for op in told.operations] == [
+    add_role_changes(builder, (3 * SECOND, "n2", "leader", 2), (9 * SECOND, "n1", "follower", 2))
+    partition = {
+        "fault": "partition",
+        "state": "installed",
+        "targets": ["n1"],
+        "shape": "[n1] | [n2 n3]",
+    }
+    builder.add_fault("start-partition", 2 * SECOND, partition)
+    old = builder.add_op(1, "write", 4, SECOND, SECOND + MS, key=5, node="n1")
+    read = builder.add_op(3, "read", None, 5 * SECOND, 5 * SECOND + MS, result=4, key=5, node="n1")
+    new = builder.add_op(2, "write", 7, 4 * SECOND, 4 * SECOND + MS, key=5, node="n2")
+    history = builder.build_history()
+    anomaly = builder.build_anomaly(
+        history, [read, new, old], read, [(new, read, "rt", "")], "stale"
+    )
+    report = write_failure_report(
+        tmp_path, {"linearizable": CheckResult(Verdict.INVALID, "key 5", {}, (anomaly,))}, history
+    )
+    assert [(op.what, bool(op.wrong)) for op in report.operations] == [
         ("write 4 ✓", False),
         ("write 7 ✓", False),
         ("read → 4", True),
     ]
-    assert told.operations[0].moment.nodes[0] == NodeState("n1", "leader", 1, ())
-    assert told.operations[2].moment.nodes == (
-        NodeState("n1", "leader", 1, ("cut off",)),
-        NodeState("n2", "leader", 2, ()),
-        NodeState("n3", "follower", 1, ()),
+    assert report.operations[0].moment.nodes[0] == ReportedNodeState("n1", "leader", 1, ())
+    assert report.operations[2].moment.nodes == (
+        ReportedNodeState("n1", "leader", 1, ("cut off",)),
+        ReportedNodeState("n2", "leader", 2, ()),
+        ReportedNodeState("n3", "follower", 1, ()),
     )
-    assert told.contradiction[0].startswith("2 before 3")
+    assert report.contradiction[0].startswith("2 before 3")
     assert "n1: leader, term 1, cut off" in (tmp_path / "brief.md").read_text()
 
 
-def test_logs_are_those_around_the_time_of_the_finding(tmp_path: Path, builder: Builder) -> None:
-    builder.op(1, "read", None, 59 * SECOND, 60 * SECOND)
+def test_logs_are_taken_from_around_the_time_of_the_finding(
+    tmp_path: Path, builder: AnomalyBuilder
+) -> None:
+    builder.add_op(1, "read", None, 59 * SECOND, 60 * SECOND)
     for node, step in (("n1", 0.01), ("n2", 10)):
         (tmp_path / node).mkdir()
         lines = (f"{i * step:14.6f} line {i}\n" for i in range(int(60 / step)))
         (tmp_path / node / "node.log").write_text("".join(lines))
-    told = written(
+    report = write_failure_report(
         tmp_path,
-        {"node-crashes": invalid(ErrorCode.NODE_CRASHED, time_ns=21_500 * MS)},
-        builder.history(),
+        {"node-crashes": invalid_result(ErrorCode.NODE_CRASHED, time_ns=21_500 * MS)},
+        builder.build_history(),
     )
-    assert {line.text for line in told.logs if line.node == "n2"} >= {"line 2"}
-    chatter = [line.time for line in told.logs if line.node == "n1"]
-    assert 21 * SECOND < min(chatter) < 21.5 * SECOND < max(chatter) < 22 * SECOND
+    assert {line.text for line in report.logs if line.node == "n2"} >= {"line 2"}
+    n1_log_times = [line.time for line in report.logs if line.node == "n1"]
+    assert 21 * SECOND < min(n1_log_times) < 21.5 * SECOND < max(n1_log_times) < 22 * SECOND
 
 
-def test_what_a_node_said_is_shown_with_the_logs_of_its_time(tmp_path: Path) -> None:
+def test_log_excerpt_is_shown_with_logs_from_the_same_time(tmp_path: Path) -> None:
     (tmp_path / "n1").mkdir()
     (tmp_path / "n1/node.log").write_text("".join(f"{i:14.6f} line {i}\n" for i in range(60)))
-    quote = Quote('n1 logged "stuck at 50 s"', "n1", 20 * SECOND, ("> 21  line 20",))
-    told = written(tmp_path, {"logs": Result(Verdict.INVALID, quote.sentence, quotes=(quote,))})
-    assert told.details.endswith("> 21  line 20") and told.logs[-1].text == "line 21"
+    excerpt = LogExcerpt('n1 logged "stuck at 50 s"', "n1", 20 * SECOND, ("> 21  line 20",))
+    report = write_failure_report(
+        tmp_path, {"logs": CheckResult(Verdict.INVALID, excerpt.sentence, quotes=(excerpt,))}
+    )
+    assert report.details.endswith("> 21  line 20") and report.logs[-1].text == "line 21"
 
 
-def test_a_node_whose_restart_broke_the_run_is_neither_down_nor_paused(
-    tmp_path: Path, builder: Builder
+def test_node_whose_restart_aborted_the_run_is_neither_down_nor_paused(
+    tmp_path: Path, builder: AnomalyBuilder
 ) -> None:
-    builder.fault("pause", MS, {"fault": "pause", "state": "installed", "targets": ["n2"]})
-    builder.fault("kill", SECOND, KILLED)
-    builder._line(2 * SECOND, Op(-1, 2 * SECOND, NEMESIS, "info", "start", {"package": "kill"}))
-    result = invalid("raft-vote-forgotten", time_ns=2 * SECOND)
-    told = written(tmp_path, {"invariants": result}, builder.history())
-    assert told.moment and told.moment.nodes == (NodeState("n2", "", None, ()),)
-    assert [(fault.end, fault.proof) for fault in told.faults[1:]] == [(2 * SECOND, "killed 1")]
+    builder.add_fault("pause", MS, {"fault": "pause", "state": "installed", "targets": ["n2"]})
+    builder.add_fault("kill", SECOND, KILL_COMPLETION)
+    builder._add_event(
+        2 * SECOND, Op(-1, 2 * SECOND, NEMESIS, "info", "start", {"package": "kill"})
+    )
+    result = invalid_result("raft-vote-forgotten", time_ns=2 * SECOND)
+    report = write_failure_report(tmp_path, {"invariants": result}, builder.build_history())
+    assert report.moment and report.moment.nodes == (ReportedNodeState("n2", "", None, ()),)
+    assert [(fault.end, fault.proof) for fault in report.faults[1:]] == [(2 * SECOND, "killed 1")]
 
 
-def test_a_failure_without_operations_says_which_errors_clients_got(
-    tmp_path: Path, builder: Builder
+def test_failure_without_counterexample_lists_client_errors(
+    tmp_path: Path, builder: AnomalyBuilder
 ) -> None:
     for second in (3, 4, 5):
         at = second * SECOND
-        builder.op(second, "write", 1, at - MS, at, "info", node="n2", error=["timeout", second])
-    told = written(tmp_path, {"availability": Result(Verdict.INVALID, "deaf")}, builder.history())
-    assert told.errors == ("write through n2: timeout (3 operations, 3.000 s to 5.000 s)",)
+        builder.add_op(
+            second, "write", 1, at - MS, at, "info", node="n2", error=["timeout", second]
+        )
+    report = write_failure_report(
+        tmp_path, {"availability": CheckResult(Verdict.INVALID, "deaf")}, builder.build_history()
+    )
+    assert report.errors == ("write through n2: timeout (3 operations, 3.000 s to 5.000 s)",)
 
 
-STALLED = RunNote(NoteCode.CONTROLLER_STALLED, "any text")
-UNCONFIRMED = RunNote(NoteCode.UNCONFIRMED_VIOLATION, "any text")
-PASSED = Result(Verdict.VALID)
-MISLEADING = "the checker broke: others were down, time limit of 1 s, no space left"
+STALL_NOTE = RunNote(NoteCode.CONTROLLER_STALLED, "any text")
+UNCONFIRMED_NOTE = RunNote(NoteCode.UNCONFIRMED_VIOLATION, "any text")
+PASSED = CheckResult(Verdict.VALID)
+MISLEADING_MESSAGE = "the checker broke: others were down, time limit of 1 s, no space left"
 
 
-def invalid(code: str, **details: Any) -> Result:
-    return Result.invalid(Finding(code, MISLEADING, details=details))
+def invalid_result(code: str, **details: Any) -> CheckResult:
+    return CheckResult.invalid(Finding(code, MISLEADING_MESSAGE, details=details))
 
 
-def unknown(code: str, **details: Any) -> Result:
-    return Result.unknown(Finding(code, MISLEADING, details=details))
+def unknown_result(code: str, **details: Any) -> CheckResult:
+    return CheckResult.unknown(Finding(code, MISLEADING_MESSAGE, details=details))
 
 
-def ended_in(code: ErrorCode, **fields: Any) -> dict[str, ErrorInfo]:
-    return {"error": ErrorInfo(code, MISLEADING, fields)}
+def error_kwargs(code: ErrorCode, **fields: Any) -> dict[str, ErrorInfo]:
+    return {"error": ErrorInfo(code, MISLEADING_MESSAGE, fields)}
 
 
 @pytest.mark.parametrize(
-    ("name", "result", "more", "who"),
+    ("name", "result", "kwargs", "component"),
     [
-        ("lost-writes", invalid(Code.ELEMENT_LOST), {}, "system"),
-        ("lost-writes", invalid(Code.ELEMENT_LOST), {"notes": [UNCONFIRMED]}, "harness"),
-        ("no job is lost", invalid(Code.PROPERTY_ITEMS_MISSING), {}, "system"),
-        ("node-crashes", invalid(ErrorCode.NODE_CRASHED, log_tail="panic"), {}, "system"),
+        ("lost-writes", invalid_result(FindingCode.ELEMENT_LOST), {}, "system"),
+        (
+            "lost-writes",
+            invalid_result(FindingCode.ELEMENT_LOST),
+            {"notes": [UNCONFIRMED_NOTE]},
+            "harness",
+        ),
+        ("no job is lost", invalid_result(FindingCode.PROPERTY_ITEMS_MISSING), {}, "system"),
+        ("node-crashes", invalid_result(ErrorCode.NODE_CRASHED, log_tail="panic"), {}, "system"),
         (
             "node-crashes",
-            invalid(ErrorCode.NODE_CRASHED, log_tail="No space left on device"),
+            invalid_result(ErrorCode.NODE_CRASHED, log_tail="No space left on device"),
             {},
             "machine",
         ),
-        ("node-crashes", unknown(ErrorCode.NODE_START_FAILED, peers_down=True), {}, "plan"),
-        ("node-crashes", unknown(ErrorCode.COMMAND_FAILED), {}, "machine"),
-        ("availability", invalid(Code.OUTAGE_TOO_LONG), {}, "system"),
-        ("availability", invalid(Code.OUTAGE_TOO_LONG), {"notes": [STALLED]}, "machine"),
+        ("node-crashes", unknown_result(ErrorCode.NODE_START_FAILED, peers_down=True), {}, "plan"),
+        ("node-crashes", unknown_result(ErrorCode.COMMAND_FAILED), {}, "machine"),
+        ("availability", invalid_result(FindingCode.OUTAGE_TOO_LONG), {}, "system"),
+        (
+            "availability",
+            invalid_result(FindingCode.OUTAGE_TOO_LONG),
+            {"notes": [STALL_NOTE]},
+            "machine",
+        ),
         ("lost-writes", PASSED, {"expect": {"lost-writes": Verdict.INVALID}}, "plan"),
-        ("faults-applied", unknown(Code.FAULT_WITHOUT_EFFECT), {}, "plan"),
-        ("linearizable", unknown(Code.TOO_FEW_OPERATIONS), {}, "plan"),
-        ("linearizable", unknown(Code.TIME_LIMIT), {}, "machine"),
-        ("linearizable", unknown(Code.CHECKER_CRASHED), {}, "harness"),
-        ("lost-writes", PASSED, ended_in(ErrorCode.PORT_IN_USE), "machine"),
-        ("lost-writes", PASSED, ended_in(ErrorCode.SPAWN_FAILED, errno=errno.EMFILE), "machine"),
-        ("lost-writes", PASSED, ended_in(ErrorCode.NODE_START_TIMEOUT), "plan"),
-        ("lost-writes", PASSED, ended_in(ErrorCode.INTERNAL_ERROR), "harness"),
+        ("faults-applied", unknown_result(FindingCode.FAULT_WITHOUT_EFFECT), {}, "plan"),
+        ("linearizable", unknown_result(FindingCode.TOO_FEW_OPERATIONS), {}, "plan"),
+        ("linearizable", unknown_result(FindingCode.TIME_LIMIT), {}, "machine"),
+        ("linearizable", unknown_result(FindingCode.CHECKER_CRASHED), {}, "harness"),
+        ("lost-writes", PASSED, error_kwargs(ErrorCode.PORT_IN_USE), "machine"),
         (
             "lost-writes",
             PASSED,
-            ended_in(ErrorCode.INTERNAL_ERROR, exception="MemoryError"),
+            error_kwargs(ErrorCode.SPAWN_FAILED, errno=errno.EMFILE),
             "machine",
         ),
-        ("lost-writes", PASSED, ended_in(ErrorCode.USER_CODE_ERROR), "system"),
+        ("lost-writes", PASSED, error_kwargs(ErrorCode.NODE_START_TIMEOUT), "plan"),
+        ("lost-writes", PASSED, error_kwargs(ErrorCode.INTERNAL_ERROR), "harness"),
+        (
+            "lost-writes",
+            PASSED,
+            error_kwargs(ErrorCode.INTERNAL_ERROR, exception="MemoryError"),
+            "machine",
+        ),
+        ("lost-writes", PASSED, error_kwargs(ErrorCode.USER_CODE_ERROR), "system"),
     ],
 )
 def test_attribution_follows_codes_and_fields(
-    tmp_path: Path, name: str, result: Result, more: dict[str, Any], who: str
+    tmp_path: Path, name: str, result: CheckResult, kwargs: dict[str, Any], component: str
 ) -> None:
-    told = written(tmp_path, {name: result}, **more)
-    assert told.blame.who == who
-    assert told.headline and f"Likely to blame: the {who}" in (tmp_path / "brief.html").read_text()
+    report = write_failure_report(tmp_path, {name: result}, **kwargs)
+    assert report.blame.who == component
+    assert (
+        report.headline
+        and f"Likely to blame: the {component}" in (tmp_path / "brief.html").read_text()
+    )
 
 
-def test_only_what_the_run_showed_is_ruled_out(tmp_path: Path) -> None:
-    history, anomaly = stale_read()
+def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
+    history, anomaly = stale_read_example()
 
-    def ruled_out(verified: bool | None, verdict: str, **more: Any) -> str:
-        wrong = Result(Verdict.INVALID, "key 5", {}, (replace(anomaly, verified=verified),))
+    def ruled_out(verified: bool | None, verdict: str, **kwargs: Any) -> str:
+        violation = CheckResult(
+            Verdict.INVALID, "key 5", {}, (replace(anomaly, verified=verified),)
+        )
         results = {
-            "linearizable": wrong,
-            "faults-applied": Result(verdict),
-            "node-crashes": Result(verdict),
+            "linearizable": violation,
+            "faults-applied": CheckResult(verdict),
+            "node-crashes": CheckResult(verdict),
         }
-        return " ".join(written(tmp_path, results, history, **more).ruled_out)
+        return " ".join(write_failure_report(tmp_path, results, history, **kwargs).ruled_out)
 
     claims = ("Faults that did not", "on their own", "no node ended", "Trouble in the harness")
     assert all(claim in ruled_out(True, Verdict.VALID) for claim in claims)
     assert not any(claim in ruled_out(None, Verdict.UNKNOWN) for claim in claims)
-    assert "harness" not in ruled_out(True, Verdict.VALID, notes=[STALLED])
+    assert "harness" not in ruled_out(True, Verdict.VALID, notes=[STALL_NOTE])
     assert "same seed" not in ruled_out(True, Verdict.VALID)  # nobody ran it again
 
 
-def test_a_run_that_comes_out_as_expected_has_none(tmp_path: Path) -> None:
-    written(tmp_path, {"lost-writes": Result(Verdict.INVALID, "lost-writes")})
+def test_run_with_expected_verdict_has_no_failure_report(tmp_path: Path) -> None:
+    write_failure_report(tmp_path, {"lost-writes": CheckResult(Verdict.INVALID, "lost-writes")})
     with pytest.raises(FileNotFoundError):
-        written(
+        write_failure_report(
             tmp_path,
-            {"lost-writes": Result(Verdict.INVALID, "lost-writes")},
+            {"lost-writes": CheckResult(Verdict.INVALID, "lost-writes")},
             expect={"lost-writes": Verdict.INVALID},
         )
     assert not list(tmp_path.iterdir())
 
 
-def test_what_a_stranger_wrote_is_never_markup(tmp_path: Path) -> None:
-    evil = "<img src=x> ![a](http://e/x) [b](http://e) <http://e> *c* @you \x1b[2J"
-    evil += " `a``<img>` \\`<img>` `"
+def test_untrusted_text_is_escaped_in_markdown_and_html(tmp_path: Path) -> None:
+    payload = "<img src=x> ![a](http://e/x) [b](http://e) <http://e> *c* @you \x1b[2J"
+    payload += " `a``<img>` \\`<img>` `"
     (tmp_path / "n1").mkdir()
-    (tmp_path / "n1/node.log").write_text(f"```\n{evil}\n````\n{evil}\n")
-    results = {"a": Result(Verdict.INVALID, evil), "b": Result(Verdict.INVALID, f"x\n```\n{evil}")}
-    written(
+    (tmp_path / "n1/node.log").write_text(f"```\n{payload}\n````\n{payload}\n")
+    results = {
+        "a": CheckResult(Verdict.INVALID, payload),
+        "b": CheckResult(Verdict.INVALID, f"x\n```\n{payload}"),
+    }
+    write_failure_report(
         tmp_path,
         results,
-        notes=[RunNote(NoteCode.UNCLASSIFIED, text) for text in (evil, "[report.html]: http://e")],
+        notes=[
+            RunNote(NoteCode.UNCLASSIFIED, text) for text in (payload, "[report.html]: http://e")
+        ],
     )
     text = (tmp_path / "brief.md").read_text()
     for page in (MarkdownIt().render(text), (tmp_path / "brief.html").read_text()):
@@ -246,24 +297,26 @@ def test_what_a_stranger_wrote_is_never_markup(tmp_path: Path) -> None:
     assert "\x1b" not in text
 
 
-def test_both_briefs_tell_of_shrinking_also_when_written_again(tmp_path: Path) -> None:
-    kills = (Named("kill"), Named("kill"), Named("pause"))
-    gone = removed(replace(PLAN, nemesis=kills), replace(PLAN, nemesis=kills[:1], concurrency=2))
-    assert gone == ("1 of 2 kill faults", "1 of 1 pause faults", "8 of 10 clients")
-    results = {"lost-writes": Result(Verdict.INVALID, "lost-writes")}
-    shrinking = Shrinking("from 3 faults to 1", gone, "first", "small")
+def test_original_and_shrunk_reports_keep_shrink_info_when_rewritten(tmp_path: Path) -> None:
+    kills = (ComponentSpec("kill"), ComponentSpec("kill"), ComponentSpec("pause"))
+    removals = describe_removals(
+        replace(PLAN, nemesis=kills), replace(PLAN, nemesis=kills[:1], concurrency=2)
+    )
+    assert removals == ("1 of 2 kill faults", "1 of 1 pause faults", "8 of 10 clients")
+    results = {"lost-writes": CheckResult(Verdict.INVALID, "lost-writes")}
+    shrinking = ShrinkSummary("from 3 faults to 1", removals, "first", "small")
     for name in ("first", "small"):
-        written(tmp_path / name, results)
+        write_failure_report(tmp_path / name, results)
     for name in ("first", "small"):
-        failure_report.tell_shrinking(tmp_path / name, shrinking)
-    assert written(tmp_path / "small", results).shrinking == shrinking
+        failure_report.save_shrink_summary(tmp_path / name, shrinking)
+    assert write_failure_report(tmp_path / "small", results).shrinking == shrinking
     assert "8 of 10 clients" in (tmp_path / "small/brief.md").read_text()
     assert f"run {tmp_path}/first/shrunk.yaml" in (tmp_path / "first/brief.md").read_text()
     assert 'href="../small/brief.html"' in (tmp_path / "first/brief.html").read_text()
 
 
 @pytest.mark.parametrize("name", ["raft-snapshot", "shard-txn-storm", "toy-split-brain"])
-def test_the_short_plan_is_the_same_plan(name: str) -> None:
-    plan = load_plan(bundled_plan(name))
-    again = load_plan(yaml.safe_load(dump_plan(plan, is_short=True)))
-    assert replace(again, title=plan.title, description=plan.description, path=plan.path) == plan
+def test_short_form_of_plan_round_trips(name: str) -> None:
+    plan = load_plan(find_bundled_plan(name))
+    reloaded = load_plan(yaml.safe_load(dump_plan(plan, compact=True)))
+    assert replace(reloaded, title=plan.title, description=plan.description, path=plan.path) == plan

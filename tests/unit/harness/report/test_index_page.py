@@ -14,19 +14,19 @@ from tests.support.browser import Browser
 from weaklink.harness import report
 
 
-def run(root: Path, plan: str, when: str, **said: Any) -> Path:
-    folder = root / plan / when
-    folder.mkdir(parents=True)
+def write_run(root: Path, plan: str, started: str, **overrides: Any) -> Path:
+    directory = root / plan / started
+    directory.mkdir(parents=True)
     fields = {
-        "plan": plan, "title": "A <title>", "seed": 3, "driver": "sim", "started": when,
+        "plan": plan, "title": "A <title>", "seed": 3, "driver": "sim", "started": started,
         "duration_s": 1.5, "command": "", "exit": 0, "ops": 1234, "failure": "",
         "results": {"linearizable": {"verdict": "valid", "expected": "valid", "cause": None}},
     }  # fmt: skip
-    (folder / "results.json").write_text(json.dumps({**fields, **said}))
-    return folder
+    (directory / "results.json").write_text(json.dumps({**fields, **overrides}))
+    return directory
 
 
-class Rows(HTMLParser):
+class TableRowParser(HTMLParser):
     """The text of each row of the table, and all links."""
 
     def __init__(self, text: str) -> None:
@@ -45,24 +45,32 @@ class Rows(HTMLParser):
             self.rows[-1] += data + " "
 
 
-def test_runs_are_listed_newest_first_with_their_facts(tmp_path: Path) -> None:
-    run(tmp_path, "old", "2026-01-01T10:00:00+00:00")
-    wrong = {"verdict": "invalid", "expected": "valid", "cause": "key 5 is not linearizable"}
-    new = run(
-        tmp_path, "new one", "20260201T100000.250+0000", exit=1, results={"linearizable": wrong}
+def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None:
+    write_run(tmp_path, "old", "2026-01-01T10:00:00+00:00")
+    invalid_result = {
+        "verdict": "invalid",
+        "expected": "valid",
+        "cause": "key 5 is not linearizable",
+    }
+    new = write_run(
+        tmp_path,
+        "new one",
+        "20260201T100000.250+0000",
+        exit=1,
+        results={"linearizable": invalid_result},
     )
     (new / "report.html").write_text("")
-    made = Rows(report.index(tmp_path).with_name("runs.html").read_text())
-    head, first, second = made.rows
-    assert "plan" in head
-    for words in ("2026-02-01 10:00:00", "new one", "not as expected", "5 is not", "1.5 s"):
-        assert words in first
+    table = TableRowParser(report.write_results_index(tmp_path).with_name("runs.html").read_text())
+    header, first, second = table.rows
+    assert "plan" in header
+    for fragment in ("2026-02-01 10:00:00", "new one", "not as expected", "5 is not", "1.5 s"):
+        assert fragment in first
     assert "as expected" in second and "1,234" in second
-    assert "new%20one/20260201T100000.250%2B0000/report.html" in made.links
-    assert not any("//" in link or link.startswith("http") for link in made.links)
+    assert "new%20one/20260201T100000.250%2B0000/report.html" in table.links
+    assert not any("//" in link or link.startswith("http") for link in table.links)
 
 
-def test_broken_and_half_written_folders_are_listed_as_unfinished(tmp_path: Path) -> None:
+def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: Path) -> None:
     for name, text in (
         ("cut", '{"plan": "x", "exi'),
         ("list", "[1, 2]"),
@@ -70,86 +78,90 @@ def test_broken_and_half_written_folders_are_listed_as_unfinished(tmp_path: Path
         ("deep", '{"exit": 0, "results": {"a": null, "b": 7}, "plan": {"x": 1}}'),
         ("binary", "\x00\x01"),
     ):
-        folder = tmp_path / "p" / name
-        folder.mkdir(parents=True)
-        (folder / "results.json").write_text(text)
+        directory = tmp_path / "p" / name
+        directory.mkdir(parents=True)
+        (directory / "results.json").write_text(text)
     only_history = tmp_path / "p" / "running"
     only_history.mkdir()
     (only_history / "history.jsonl").write_text("")
     (tmp_path / "p" / "stranger").mkdir()
     (tmp_path / "p" / "latest").symlink_to("cut")
     (tmp_path / "file.txt").write_text("")
-    _, *rows = Rows(report.index(tmp_path).with_name("runs.html").read_text()).rows
+    _, *rows = TableRowParser(
+        report.write_results_index(tmp_path).with_name("runs.html").read_text()
+    ).rows
     assert len(rows) == 6 and all("unfinished" in row for row in rows)
     assert any("deep/results.json: Expected `object`, got `null`" in row for row in rows)
     assert sum("results.json" not in row for row in rows) == 1  # which is still running
 
 
-def test_index_of_nothing_is_a_page(tmp_path: Path) -> None:
-    path = report.index(tmp_path / "none")
+def test_index_is_written_when_there_are_no_runs(tmp_path: Path) -> None:
+    path = report.write_results_index(tmp_path / "none")
     assert "No run yet" in path.read_text()
 
 
-def test_the_page_lists_the_assertions_that_no_run_of_the_night_saw(tmp_path: Path) -> None:
-    run(tmp_path, "a", "2026-01-01T10:00:00+00:00", reached={"<x>": "never true", "y": "seen"})
-    run(tmp_path, "a", "2026-01-01T10:01:00+00:00", reached={"y": "never reached"})
-    page = report.index(tmp_path).read_text()
+def test_page_lists_assertions_that_no_run_in_the_session_covered(tmp_path: Path) -> None:
+    write_run(
+        tmp_path, "a", "2026-01-01T10:00:00+00:00", reached={"<x>": "never true", "y": "seen"}
+    )
+    write_run(tmp_path, "a", "2026-01-01T10:01:00+00:00", reached={"y": "never reached"})
+    page = report.write_results_index(tmp_path).read_text()
     assert "<li>&lt;x&gt; " in page and "(never true)" in page and "never reached" not in page
 
 
-def nights(root: Path) -> Path:
+def write_triage_page(root: Path) -> Path:
     """A page with a cause in each state, over sixteen nights."""
     from PIL import Image
 
-    last_nights = {"new": "......x", "back": "xx....x", "still there": "xxxxxxx"}
-    last_nights |= {"not seen": ".....x.", "not tried": "xxxxxx ", "gone": "xxx...."}
-    for state, days in last_nights.items():
-        for day, came in enumerate("." * 9 + days, 1):
-            when = f"202701{day:02}T020000.000+0000"
-            if came == ".":
-                run(root, state, when)
-            elif came == "x":
+    recent_sessions = {"new": "......x", "back": "xx....x", "still there": "xxxxxxx"}
+    recent_sessions |= {"not seen": ".....x.", "not tried": "xxxxxx ", "gone": "xxx...."}
+    for state, days in recent_sessions.items():
+        for day, symbol in enumerate("." * 9 + days, 1):
+            started = f"202701{day:02}T020000.000+0000"
+            if symbol == ".":
+                write_run(root, state, started)
+            elif symbol == "x":
                 headline = f"19 of 336 acknowledged <jobs> lost in {'a_long_name' * 6}"
                 command = f"weaklink run plans/{'long-' * 12}name.yaml --driver sim --seed {day}"
-                said = {"failure": f"kv: {state}", "headline": headline, "command": command}
-                folder = run(root, state, when, exit=1, **said)
-                (folder / "anomalies").mkdir()
-                Image.new("RGB", (1500, 900), "white").save(folder / "anomalies/k 5.png")
+                overrides = {"failure": f"kv: {state}", "headline": headline, "command": command}
+                directory = write_run(root, state, started, exit=1, **overrides)
+                (directory / "anomalies").mkdir()
+                Image.new("RGB", (1500, 900), "white").save(directory / "anomalies/k 5.png")
                 for name in ("report.html", "brief.md", "brief.html"):
-                    (folder / name).touch()
+                    (directory / name).touch()
     links = {"kv: new": {"link": "https://example.org/7"}, "kv: back": {"link": "javascript:x()"}}
     (root / "failures.json").write_text(json.dumps(links))
-    return report.index(root)
+    return report.write_results_index(root)
 
 
-def test_the_page_opens_with_causes_and_each_link_leads_somewhere(tmp_path: Path) -> None:
-    page = nights(tmp_path).read_text()
+def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path) -> None:
+    page = write_triage_page(tmp_path).read_text()
     assert "<h1>1 new, 1 back, 1 still there, 1 not seen, 1 not tried, 1 gone</h1>" in page
     assert page.index("&lt;jobs&gt; lost") < page.index("<table")
     assert "<jobs>" not in page and "2 earlier nights are left out" in page
-    for link in {*Rows(page).links} - {"https://example.org/7"}:
+    for link in {*TableRowParser(page).links} - {"https://example.org/7"}:
         assert f'id="{link[1:]}"' in page or (tmp_path / unquote(link)).exists(), link
-    runs = next(row for row in Rows(page).rows if row.startswith("Runs"))
+    runs = next(row for row in TableRowParser(page).rows if row.startswith("Runs"))
     assert runs.split()[1:] == ["5", *["6"] * 13]
 
 
 @pytest.mark.real
 @pytest.mark.ci
 @pytest.mark.parametrize("name", ["index.html", "runs.html"])
-def test_the_pages_can_be_read_on_a_phone_by_keyboard_and_in_the_dark(
+def test_pages_support_mobile_keyboard_and_dark_mode(
     name: str, browser: Browser, tmp_path: Path
 ) -> None:
-    assert browser.flaws(nights(tmp_path).with_name(name)) == []
+    assert browser.find_problems(write_triage_page(tmp_path).with_name(name)) == []
 
 
 @pytest.mark.real
 @pytest.mark.ci
-def test_runs_are_one_key_away_and_can_be_filtered_and_sorted(
+def test_run_list_can_be_opened_filtered_and_sorted_by_keyboard(
     browser: Browser, tmp_path: Path
 ) -> None:
     for seed in range(450):
-        run(tmp_path, f"p{seed % 3}", f"20270101T020000.{seed:03}+0000", seed=seed)
-    with browser.open(report.index(tmp_path)) as page:
+        write_run(tmp_path, f"p{seed % 3}", f"20270101T020000.{seed:03}+0000", seed=seed)
+    with browser.open(report.write_results_index(tmp_path)) as page:
         page.get_by_role("link", name="Runs", exact=True).press("Enter")
         page.wait_for_url("**/runs.html")
         seeds = page.locator("#runs td.seed:visible")

@@ -9,69 +9,71 @@ from typing import Any
 import pytest
 from msgspec import json
 
-from tests.support.builders.anomalies import Builder
+from tests.support.builders.anomalies import AnomalyBuilder
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.report.plots import spacetime
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.store import message_log
-from weaklink.harness.store.message_log import FILE, MessageLog, messages
+from weaklink.harness.store.message_log import MESSAGES_FILE, MessageLogWriter, read_messages
 
 
-def keep(folder: Path, *sent: tuple[int, str, str, dict[str, Any]], lost: str = "") -> None:
-    """Messages, each sent at this ms by a node to another; those to `lost` never arrive."""
-    log = MessageLog(folder)
-    for at, source, to, body in sent:
-        line = json.encode({"src": source, "dest": to, "body": body})
-        log.write(at * MS, (at + 1) * MS, source, line, is_lost=to == lost)
+def write_message_log(
+    directory: Path, *entries: tuple[int, str, str, dict[str, Any]], unreachable_node: str = ""
+) -> None:
+    """Messages, each sent at this ms by a node to another; those to `unreachable_node` never arrive."""
+    log = MessageLogWriter(directory)
+    for time_ms, source, dest, body in entries:
+        line = json.encode({"src": source, "dest": dest, "body": body})
+        log.write(time_ms * MS, (time_ms + 1) * MS, source, line, is_lost=dest == unreachable_node)
     log.close()
 
 
-def test_messages_about_the_lost_value_are_drawn_and_no_others(
-    tmp_path: Path, builder: Builder
+def test_only_messages_about_the_lost_value_are_plotted(
+    tmp_path: Path, builder: AnomalyBuilder
 ) -> None:
-    keep(
+    write_message_log(
         tmp_path,
         (1, "c0", "n0", {"type": "broadcast", "message": 7, "msg_id": 1}),
         (3, "n0", "n1", {"type": "tell", "message": 7}),
         (4, "n0", "c0", {"type": "broadcast_ok", "in_reply_to": 1}),
         *((5 + i, "n2", "n0", {"type": "heartbeat", "term": 1}) for i in range(200)),
         (301, "c1", "n1", {"type": "read", "msg_id": 1}),
-        lost="n1",
+        unreachable_node="n1",
     )
-    added = builder.op(0, "broadcast", 7, 0, 6 * MS)
-    read = builder.op(1, "read", None, 300 * MS, 310 * MS, result=[])
-    history = builder.history()
-    anomaly = builder.anomaly(history, [added, read], read, [], "7 is lost")
+    broadcast = builder.add_op(0, "broadcast", 7, 0, 6 * MS)
+    read = builder.add_op(1, "read", None, 300 * MS, 310 * MS, result=[])
+    history = builder.build_history()
+    anomaly = builder.build_anomaly(history, [broadcast, read], read, [], "7 is lost")
     calls = index_calls(history)
-    chosen = spacetime.choose(partial(messages, tmp_path), list(calls.values()))
-    types = [sent.message.body["type"] for sent in chosen.messages]
+    selection = spacetime.select_messages(partial(read_messages, tmp_path), list(calls.values()))
+    types = [sent.message.body["type"] for sent in selection.messages]
     assert types == ["broadcast", "tell", "broadcast_ok", "read"]
-    assert chosen.words.startswith("4 of 204 messages: ")
-    assert [sent.lost for sent in chosen.messages] == [None, 4 * MS, None, 302 * MS]
+    assert selection.caption.startswith("4 of 204 messages: ")
+    assert [sent.lost for sent in selection.messages] == [None, 4 * MS, None, 302 * MS]
 
     path = tmp_path / "messages.svg"
-    spacetime.draw(path, anomaly, calls, [])
-    drawn = path.read_bytes()
-    assert b"tell message 7 to n1" in drawn
-    assert b"heartbeat" not in drawn
-    spacetime.draw(path, anomaly, calls, [])
-    assert path.read_bytes() == drawn
+    spacetime.plot_spacetime(path, anomaly, calls, [])
+    svg = path.read_bytes()
+    assert b"tell message 7 to n1" in svg
+    assert b"heartbeat" not in svg
+    spacetime.plot_spacetime(path, anomaly, calls, [])
+    assert path.read_bytes() == svg
 
 
-def test_file_that_unpacks_to_more_than_is_read_is_named(
+def test_message_log_over_decompressed_size_limit_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(message_log, "MOST", 1 << 20)
-    keep(tmp_path, *((i, "n0", "n1", {"type": "tell"}) for i in range(20_000)))
-    assert (tmp_path / FILE).stat().st_size < 1 << 18
+    monkeypatch.setattr(message_log, "MAX_TOTAL_BYTES", 1 << 20)
+    write_message_log(tmp_path, *((i, "n0", "n1", {"type": "tell"}) for i in range(20_000)))
+    assert (tmp_path / MESSAGES_FILE).stat().st_size < 1 << 18
     with pytest.raises(UserError, match=r"messages\.jsonl\.gz: more than 1 MB of messages"):
-        list(messages(tmp_path))
+        list(read_messages(tmp_path))
 
 
-def test_file_that_was_cut_short_is_read_as_far_as_it_goes(tmp_path: Path) -> None:
-    keep(tmp_path, *((i, "n0", "n1", {"type": str(i * i)}) for i in range(9_000)))
-    file = tmp_path / FILE
+def test_truncated_message_log_is_read_up_to_the_truncation(tmp_path: Path) -> None:
+    write_message_log(tmp_path, *((i, "n0", "n1", {"type": str(i * i)}) for i in range(9_000)))
+    file = tmp_path / MESSAGES_FILE
     file.write_bytes(file.read_bytes()[:-2_000])
-    assert 0 < sum(1 for _ in messages(tmp_path)) < 9_000
-    assert not list(messages(tmp_path / "nowhere"))
+    assert 0 < sum(1 for _ in read_messages(tmp_path)) < 9_000
+    assert not list(read_messages(tmp_path / "nowhere"))

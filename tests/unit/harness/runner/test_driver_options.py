@@ -19,7 +19,9 @@ from weaklink.harness.runner.build import load_plan
 FIRST_OPTION_LINE = 5
 
 
-def load(directory: Path, *options: str, system: str = "toy", driver: str = "sim") -> Plan:
+def load_with_options(
+    directory: Path, *options: str, system: str = "toy", driver: str = "sim"
+) -> Plan:
     lines = [f"system: {system}", "workload: register", f"driver: {driver}", "driver_options:"]
     path = directory / "plan.yaml"
     path.write_text("\n".join([*lines, *(f"  {option}" for option in options)]))
@@ -27,7 +29,9 @@ def load(directory: Path, *options: str, system: str = "toy", driver: str = "sim
 
 
 def test_each_driver_reads_its_own_options_and_defaults(tmp_path: Path) -> None:
-    options = load(tmp_path, "latency: 3ms", "base_port: 9000", "clock_skew: 1s").driver_options
+    options = load_with_options(
+        tmp_path, "latency: 3ms", "base_port: 9000", "clock_skew: 1s"
+    ).driver_options
     assert select_options(SimOptions, options) == SimOptions(latency=3 * MS, clock_skew=SECOND)
     assert select_options(ProcessSimOptions, options) == ProcessSimOptions(latency=3 * MS)
     assert select_options(LiveOptions, options) == LiveOptions(base_port=9000)
@@ -53,7 +57,7 @@ def test_invalid_option_is_reported_at_its_line_under_any_driver(
     tmp_path: Path, driver: str, option: str, code: OptionCode
 ) -> None:
     with pytest.raises(PlanError) as raised:
-        load(tmp_path, "warmup: 1s", option, driver=driver)
+        load_with_options(tmp_path, "warmup: 1s", option, driver=driver)
     (issue,) = raised.value.issues
     assert issue.code == code
     assert issue.location.line == FIRST_OPTION_LINE + 1
@@ -63,7 +67,9 @@ def test_invalid_option_is_reported_at_its_line_under_any_driver(
 def test_old_keys_and_values_still_work(tmp_path: Path) -> None:
     old = "depth: 2", "choices: {a: 1}", "date: 2030-01-01", "settle: 1s", "drift: 0.1", "skew: 2s"
     with pytest.warns(PlanDeprecationWarning):
-        plan = load(tmp_path, *old, "fabric: nft", "disk: own", system="etcd", driver="live")
+        plan = load_with_options(
+            tmp_path, *old, "fabric: nft", "disk: own", system="etcd", driver="live"
+        )
     options = plan.driver_options
     assert select_options(SimOptions, options) == SimOptions(
         cooldown=SECOND, clock_drift=0.1, clock_skew=2 * SECOND

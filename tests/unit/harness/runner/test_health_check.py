@@ -9,67 +9,75 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.history.op import NEMESIS, Op, fail, info, invoke, ok
-from weaklink.harness.runner.health_check import DeadEnd
+from weaklink.harness.runner.health_check import OperationHealthCheck
 
-ODD = ["odd-answer", "there is no 'value' in the answer to GET /kv/3: '{}'"]
+MALFORMED_RESPONSE_ERROR = ["odd-answer", "there is no 'value' in the answer to GET /kv/3: '{}'"]
 
 
-def failed(count: int, error: Any, f: str = "read") -> list[Op]:
+def failed_ops(count: int, error: Any, f: str = "read") -> list[Op]:
     return [fail(invoke(f, process=1), error) for _ in range(count)]
 
 
-def worked(value: Any, f: str = "read") -> Op:
+def ok_op(value: Any, f: str = "read") -> Op:
     return ok(invoke(f, process=1), value)
 
 
-def fault(f: str) -> list[Op]:
-    asked = invoke(f, process=NEMESIS)
-    return [asked, info(asked, None)]
+def fault_ops(f: str) -> list[Op]:
+    invocation = invoke(f, process=NEMESIS)
+    return [invocation, info(invocation, None)]
 
 
-def look(ops: list[Op], seconds: int) -> None:
-    DeadEnd().look(ops, seconds * SECOND)
+def run_health_check(ops: list[Op], seconds: int) -> None:
+    OperationHealthCheck().poll(ops, seconds * SECOND)
 
 
-def test_answers_that_nobody_can_read_end_a_run_soon_and_one_of_them_is_shown() -> None:
-    ops = [worked(None), *failed(30, ODD), *failed(2, "timeout")]
-    look(ops, 4)
-    with pytest.raises(InfrastructureError) as ended:
-        look(ops, 6)
-    assert str(ended.value) == f"no 'read' has ever worked; 30 of 32 failed like this: {ODD[1]}"
+def test_malformed_responses_abort_run_early_with_an_example() -> None:
+    ops = [ok_op(None), *failed_ops(30, MALFORMED_RESPONSE_ERROR), *failed_ops(2, "timeout")]
+    run_health_check(ops, 4)
+    with pytest.raises(InfrastructureError) as raised:
+        run_health_check(ops, 6)
+    assert (
+        str(raised.value)
+        == f"no 'read' has ever worked; 30 of 32 failed like this: {MALFORMED_RESPONSE_ERROR[1]}"
+    )
 
 
-def test_a_system_without_a_leader_is_given_time() -> None:
-    ops = failed(300, ["status-503", "no leader"])
-    look(ops, 9)
+def test_system_without_leader_gets_a_grace_period() -> None:
+    ops = failed_ops(300, ["status-503", "no leader"])
+    run_health_check(ops, 9)
     with pytest.raises(
         InfrastructureError, match="all 300 failed like this: status-503: no leader"
     ):
-        look(ops, 11)
+        run_health_check(ops, 11)
 
 
 @pytest.mark.parametrize(
     "ops",
     [
-        [worked(5), *failed(100, ODD)],
-        failed(100, "precondition-failed", "cas"),  # as the rules say
-        failed(100, ["busy", "another has it"], "acquire"),
-        failed(100, "refused", "acquire"),
-        [*failed(15, "timeout"), *failed(15, "connection-lost")],  # in no one way
-        failed(10, ODD),
-        [*fault("kill"), *failed(100, "timeout")],
-        [worked(1, "write"), *fault("kill"), *fault("start"), *failed(100, "timeout", "drain")],
+        [ok_op(5), *failed_ops(100, MALFORMED_RESPONSE_ERROR)],
+        failed_ops(100, "precondition-failed", "cas"),  # as the rules say
+        failed_ops(100, ["busy", "another has it"], "acquire"),
+        failed_ops(100, "refused", "acquire"),
+        [*failed_ops(15, "timeout"), *failed_ops(15, "connection-lost")],  # in no one way
+        failed_ops(10, MALFORMED_RESPONSE_ERROR),
+        [*fault_ops("kill"), *failed_ops(100, "timeout")],
+        [
+            ok_op(1, "write"),
+            *fault_ops("kill"),
+            *fault_ops("start"),
+            *failed_ops(100, "timeout", "drain"),
+        ],
     ],
 )
-def test_what_works_now_and_then_or_is_disturbed_goes_on(ops: list[Op]) -> None:
-    look(ops, 60)
+def test_intermittent_expected_or_fault_induced_failures_do_not_abort(ops: list[Op]) -> None:
+    run_health_check(ops, 60)
 
 
-def test_after_a_fault_clients_are_given_as_long_again() -> None:
-    watcher = DeadEnd()
-    ops = [*fault("kill"), *failed(100, "timeout"), *fault("start")]
-    watcher.look(ops, 20 * SECOND)
-    ops += failed(100, "timeout")
-    watcher.look(ops, 29 * SECOND)
+def test_grace_period_restarts_after_a_fault() -> None:
+    health_check = OperationHealthCheck()
+    ops = [*fault_ops("kill"), *failed_ops(100, "timeout"), *fault_ops("start")]
+    health_check.poll(ops, 20 * SECOND)
+    ops += failed_ops(100, "timeout")
+    health_check.poll(ops, 29 * SECOND)
     with pytest.raises(InfrastructureError, match="all 100 failed like this: no answer in time"):
-        watcher.look(ops, 31 * SECOND)
+        health_check.poll(ops, 31 * SECOND)

@@ -10,29 +10,31 @@ import msgspec
 import pytest
 
 from weaklink.harness.cli import main
-from weaklink.harness.drivers.live.hosts import probe
+from weaklink.harness.drivers.live.hosts import capability_probe
 from weaklink.harness.runner import host_capabilities
-from weaklink.harness.runner.host_capabilities import Row, rows
+from weaklink.harness.runner.host_capabilities import FeatureStatus, evaluate_features
 
 
-def everything(**but: str) -> dict[str, list[str]]:
+def make_probe_results(**missing: str) -> dict[str, list[str]]:
     """Findings of a machine that has all there is, except what is named."""
-    found = {name: ["yes", f"{name} 1.0"] for name in probe.LOOKS}
-    return found | {name.replace("_", "-"): ["no", seen] for name, seen in but.items()}
+    results = {name: ["yes", f"{name} 1.0"] for name in capability_probe.PROBES}
+    return results | {name.replace("_", "-"): ["no", detail] for name, detail in missing.items()}
 
 
-def row(what: str, found: list[Row]) -> Row:
-    return next(r for r in found if r.what == what)
+def find_row(name: str, table: list[FeatureStatus]) -> FeatureStatus:
+    return next(r for r in table if r.name == name)
 
 
-def test_a_machine_that_has_all_lacks_nothing() -> None:
-    assert all(r.able and not r.cures for r in rows(everything()))
+def test_fully_equipped_host_has_every_capability() -> None:
+    assert all(r.available and not r.install_hints for r in evaluate_features(make_probe_results()))
 
 
-def test_what_is_missing_is_named_with_its_cure() -> None:
-    found = row("system: etcd", rows(everything(etcd="etcd is not installed")))
-    assert found == Row(
-        host_capabilities.DATABASES,
+def test_missing_program_is_reported_with_install_command() -> None:
+    row = find_row(
+        "system: etcd", evaluate_features(make_probe_results(etcd="etcd is not installed"))
+    )
+    assert row == FeatureStatus(
+        host_capabilities.DATABASES_GROUP,
         "system: etcd",
         False,
         "etcd is not installed",
@@ -41,39 +43,48 @@ def test_what_is_missing_is_named_with_its_cure() -> None:
     )
 
 
-def test_every_missing_thing_of_a_database_has_its_cure() -> None:
-    found = row("system: zookeeper-server", rows(everything(java="x", kazoo="y")))
-    assert found.cures == (
+def test_each_missing_database_dependency_has_a_remedy() -> None:
+    row = find_row(
+        "system: zookeeper-server", evaluate_features(make_probe_results(java="x", kazoo="y"))
+    )
+    assert row.install_hints == (
         "apt-get install default-jre-headless",
-        host_capabilities.pip("kazoo"),
+        host_capabilities.pip_install_command("kazoo"),
     )
 
 
-def test_library_is_installed_for_the_python_that_asks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pip_command_uses_current_interpreter(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", str(Path.cwd() / ".venv" / "bin" / "python"))
-    assert host_capabilities.pip("kazoo") == ".venv/bin/python -m pip install kazoo"
+    assert host_capabilities.pip_install_command("kazoo") == ".venv/bin/python -m pip install kazoo"
     monkeypatch.setattr(sys, "executable", "/opt/python")
-    assert host_capabilities.pip("kazoo") == "/opt/python -m pip install kazoo"
+    assert host_capabilities.pip_install_command("kazoo") == "/opt/python -m pip install kazoo"
 
 
-def test_networks_take_no_root_where_the_kernel_allows_it() -> None:
-    assert row("hosts: namespaces", rows(everything(root="user 1000"))).able
-    refusal = dict.fromkeys(("networks", "networks_as_local"), "Operation not permitted")
-    found = rows(everything(root="user 1000", **refusal))
-    assert not row("hosts: namespaces", found).able
-    assert "relays cut programs off" in row("networks of programs and databases", found).less
-    assert row("driver: live, hosts: local", found).able
+def test_namespaces_need_no_root_if_kernel_allows() -> None:
+    assert find_row(
+        "hosts: namespaces", evaluate_features(make_probe_results(root="user 1000"))
+    ).available
+    denied = dict.fromkeys(("networks", "networks_as_local"), "Operation not permitted")
+    table = evaluate_features(make_probe_results(root="user 1000", **denied))
+    assert not find_row("hosts: namespaces", table).available
+    assert (
+        "relays cut programs off" in find_row("networks of programs and databases", table).fallback
+    )
+    assert find_row("driver: live, hosts: local", table).available
 
 
-def test_another_host_takes_root_to_cut_its_links() -> None:
-    found = rows(everything(root="user 1000"), is_controller=False)
-    assert not row("partitions by nft", found).able
+def test_partitions_on_remote_host_require_root() -> None:
+    table = evaluate_features(make_probe_results(root="user 1000"), is_controller=False)
+    assert not find_row("partitions by nft", table).available
 
 
-def test_a_kernel_without_netem_says_what_delays_messages_instead() -> None:
-    found = row("delays by netem", rows(everything(netem="Specified qdisc kind is unknown.")))
-    assert found == Row(
-        host_capabilities.FAULTS,
+def test_missing_netem_is_reported_with_its_fallback() -> None:
+    row = find_row(
+        "delays by netem",
+        evaluate_features(make_probe_results(netem="Specified qdisc kind is unknown.")),
+    )
+    assert row == FeatureStatus(
+        host_capabilities.FAULTS_GROUP,
         "delays by netem",
         False,
         "Specified qdisc kind is unknown.",
@@ -82,41 +93,49 @@ def test_a_kernel_without_netem_says_what_delays_messages_instead() -> None:
     )
 
 
-def test_a_host_needs_no_client_library_and_starts_no_worlds() -> None:
-    found = rows(everything(kazoo="no", httpx="no", redis="no"), is_controller=False)
-    assert all(r.able for r in found)
-    assert [r.what for r in found if r.group == host_capabilities.WORLDS] == ["being such a host"]
+def test_remote_host_needs_no_client_libraries_or_controller_capabilities() -> None:
+    table = evaluate_features(
+        make_probe_results(kazoo="no", httpx="no", redis="no"), is_controller=False
+    )
+    assert all(r.available for r in table)
+    assert [r.name for r in table if r.group == host_capabilities.DRIVERS_GROUP] == [
+        "being such a host"
+    ]
 
 
-def test_every_need_is_something_that_is_looked_for() -> None:
-    needs = [need for ability in host_capabilities.ABILITIES for need in ability.needs]
-    needs += [need for of_one in host_capabilities.PROGRAMS.values() for need in of_one]
-    needs += list(host_capabilities.LIBRARIES.values())
+def test_every_requirement_has_a_probe() -> None:
+    needs = [need for ability in host_capabilities.HOST_FEATURES for need in ability.prerequisites]
+    needs += [
+        need
+        for program_needs in host_capabilities.DATABASE_PROGRAMS.values()
+        for need in program_needs
+    ]
+    needs += list(host_capabilities.CLIENT_LIBRARIES.values())
     names = {need.name for need in needs}
-    assert names <= probe.LOOKS.keys()
+    assert names <= capability_probe.PROBES.keys()
 
 
-def test_a_program_that_is_not_there_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_probe_reports_missing_program_without_raising(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nonexistent")
-    monkeypatch.setattr(probe, "BESIDE_PATH", ("/nonexistent",))
-    found = probe.probe()
-    assert found.keys() == probe.LOOKS.keys()
-    assert found["etcd"] == ["no", "etcd is not installed"]
+    monkeypatch.setattr(capability_probe, "SBIN_DIRECTORIES", ("/nonexistent",))
+    results = capability_probe.probe_host()
+    assert results.keys() == capability_probe.PROBES.keys()
+    assert results["etcd"] == ["no", "etcd is not installed"]
 
 
-def test_this_machine_is_looked_at_and_nothing_is_left(
+def test_doctor_probes_local_host_without_leaking_namespaces(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    before = namespaces()
+    before = list_namespaces()
     assert main.main(["doctor", "--json"]) == 0
-    said = msgspec.json.decode(capsys.readouterr().out)
-    assert said["seen"]["root"][0] == ("yes" if os.geteuid() == 0 else "no")
-    assert namespaces() == before
+    output = msgspec.json.decode(capsys.readouterr().out)
+    assert output["seen"]["root"][0] == ("yes" if os.geteuid() == 0 else "no")
+    assert list_namespaces() == before
     assert main.main(["doctor"]) == 0
-    shown = capsys.readouterr().out
-    assert "Where plans run" in shown and "hosts: namespaces" in shown
+    text = capsys.readouterr().out
+    assert "Where plans run" in text and "hosts: namespaces" in text
 
 
-def namespaces() -> set[str]:
-    folder = Path("/run/netns")
-    return set(os.listdir(folder)) if folder.exists() else set()
+def list_namespaces() -> set[str]:
+    directory = Path("/run/netns")
+    return set(os.listdir(directory)) if directory.exists() else set()

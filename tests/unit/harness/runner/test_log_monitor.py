@@ -9,38 +9,38 @@ from typing import Any
 import pytest
 
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.base.plugins import own
-from weaklink.harness.cli.summary import reasons
+from weaklink.harness.base.plugins import import_object
+from weaklink.harness.cli.summary import format_reasons
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Role
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.assertions import Assertion, assertion_in
-from weaklink.harness.plan.schema import Logs, dump_plan
+from weaklink.harness.history.antithesis_assertions import AssertionReport, parse_assertion_line
+from weaklink.harness.plan.schema import LogRules, dump_plan
 from weaklink.harness.runner import build, components, plan_info
-from weaklink.harness.runner.log_monitor import SMALL, Listener, logged
+from weaklink.harness.runner.log_monitor import MAX_REREAD_BYTES, LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.systems import DATABASES
+from weaklink.systems import EXTERNAL_SYSTEMS
 
 
-def said(message: str, **fields: Any) -> str:
+def assertion_line(message: str, **fields: Any) -> str:
     """A line as the SDKs write it: of a failed `always`, unless the fields say otherwise."""
-    usual = {"assert_type": "always", "condition": False, "hit": True, "must_hit": True}
-    return json.dumps({"antithesis_assert": {**usual, "message": message, **fields}}) + "\n"
+    defaults = {"assert_type": "always", "condition": False, "hit": True, "must_hit": True}
+    return json.dumps({"antithesis_assert": {**defaults, "message": message, **fields}}) + "\n"
 
 
-def listening(folder: Path, rule: Logs = Logs()) -> Listener:  # noqa: B008 it is frozen
-    (folder / "n1").mkdir()
-    listener = Listener(Interpreter([], 1, id), folder, {"n1": rule})
-    listener.look(0)
-    return listener
+def start_monitor(directory: Path, rule: LogRules = LogRules()) -> LogMonitor:  # noqa: B008 it is frozen
+    (directory / "n1").mkdir()
+    monitor = LogMonitor(Interpreter([], 1, id), directory, {"n1": rule})
+    monitor.poll(0)
+    return monitor
 
 
 def append(file: Path, text: str) -> None:
-    with file.open("a") as opened:
-        opened.write(text)
+    with file.open("a") as stream:
+        stream.write(text)
 
 
 @pytest.mark.parametrize(
@@ -57,60 +57,68 @@ def append(file: Path, text: str) -> None:
         ({"location": {"file": "file", "begin_line": 0}, "details": None}, "always", False),
     ],
 )
-def test_kinds_of_assertions(fields: dict[str, Any], kind: str, holds: bool | None) -> None:
-    assert assertion_in(said("m", **fields)) == Assertion(kind, "m", holds)
+def test_each_assertion_kind_is_parsed(
+    fields: dict[str, Any], kind: str, holds: bool | None
+) -> None:
+    assert parse_assertion_line(assertion_line("m", **fields)) == AssertionReport(kind, "m", holds)
 
 
-def test_details_that_json_does_not_allow_hide_no_failure() -> None:
-    where = {"file": "a.py", "begin_line": 7, "function": "f"}
-    line = said("m", location=where, details={"x": float("nan"), "y": "\ud800"})
-    assert assertion_in(line) == Assertion(
+def test_failed_assertion_with_invalid_json_details_is_parsed() -> None:
+    location = {"file": "a.py", "begin_line": 7, "function": "f"}
+    line = assertion_line("m", location=location, details={"x": float("nan"), "y": "\ud800"})
+    assert parse_assertion_line(line) == AssertionReport(
         "always", "m", False, "a.py:7, in f", '{"x": NaN, "y": "?"}'
     )
 
 
-def test_what_the_go_sdk_says_of_its_own_build_is_no_failure() -> None:
-    assert assertion_in(said("Go application under test compiled with CGO enabled")) is None
+def test_go_sdk_cgo_assertion_is_ignored() -> None:
+    assert (
+        parse_assertion_line(assertion_line("Go application under test compiled with CGO enabled"))
+        is None
+    )
 
 
-def test_no_assertion_is_lost_to_a_restart_a_torn_line_or_a_file_that_is_emptied(
+def test_assertions_survive_restart_torn_line_and_truncation(
     tmp_path: Path,
 ) -> None:
-    listener = listening(tmp_path)
+    monitor = start_monitor(tmp_path)
     first, second = (tmp_path / "n1" / f"assertions-{start}.jsonl" for start in (1, 2))
-    first.write_text(said("a") + '{"antithesis_setup": {}}\n')
-    listener.look(10)
-    first.write_text(said("b") + said("torn")[:70])  # by a second process, which is killed
-    listener.look(20)
-    append(first, said("c") + said("torn")[:70])
-    second.write_text(said("a") + "{}\n" * (SMALL // 3) + said("d")[:70])
-    listener.look(30)
-    append(second, said("d")[70:])
-    listener.look(40)
-    append(second, said("while the nodes are ended"))
-    found = [(op.value["message"], op.value["at"]) for op in listener.close()]
-    assert found == [("a", 10), ("b", 20), ("c", 30), ("d", 40)]
+    first.write_text(assertion_line("a") + '{"antithesis_setup": {}}\n')
+    monitor.poll(10)
+    # by a second process, which is killed
+    first.write_text(assertion_line("b") + assertion_line("torn")[:70])
+    monitor.poll(20)
+    append(first, assertion_line("c") + assertion_line("torn")[:70])
+    second.write_text(
+        assertion_line("a") + "{}\n" * (MAX_REREAD_BYTES // 3) + assertion_line("d")[:70]
+    )
+    monitor.poll(30)
+    append(second, assertion_line("d")[70:])
+    monitor.poll(40)
+    append(second, assertion_line("while the nodes are ended"))
+    assertions = [(op.value["message"], op.value["at"]) for op in monitor.close()]
+    assert assertions == [("a", 10), ("b", 20), ("c", 30), ("d", 40)]
 
 
-def test_a_whole_line_that_may_be_a_failure_and_cannot_be_read_is_told(tmp_path: Path) -> None:
-    listener = listening(tmp_path)
-    (tmp_path / "n1" / "assertions-1.jsonl").write_text(said("a")[:70] + "\n")
-    listener.look(1)
-    [line] = listener.close()
-    assert line.error.startswith("a line of n1/assertions-1.jsonl cannot be read")
+def test_complete_but_unparsable_assertion_line_is_reported(tmp_path: Path) -> None:
+    monitor = start_monitor(tmp_path)
+    (tmp_path / "n1" / "assertions-1.jsonl").write_text(assertion_line("a")[:70] + "\n")
+    monitor.poll(1)
+    [op] = monitor.close()
+    assert op.error.startswith("a line of n1/assertions-1.jsonl cannot be read")
 
 
-def test_a_forbidden_line_counts_unless_it_is_excepted_or_comes_after_the_end(
+def test_forbidden_line_counts_unless_allowed_or_logged_during_shutdown(
     tmp_path: Path,
 ) -> None:
-    listener = listening(tmp_path, Logs(forbid=("^panic", "refused"), allow=("no space",)))
+    monitor = start_monitor(tmp_path, LogRules(forbid=("^panic", "refused"), allow=("no space",)))
     log = tmp_path / "n1" / "node.log"
     append(log, "don't panic\npanic: no space left\n")
-    listener.look(5)
+    monitor.poll(5)
     append(log, "panic: nil\n  at main.go\npanic: again")
-    listener.look(8)
+    monitor.poll(8)
     append(log, "\nconnection refused\n")
-    assert [op.value for op in listener.close()] == [
+    assert [op.value for op in monitor.close()] == [
         {
             "pattern": "^panic",
             "at": 8,
@@ -123,24 +131,24 @@ def test_a_forbidden_line_counts_unless_it_is_excepted_or_comes_after_the_end(
     ]
 
 
-def test_a_log_that_was_emptied_does_not_pass_and_what_follows_is_still_searched(
+def test_truncated_log_is_reported_and_later_lines_are_searched(
     tmp_path: Path,
 ) -> None:
-    listener = listening(tmp_path, Logs(forbid=("panic", "oops")))
+    monitor = start_monitor(tmp_path, LogRules(forbid=("panic", "oops")))
     log = tmp_path / "n1" / "node.log"
     log.write_text("starting\nserving\npanic: nil\n")
-    listener.look(5)
+    monitor.poll(5)
     log.write_text("starting\n")  # echo starting > /dev/stderr
-    listener.look(8)
+    monitor.poll(8)
     append(log, "oops\n")
-    listener.look(9)
+    monitor.poll(9)
     append(log, "oops, while it is ended\n")
-    found, lost = listener.close()
-    assert (found.value["at"], found.value["count"]) == (9, 1)
-    assert lost.error.startswith("n1 emptied its log")
+    match, truncation = monitor.close()
+    assert (match.value["at"], match.value["count"]) == (9, 1)
+    assert truncation.error.startswith("n1 emptied its log")
 
 
-def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
+def test_forbidden_line_fails_unsaved_saved_and_rechecked_runs(
     tmp_path: Path,
 ) -> None:
     plan = build.load_plan(
@@ -159,15 +167,17 @@ def test_a_forbidden_line_fails_a_run_whether_it_is_kept_or_not_and_later_again(
     )
     run = run_plan(
         plan,
-        RunOptions(results=tmp_path, started=started, retention=Retention.FAILURES_AND_UNKNOWNS),
+        RunOptions(
+            results_dir=tmp_path, started=started, retention=Retention.FAILURES_AND_UNKNOWNS
+        ),
     )
-    assert run.folder and recheck_run(run.folder).judged["logs"] == run.results["logs"]
-    for shown in ("\n".join(reasons(run.results)), (run.folder / "brief.md").read_text()):
-        assert "role role=leader epoch=1" in shown and "start records=0" in shown
+    assert run.folder and recheck_run(run.folder).outcomes["logs"] == run.results["logs"]
+    for text in ("\n".join(format_reasons(run.results)), (run.folder / "brief.md").read_text()):
+        assert "role role=leader epoch=1" in text and "start records=0" in text
     assert "role role=leader epoch=1" in (run.folder / "report.html").read_text()
 
 
-SERVICES = """
+SERVICES_PLAN = """
 logs: {forbid: all, allow: fine}
 system:
   logs: {forbid: [system]}
@@ -182,28 +192,28 @@ workload: {operations: {get: {get: /, service: api}}}
 
 def test_each_node_has_the_patterns_of_the_plan_the_system_and_its_service(tmp_path: Path) -> None:
     file = tmp_path / "plan.yaml"
-    file.write_text(SERVICES)
+    file.write_text(SERVICES_PLAN)
     file.write_text(dump_plan(build.load_plan(file)))  # as a run keeps it
-    rules = build.test(build.load_plan(file, ["driver=live"])).logs
-    known = (
-        plan_info.system_of(build.load_plan(file))
+    rules = build.assemble_test(build.load_plan(file, ["driver=live"])).log_rules
+    builtin_patterns = (
+        plan_info.build_plan_system(build.load_plan(file))
         .service_of("db1")
         .node_settings.fatal_log_patterns
     )  # type: ignore[attr-defined]
-    more = {
+    extra_patterns = {
         "api1": ("api",),
         "api2": ("api",),
         "migrate": ("job",),
         "cache1": ("cache",),
-        "db1": known,
+        "db1": builtin_patterns,
     }
-    assert known
-    for node, patterns in more.items():
+    assert builtin_patterns
+    for node, patterns in extra_patterns.items():
         assert (rules[node].forbid, rules[node].allow) == (("all", "system", *patterns), ("fine",))
 
 
 @pytest.mark.parametrize(
-    ("wrong", "mistake"),
+    ("logs_config", "expected_error"),
     [
         (
             "forbid: ['a(']",
@@ -213,19 +223,19 @@ def test_each_node_has_the_patterns_of_the_plan_the_system_and_its_service(tmp_p
         ("forbid: ['']", "6: system.services.api.logs.forbid.0: an empty pattern"),
     ],
 )
-def test_a_mistake_in_a_pattern_is_told_with_its_line(
-    wrong: str, mistake: str, tmp_path: Path
+def test_invalid_pattern_is_reported_at_its_line(
+    logs_config: str, expected_error: str, tmp_path: Path
 ) -> None:
     file = tmp_path / "plan.yaml"
-    file.write_text(SERVICES.replace("forbid: [api]", wrong))
+    file.write_text(SERVICES_PLAN.replace("forbid: [api]", logs_config))
     with pytest.raises(PlanError) as raised:
         build.load_plan(file)
-    [told] = map(str, raised.value.issues)
-    assert told.startswith(f"{file}:{mistake}")
+    [message] = map(str, raised.value.issues)
+    assert message.startswith(f"{file}:{expected_error}")
 
 
 # For each database a line that shows a bug, and one that only shows a fault.
-LINES = {
+BUG_AND_FAULT_LOG_LINES = {
     "etcd": (
         "panic: runtime error: invalid memory address or nil pointer dereference",
         "C | etcdserver: failed to save state and entries error: no space left on device",
@@ -260,16 +270,18 @@ LINES = {
 }
 
 
-@pytest.mark.parametrize("name", LINES)
+@pytest.mark.parametrize("name", BUG_AND_FAULT_LOG_LINES)
 def test_each_database_has_patterns_for_its_bugs_and_none_for_faults(
     name: str, tmp_path: Path
 ) -> None:
-    assert LINES.keys() == DATABASES.keys() - {"program", "services"}
-    known = Logs(own(DATABASES[name]).node_settings.fatal_log_patterns)
+    assert BUG_AND_FAULT_LOG_LINES.keys() == EXTERNAL_SYSTEMS.keys() - {"program", "services"}
+    rule = LogRules(import_object(EXTERNAL_SYSTEMS[name]).node_settings.fatal_log_patterns)
     (tmp_path / "n1").mkdir()
-    (tmp_path / "n1" / "node.log").write_text("\n".join(LINES[name]))
-    found = [(op.value["number"], op.value["count"]) for op in logged(tmp_path, "n1", known)]
-    assert found == [(1, 1)]
+    (tmp_path / "n1" / "node.log").write_text("\n".join(BUG_AND_FAULT_LOG_LINES[name]))
+    matches = [
+        (op.value["number"], op.value["count"]) for op in find_forbidden_lines(tmp_path, "n1", rule)
+    ]
+    assert matches == [(1, 1)]
 
 
 def test_each_service_has_a_leader_of_its_own() -> None:
@@ -283,9 +295,9 @@ def test_a_pattern_that_backtracks_is_reported_and_other_patterns_still_match(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("weaklink.harness.base.log_patterns.INITIAL_BUDGET_S", 0.2)
-    listener = listening(tmp_path, Logs(forbid=("^(a|aa)+$", "panic")))
+    monitor = start_monitor(tmp_path, LogRules(forbid=("^(a|aa)+$", "panic")))
     append(tmp_path / "n1" / "node.log", f"{'a' * 200}!\n" * 1000 + "panic\n")
-    listener.look(1)
-    timed_out, found = listener.close()
+    monitor.poll(1)
+    timed_out, match = monitor.close()
     assert timed_out.value is None and timed_out.error
-    assert found.value["pattern"] == "panic"
+    assert match.value["pattern"] == "panic"

@@ -21,15 +21,15 @@ from weaklink.harness.base.options import OptionCode, OptionPath, format_path
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import parse_plan, read_plan
 from weaklink.harness.plan.schema import dump_plan
-from weaklink.harness.plan.yaml_source import AsWritten
+from weaklink.harness.plan.yaml_source import UnexpandedEnviron
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.plan_schema import plan_json_schema
 
 SCHEMA_FILE = ROOT / "docs" / "reference" / "plan.schema.json"
-BASE = {"system": "toy", "workload": "register"}
+BASE_PLAN = {"system": "toy", "workload": "register"}
 PROGRAM = {"command": ["kv", "{client}"]}
 SECTIONS = ("system", "workload", "nemesis", "properties")
-STRUCTURAL = {OptionCode.UNKNOWN_KEY, OptionCode.WRONG_TYPE}
+STRUCTURAL_CODES = {OptionCode.UNKNOWN_KEY, OptionCode.WRONG_TYPE}
 
 
 @cache
@@ -38,7 +38,7 @@ def validator() -> Draft7Validator:
 
 
 def schema_errors(data: object) -> list[str]:
-    return [f"{it.json_path}: {it.message[:200]}" for it in validator().iter_errors(data)]
+    return [f"{error.json_path}: {error.message[:200]}" for error in validator().iter_errors(data)]
 
 
 def test_schema_is_valid_draft_7() -> None:
@@ -74,18 +74,18 @@ def test_every_plan_in_the_repository_matches_the_schema() -> None:
 
 @pytest.mark.parametrize("key", ["nemesis", "driver_options", "description", "properties"])
 def test_optional_key_without_a_value_is_accepted(key: str) -> None:
-    load_plan({**BASE, key: None})
-    assert schema_errors({**BASE, key: None}) == []
+    load_plan({**BASE_PLAN, key: None})
+    assert schema_errors({**BASE_PLAN, key: None}) == []
 
 
 def test_schema_rejects_an_empty_request_path() -> None:
-    assert schema_errors({**BASE, "system": {**PROGRAM, "join": {"get": "/"}}}) == []
-    assert schema_errors({**BASE, "system": {**PROGRAM, "join": {"get": ""}}}) != []
+    assert schema_errors({**BASE_PLAN, "system": {**PROGRAM, "join": {"get": "/"}}}) == []
+    assert schema_errors({**BASE_PLAN, "system": {**PROGRAM, "join": {"get": ""}}}) != []
 
 
 def test_saved_plans_match_the_schema() -> None:
     for path in repository_plans()[::10]:
-        saved = dump_plan(read_plan(path, environ=AsWritten()))
+        saved = dump_plan(read_plan(path, environ=UnexpandedEnviron()))
         assert schema_errors(yaml.safe_load(saved)) == [], path
 
 
@@ -104,7 +104,7 @@ def test_saved_plans_match_the_schema() -> None:
     ],
 )
 def test_schema_accepts(changes: dict[str, Any]) -> None:
-    assert schema_errors(BASE | changes) == []
+    assert schema_errors(BASE_PLAN | changes) == []
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def test_schema_accepts(changes: dict[str, Any]) -> None:
     ],
 )
 def test_schema_rejects(changes: dict[str, Any]) -> None:
-    assert schema_errors(BASE | changes)
+    assert schema_errors(BASE_PLAN | changes)
 
 
 def walk(data: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, Any]]:
@@ -136,7 +136,7 @@ def walk(data: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, Any]]:
             yield from walk(value, (*path, key))
 
 
-def at(data: Any, path: OptionPath) -> Any:
+def value_at(data: Any, path: OptionPath) -> Any:
     for key in path:
         data = data[key]
     return data
@@ -144,7 +144,7 @@ def at(data: Any, path: OptionPath) -> Any:
 
 def option_identity(plan: dict[str, Any], path: OptionPath) -> tuple[object, ...]:
     """Return a key that is equal for the same option of the same component in any plan."""
-    component = at(plan, path[:2] if path[0] == "nemesis" else path[:1])
+    component = value_at(plan, path[:2] if path[0] == "nemesis" else path[:1])
     name = component.get("fault", component.get("name")) if isinstance(component, dict) else None
     general = re.sub(r"\.\d+\b", ".#", format_path(path))
     return name, re.sub(r"(services|operations|environment|files|http|sql)\.[^.]+", r"\1", general)
@@ -153,8 +153,8 @@ def option_identity(plan: dict[str, Any], path: OptionPath) -> tuple[object, ...
 @cache
 def valid_plans() -> dict[Path, dict[str, Any]]:
     """Return the repository's plans as data, without those that need a missing program or file."""
-    plans = {path: parse_plan(path).tree.plain() for path in repository_plans()}
-    return {path: plan for path, plan in plans.items() if not codes(plan)}
+    plans = {path: parse_plan(path).tree.to_builtins() for path in repository_plans()}
+    return {path: plan for path, plan in plans.items() if not error_codes(plan)}
 
 
 def mutations(section: str) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -169,15 +169,17 @@ def mutations(section: str) -> Iterator[tuple[str, dict[str, Any]]]:
             label, (*parent, key) = f"{file.name}: {format_path(path)}", path
             if isinstance(key, str):
                 mutated = deepcopy(plan)
-                at(mutated, parent)[f"{key}x"] = at(mutated, parent).pop(key)
+                value_at(mutated, parent)[f"{key}x"] = value_at(mutated, parent).pop(key)
                 yield f"{label} misspelled", mutated
-            for wrong in (1.5, "text") if isinstance(value, (dict, list, bool)) else (True, [[]]):
+            for wrong_value in (
+                (1.5, "text") if isinstance(value, (dict, list, bool)) else (True, [[]])
+            ):
                 mutated = deepcopy(plan)
-                at(mutated, parent)[key] = wrong
-                yield f"{label} = {wrong}", mutated
+                value_at(mutated, parent)[key] = wrong_value
+                yield f"{label} = {wrong_value}", mutated
 
 
-def codes(plan: dict[str, Any]) -> set[str]:
+def error_codes(plan: dict[str, Any]) -> set[str]:
     try:
         load_plan(plan)
     except PlanError as error:
@@ -193,12 +195,12 @@ def test_schema_and_validator_agree_on_mutated_plans(
     monkeypatch.chdir(ROOT)
     disagreements, rejected = [], 0
     for label, plan in mutations(section):
-        found, is_accepted = codes(plan), validator().is_valid(plan)
+        found, is_accepted = error_codes(plan), validator().is_valid(plan)
         rejected += not is_accepted
         if not is_accepted and not found:
             disagreements.append(f"only the schema rejects {label}")
         # The keys of an upgrade's `to` depend on the service that it targets.
-        if is_accepted and found & STRUCTURAL and not re.search(r"nemesis\.\d+\.to\b", label):
+        if is_accepted and found & STRUCTURAL_CODES and not re.search(r"nemesis\.\d+\.to\b", label):
             disagreements.append(f"only the validator rejects {label}")
     assert disagreements == []
     assert rejected > 20

@@ -12,46 +12,46 @@ from tests.support.options import plan_errors
 from weaklink import systems, workloads
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.workload import CORRECT, Variant
+from weaklink.harness.contracts.workload import CORRECT, SeededVariant
 from weaklink.harness.runner import components
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
-from weaklink.systems.zookeeper.system import ZooKeeper
+from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.systems.zookeeper.system import BundledZooKeeper
 
 
-def slower(system: ZooKeeper) -> ZooKeeper:
+def double_timeout(system: BundledZooKeeper) -> BundledZooKeeper:
     system.timeout *= 2
     return system
 
 
 @pytest.fixture
-def planted(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def registered_bug(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """A room with one variant."""
-    room = ModuleType("a_room_of_bugs")
-    room.VARIANTS = {"slower": Variant("waits longer", CORRECT, slower, ())}  # type: ignore[attr-defined]
-    monkeypatch.setitem(__import__("sys").modules, "a_room_of_bugs", room)
-    monkeypatch.setitem(systems.BUGS, "zookeeper", ("a_room_of_bugs",))
-    monkeypatch.setitem(workloads.BUGS, "lock", "a_room_of_bugs")
+    module = ModuleType("a_room_of_bugs")
+    module.VARIANTS = {"slower": SeededVariant("waits longer", CORRECT, double_timeout, ())}  # type: ignore[attr-defined]
+    monkeypatch.setitem(__import__("sys").modules, "a_room_of_bugs", module)
+    monkeypatch.setitem(systems.SEEDED_BUG_MODULES, "zookeeper", ("a_room_of_bugs",))
+    monkeypatch.setitem(workloads.SEEDED_BUG_MODULES, "lock", "a_room_of_bugs")
     yield
 
 
 @pytest.mark.usefixtures("planted")
-def test_a_bug_of_the_system_is_planted_by_its_name() -> None:
+def test_system_bug_is_injected_by_name() -> None:
     options = {"timeout": "3s", "bug": "slower"}
     built = components.build_system(SystemSpec("zookeeper", 3, options))
-    assert isinstance(built, ZooKeeper) and built.timeout == 6_000_000_000
+    assert isinstance(built, BundledZooKeeper) and built.timeout == 6_000_000_000
 
 
 @pytest.mark.usefixtures("planted")
-def test_a_bug_that_is_not_there_is_refused_with_the_nearest_name() -> None:
+def test_unknown_bug_is_rejected_with_a_suggestion() -> None:
     with pytest.raises(UserError, match="bug: unknown 'slowr': did you mean 'slower'"):
         components.build_system(SystemSpec("zookeeper", 3, {"bug": "slowr"}))
     with pytest.raises(PlanError, match=r"workload.*bug: unknown 'slowr'"):
-        load_plan(bundled_plan("lock-simple"), ["workload.bug=slowr"])
+        load_plan(find_bundled_plan("lock-simple"), ["workload.bug=slowr"])
 
 
-def test_concurrency_that_leaves_half_a_client_is_refused() -> None:
-    plan = load_plan(bundled_plan("zookeeper-sync-reads"))
+def test_concurrency_not_divisible_by_pipeline_depth_is_rejected() -> None:
+    plan = load_plan(find_bundled_plan("zookeeper-sync-reads"))
     plan = replace(plan, concurrency=10, workload=replace(plan.workload, name="tree", options={}))
     options = {"pipeline": 4}
     plan = replace(plan, workload=replace(plan.workload, options=options))

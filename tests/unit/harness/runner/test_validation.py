@@ -9,7 +9,7 @@ import pytest
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.plan.schema import Named, dump_plan
+from weaklink.harness.plan.schema import ComponentSpec, dump_plan
 from weaklink.harness.runner.build import load_built_plan, load_plan
 
 pytestmark = pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
@@ -41,15 +41,15 @@ def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("typed_plugin.py").write_text(PLUGIN)
 
 
-def write(text: str, name: str = "x.yaml") -> Path:
+def write_plan(text: str, name: str = "x.yaml") -> Path:
     Path(name).write_text(text)
     return Path(name)
 
 
-def issues(text: str) -> list[tuple[str, str, str]]:
+def plan_issues(text: str) -> list[tuple[str, str, str]]:
     with pytest.raises(PlanError) as raised:
-        load_built_plan(write(text))
-    return [(str(it.location), it.path, it.code) for it in raised.value.issues]
+        load_built_plan(write_plan(text))
+    return [(str(issue.location), issue.path, issue.code) for issue in raised.value.issues]
 
 
 def test_error_in_a_custom_operation_is_reported_in_the_workload() -> None:
@@ -64,7 +64,7 @@ workload:
 promises:
   - it answers: {in the end: {get: /, finds: something}}
 """
-    assert issues(text) == [("x.yaml:7", "workload.operations.login.fomr", "unknown-key")]
+    assert plan_issues(text) == [("x.yaml:7", "workload.operations.login.fomr", "unknown-key")]
 
 
 def test_property_on_a_bundled_system_is_reported_at_the_property() -> None:
@@ -75,7 +75,7 @@ promises:
   - the key exists:
       always: {get: /a, finds: something}
 """
-    assert issues(text) == [("x.yaml:4", "promises.0", "unsupported")]
+    assert plan_issues(text) == [("x.yaml:4", "promises.0", "unsupported")]
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,7 @@ driver_options: {{latncy: 1ms}}
 checkers: [stat]
 properties: [{{name: it is up, alwys: {{}}}}]
 """
-    assert issues(text) == [
+    assert plan_issues(text) == [
         ("x.yaml:1", "system.timeot", "unknown-key"),
         ("x.yaml:2", "workload.keys", "out-of-range"),
         ("x.yaml:2", "workload.kees", "unknown-key"),
@@ -111,20 +111,20 @@ properties: [{{name: it is up, alwys: {{}}}}]
 
 
 def test_error_in_a_system_file_names_that_file() -> None:
-    write("command: [kv, '{client}']\ntimeout: soon\n", "kv.yaml")
+    write_plan("command: [kv, '{client}']\ntimeout: soon\n", "kv.yaml")
     text = "system: kv.yaml\nworkload: register\n" + PROPERTY
-    assert issues(text) == [("kv.yaml:2", "system.timeout", "invalid-value")]
+    assert plan_issues(text) == [("kv.yaml:2", "system.timeout", "invalid-value")]
 
 
 @pytest.mark.parametrize(
-    ("system", "more"),
+    ("system", "extra"),
     [("{name: redis}", ""), ("{name: redis}", "properties: [{name: p, python: 'a:b'}]")],
     ids=["alone", "as a service"],
 )
-def test_error_in_an_upgrade_is_reported_inside_to(system: str, more: str) -> None:
-    text = f"system: {system}\nworkload: register\ndriver: live\n{more}\n"
+def test_error_in_an_upgrade_is_reported_inside_to(system: str, extra: str) -> None:
+    text = f"system: {system}\nworkload: register\ndriver: live\n{extra}\n"
     text += "nemesis:\n  - fault: upgrade\n    to:\n      binry: x\n"
-    assert ("x.yaml:8", "nemesis.0.to.binry", "unknown-key") in issues(text)
+    assert ("x.yaml:8", "nemesis.0.to.binry", "unknown-key") in plan_issues(text)
 
 
 def test_single_program_with_properties_is_saved_as_written() -> None:
@@ -132,23 +132,23 @@ def test_single_program_with_properties_is_saved_as_written() -> None:
     text = (
         f"system: {system}\nworkload: {{operations: {{a: {{get: /}}}}}}\ndriver: live\nnodes: 2\n"
     )
-    built = load_built_plan(write(text + PROPERTY))
+    built = load_built_plan(write_plan(text + PROPERTY))
     options = {"command": ["kv", "{client}"], "logs": {"forbid": ["panic"]}}
-    assert built.plan.system == Named("program", options)
+    assert built.plan.system == ComponentSpec("program", options)
     assert built.system.nodes == ("n1", "n2")
-    assert load_plan(write(dump_plan(built.plan))) == built.plan
+    assert load_plan(write_plan(dump_plan(built.plan))) == built.plan
 
 
 def test_user_defined_system_receives_its_option_struct() -> None:
     text = "system: {name: 'typed_plugin:store', lease: 5ms}\nworkload: register\n"
-    load_plan(write(text))
+    load_plan(write_plan(text))
     assert "typed_plugin" not in sys.modules
-    assert load_built_plan(write(text)).system.given.lease == 5 * MS  # type: ignore[attr-defined]
-    assert issues(text.replace("lease: 5ms", "lease: [], qorum: 1")) == [
+    assert load_built_plan(write_plan(text)).system.given.lease == 5 * MS  # type: ignore[attr-defined]
+    assert plan_issues(text.replace("lease: 5ms", "lease: [], qorum: 1")) == [
         ("x.yaml:1", "system.lease", "wrong-type"),
         ("x.yaml:1", "system.qorum", "unknown-key"),
     ]
-    assert issues(text.replace("lease: 5ms", "quorum: 9")) == [
+    assert plan_issues(text.replace("lease: 5ms", "quorum: 9")) == [
         ("x.yaml:1", "system.quorum", "invalid-value")
     ]
 
@@ -156,7 +156,7 @@ def test_user_defined_system_receives_its_option_struct() -> None:
 def test_error_does_not_quote_a_secret(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TOKEN", "s3cret-value")
     with pytest.raises(PlanError, match=r"\$\{TOKEN\}") as raised:
-        load_plan(write("system: {name: craq, lease: '${TOKEN}'}\nworkload: '${TOKEN}'"))
+        load_plan(write_plan("system: {name: craq, lease: '${TOKEN}'}\nworkload: '${TOKEN}'"))
     assert len(raised.value.issues) == 2
     assert "s3cret" not in str(raised.value)
 
@@ -167,9 +167,11 @@ APP = (
 )
 
 
-def located(text: str) -> list[str]:
+def format_issues(text: str) -> list[str]:
     """Return each issue as "line path code"."""
-    return [f"{at.rpartition(':')[2]} {path} {code}" for at, path, code in issues(text)]
+    return [
+        f"{location.rpartition(':')[2]} {path} {code}" for location, path, code in plan_issues(text)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -190,7 +192,7 @@ def located(text: str) -> list[str]:
     ],
 )
 def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
-    assert located(text) == [f"{expected} unknown-name"]
+    assert format_issues(text) == [f"{expected} unknown-name"]
 
 
 @pytest.mark.parametrize(
@@ -231,7 +233,7 @@ def test_unknown_node_or_service_is_rejected(text: str, expected: str) -> None:
     ],
 )
 def test_independent_errors_are_all_reported(text: str, expected: list[str]) -> None:
-    assert located(text) == expected
+    assert format_issues(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -265,13 +267,13 @@ def test_independent_errors_are_all_reported(text: str, expected: list[str]) -> 
     ],
 )
 def test_error_is_located_where_the_value_was_written(text: str, expected: list[str]) -> None:
-    assert located(text) == expected
+    assert format_issues(text) == expected
 
 
 @pytest.mark.parametrize("name", ["expendable", "that-node"])
 def test_service_cannot_have_a_deprecated_target_name(name: str) -> None:
     text = f"driver: live\nworkload: register\nsystem: {{services: {{{name}: redis}}}}"
-    assert located(text) == [f"3 system.services.{name} conflict"]
+    assert format_issues(text) == [f"3 system.services.{name} conflict"]
 
 
 @pytest.mark.parametrize(
@@ -286,8 +288,10 @@ def test_service_cannot_have_a_deprecated_target_name(name: str) -> None:
         'nemesis: {fault: exec, command: ["\\0"]}',
     ],
 )
-def test_text_that_cannot_be_used_is_rejected(text: str) -> None:
-    assert [(at, code) for at, _, code in issues(APP + text)] == [("x.yaml:5", "invalid-value")]
+def test_unusable_string_is_rejected(text: str) -> None:
+    assert [(location, code) for location, _, code in plan_issues(APP + text)] == [
+        ("x.yaml:5", "invalid-value")
+    ]
 
 
 @pytest.mark.parametrize(
@@ -302,29 +306,29 @@ def test_text_that_cannot_be_used_is_rejected(text: str) -> None:
 )
 def test_meaningless_property_is_rejected(query: str, expected: str) -> None:
     text = APP + f"properties: [{{name: p, always: {{get: /, {query}}}}}]"
-    assert located(text) == [f"5 properties.0.always.{expected}"]
+    assert format_issues(text) == [f"5 properties.0.always.{expected}"]
 
 
 def test_old_property_that_would_now_be_rejected_keeps_its_meaning() -> None:
     text = APP + "promises: [{p: {always: {get: /, finds: not_emtpy, times: once}}}]"
-    (entry,) = load_plan(write(text)).properties
+    (entry,) = load_plan(write_plan(text)).properties
     assert entry["always"] == {"get": "/", "expect": {"equals": "not_emtpy"}}
 
 
 def test_old_override_of_nodes_applies_to_a_single_program() -> None:
-    assert load_built_plan(write(APP + "tune: {nodes: 2}")).system.nodes == ("n1", "n2")
+    assert load_built_plan(write_plan(APP + "tune: {nodes: 2}")).system.nodes == ("n1", "n2")
 
 
 def test_misspelled_key_is_compared_with_all_members_of_a_union() -> None:
     text = APP + "properties: [{name: p, always: {get: /, expect: {equal: 1}}}]"
     with pytest.raises(PlanError, match="'equals'"):
-        load_plan(write(text))
+        load_plan(write_plan(text))
 
 
 def test_short_variable_is_hidden_only_where_it_is_quoted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("W", "true")
     with pytest.raises(PlanError) as raised:
-        load_plan(write(RAFT + "nemesis: {fault: kill, wipe: '${W}'}"))
+        load_plan(write_plan(RAFT + "nemesis: {fault: kill, wipe: '${W}'}"))
     assert raised.value.issues[0].message.count("${W}") == 1
 
 
@@ -337,25 +341,27 @@ SQL_PLAN = "driver: live\nsystem: postgres\nworkload: {operations: {order: {sql:
 )
 def test_unbounded_or_reversed_expectation_is_rejected(expect: str, path: str, code: str) -> None:
     text = f"{SQL_PLAN}properties: [{{name: a, always: {{sql: a, expect: {expect}}}}}]"
-    assert issues(text) == [("x.yaml:4", f"properties.0.always.{path}", code)]
+    assert plan_issues(text) == [("x.yaml:4", f"properties.0.always.{path}", code)]
 
 
 def test_empty_finds_is_translated_to_equals() -> None:
-    plan = load_plan(write(SQL_PLAN + "promises: [{it is empty: {always: {sql: a, finds: {}}}}]"))
+    plan = load_plan(
+        write_plan(SQL_PLAN + "promises: [{it is empty: {always: {sql: a, finds: {}}}}]")
+    )
     assert plan.properties[0]["always"]["expect"] == {"equals": {}}
 
 
 def test_reversed_range_in_an_operation_is_rejected() -> None:
-    load_plan(write(SQL_PLAN.replace("1", "{-5..-1}, {2..2}, {9..10}")))
+    load_plan(write_plan(SQL_PLAN.replace("1", "{-5..-1}, {2..2}, {9..10}")))
     for template in ("{5..1}", "{id=-1..-5}"):
-        found = issues(SQL_PLAN.replace("1", template))
+        found = plan_issues(SQL_PLAN.replace("1", template))
         assert found == [("x.yaml:3", "workload.operations.order", "out-of-range")]
 
 
 @pytest.mark.parametrize("rest", ["", PROPERTY, "nemesis: kill"])
 def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> None:
     text = SQL_PLAN.replace("postgres", "postgress") + rest
-    assert issues(text) == [("x.yaml:2", "system", "unknown-name")]
+    assert plan_issues(text) == [("x.yaml:2", "system", "unknown-name")]
 
 
 @pytest.mark.parametrize(
@@ -368,13 +374,13 @@ def test_misspelled_system_with_custom_operations_is_one_error(rest: str) -> Non
         ("command: [a], oneshot: true, typo: 1", "typo"),
     ],
 )
-def test_mistake_in_a_oneshot_service_is_one_error(service: str, key: str) -> None:
+def test_invalid_oneshot_service_is_one_error(service: str, key: str) -> None:
     text = SQL_PLAN.replace("postgres", f"{{services: {{db: postgres, job: {{{service}}}}}}}")
-    assert [path for _, path, _ in issues(text)] == [f"system.services.job.{key}"]
+    assert [path for _, path, _ in plan_issues(text)] == [f"system.services.job.{key}"]
 
 
 @pytest.mark.parametrize(
-    "promise",
+    "entry",
     [
         "it holds:",
         "it holds: [always]",
@@ -383,6 +389,6 @@ def test_mistake_in_a_oneshot_service_is_one_error(service: str, key: str) -> No
         "always: {sql: a, finds: 1}",
     ],
 )
-def test_malformed_promise_is_one_error(promise: str) -> None:
-    found = issues(f"{SQL_PLAN}promises:\n- {promise}")
+def test_malformed_old_style_property_is_one_error(entry: str) -> None:
+    found = plan_issues(f"{SQL_PLAN}promises:\n- {entry}")
     assert found == [("x.yaml:5", "promises.0", "invalid-value")]

@@ -9,56 +9,58 @@ from msgspec import UNSET
 
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.state_machine import dump_of
+from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.harness.runner.components import build_system
-from weaklink.harness.runner.shell_dialects import shell_dialect
-from weaklink.harness.shell.command_set import Dialect, Request
-from weaklink.systems import DATABASES, REGISTRY, SHELLS
+from weaklink.harness.runner.shell_commands import select_command_set
+from weaklink.harness.shell.command_set import CommandSet, ShellRequest
+from weaklink.systems import EXTERNAL_SYSTEMS, REGISTRY, SHELL_COMMAND_SETS
 
 
-def spoken(name: str, **options: Any) -> Dialect:
-    made = shell_dialect(name)
-    made.prepare(build_system(SystemSpec(name, 3, options)))
-    return made
+def prepared_commands(name: str, **options: Any) -> CommandSet:
+    commands = select_command_set(name)
+    commands.prepare(build_system(SystemSpec(name, 3, options)))
+    return commands
 
 
-def words(made: Dialect) -> set[str]:
-    return {word for usage in made.usages for word in usage.words}
+def command_names(commands: CommandSet) -> set[str]:
+    return {name for usage in commands.usages for name in usage.names}
 
 
-@pytest.mark.parametrize("name", sorted({*REGISTRY, *DATABASES} - {*SHELLS, "program", "services"}))
+@pytest.mark.parametrize(
+    "name", sorted({*REGISTRY, *EXTERNAL_SYSTEMS} - {*SHELL_COMMAND_SETS, "program", "services"})
+)
 def test_system_offers_only_what_it_supports(name: str) -> None:
     options = {"bin": "./node"} if name == "maelstrom" else {}
-    offered = words(spoken(name, **options))
+    offered = command_names(prepared_commands(name, **options))
     assert offered
     assert offered <= build_system(SystemSpec(name, 3, options)).supports
 
 
 def test_program_may_have_operations_of_any_name() -> None:
     client = {"http": {"read": {"get": "/{key}"}, "touch": {"put": "/{key}"}}}
-    made = spoken("program", command=["sh", "{client}"], client=client)
-    assert words(made) == {"read", "touch"}
-    assert made.parse(["touch", "x"]) == Request("touch", None, "x")
-    assert made.parse(["touch"]) == Request("touch", None, UNSET)
+    commands = prepared_commands("program", command=["sh", "{client}"], client=client)
+    assert command_names(commands) == {"read", "touch"}
+    assert commands.parse(["touch", "x"]) == ShellRequest("touch", None, "x")
+    assert commands.parse(["touch"]) == ShellRequest("touch", None, UNSET)
 
 
 @pytest.mark.parametrize(
     ("line", "request_"),
     [
-        ("read x", Request("read", None, "x")),
-        ("write 3 -5", Request("write", -5, 3)),
-        ("write x 007", Request("write", "007", "x")),
-        ("cas x null 6", Request("cas", [None, 6], "x")),
-        ("add-node n2", Request("add-node", "n2")),
+        ("read x", ShellRequest("read", None, "x")),
+        ("write 3 -5", ShellRequest("write", -5, 3)),
+        ("write x 007", ShellRequest("write", "007", "x")),
+        ("cas x null 6", ShellRequest("cas", [None, 6], "x")),
+        ("add-node n2", ShellRequest("add-node", "n2")),
         (
             "txn read x; write y 5;append z a",
-            Request("txn", [["r", "x", None], ["w", "y", 5], ["append", "z", "a"]]),
+            ShellRequest("txn", [["r", "x", None], ["w", "y", 5], ["append", "z", "a"]]),
         ),
     ],
 )
-def test_line_is_an_operation(line: str, request_: Request) -> None:
-    assert spoken("craq").parse(line.split()) == request_
+def test_line_is_parsed_as_an_operation(line: str, request_: ShellRequest) -> None:
+    assert prepared_commands("craq").parse(line.split()) == request_
 
 
 @pytest.mark.parametrize(
@@ -72,63 +74,63 @@ def test_line_is_an_operation(line: str, request_: Request) -> None:
         ("txn write x", "txn: expected write KEY VALUE, got 'write x'"),
     ],
 )
-def test_mistake_is_one_line(line: str, error: str) -> None:
-    with pytest.raises(UserError) as caught:
-        spoken("craq").parse(line.split())
-    assert str(caught.value).startswith(error)
+def test_invalid_command_gives_a_one_line_error(line: str, error: str) -> None:
+    with pytest.raises(UserError) as raised:
+        prepared_commands("craq").parse(line.split())
+    assert str(raised.value).startswith(error)
 
 
-class Talk:
+class CommandSetTester:
     """Operations one after another, each with its answer in words."""
 
     def __init__(self) -> None:
-        self.dialect = spoken("craq")
+        self.commands = prepared_commands("craq")
 
-    def done(self, f: str, value: Any = None, answer: Any = None) -> str:
-        asked = invoke(f, value, key="x")
-        return self.dialect.answer(asked, ok(asked, answer, node="n3"))
+    def complete(self, f: str, value: Any = None, result: Any = None) -> str:
+        invocation = invoke(f, value, key="x")
+        return self.commands.format_response(invocation, ok(invocation, result, node="n3"))
 
-    def lost(self, value: Any) -> str:
-        asked = invoke("write", value, key="x")
-        return self.dialect.answer(asked, info(asked, "timeout"))
+    def time_out_write(self, value: Any) -> str:
+        invocation = invoke("write", value, key="x")
+        return self.commands.format_response(invocation, info(invocation, "timeout"))
 
     def read(self, value: Any) -> str:
-        return self.done("read", answer=value)
+        return self.complete("read", result=value)
 
 
 def test_read_that_misses_an_acknowledged_write_is_stale() -> None:
-    talk = Talk()
-    assert talk.read(None) == "null"
-    assert talk.done("write", 5) == "done"
-    assert talk.read(5) == "5"
-    assert talk.read(None) == "null   STALE: x was set to 5, and n3 does not know"
-    talk.done("cas", [5, 6])
-    assert "STALE: x was set to 6" in talk.read(5)
+    tester = CommandSetTester()
+    assert tester.read(None) == "null"
+    assert tester.complete("write", 5) == "done"
+    assert tester.read(5) == "5"
+    assert tester.read(None) == "null   STALE: x was set to 5, and n3 does not know"
+    tester.complete("cas", [5, 6])
+    assert "STALE: x was set to 6" in tester.read(5)
 
 
-def test_read_may_find_a_write_that_nobody_knows_of_or_not() -> None:
-    talk = Talk()
-    talk.done("write", 5)
-    assert talk.lost(6) == "no answer in time, and nobody knows whether it was done"
-    assert (talk.read(5), talk.read(6)) == ("5", "6")
-    assert "STALE" in talk.read(4)
+def test_read_may_or_may_not_see_an_indeterminate_write() -> None:
+    tester = CommandSetTester()
+    tester.complete("write", 5)
+    assert tester.time_out_write(6) == "no answer in time, and nobody knows whether it was done"
+    assert (tester.read(5), tester.read(6)) == ("5", "6")
+    assert "STALE" in tester.read(4)
 
 
-def test_number_that_a_program_keeps_as_text_or_the_other_way_round_is_the_same() -> None:
-    talk = Talk()
-    talk.done("write", "1.50")
-    assert talk.read(1.5) == "1.5"
+def test_number_and_its_string_form_are_the_same_value() -> None:
+    tester = CommandSetTester()
+    tester.complete("write", "1.50")
+    assert tester.read(1.5) == "1.5"
 
 
-def test_nobody_knows_what_a_key_holds_after_an_increment() -> None:
-    talk = Talk()
-    talk.done("write", 5)
-    assert talk.done("increment", 2, 7) == "7"
-    assert talk.read(7) == "7"
+def test_read_after_an_increment_is_not_marked_stale() -> None:
+    tester = CommandSetTester()
+    tester.complete("write", 5)
+    assert tester.complete("increment", 2, 7) == "7"
+    assert tester.read(7) == "7"
 
 
 @pytest.mark.parametrize(
-    ("done", "text"),
+    ("complete", "text"),
     [
         (lambda op: fail(op, "precondition-failed", observed=7), "not done: x is 7"),
         (lambda op: fail(op, "precondition-failed"), "not done: x has another value"),
@@ -136,17 +138,17 @@ def test_nobody_knows_what_a_key_holds_after_an_increment() -> None:
         (lambda op: fail(op, "busy"), "refused: busy"),
     ],
 )
-def test_refusal_is_said_in_words(done: Any, text: str) -> None:
-    asked: Op = invoke("cas", [1, 2], key="x")
-    assert spoken("craq").answer(asked, done(asked)) == text
+def test_failure_is_described_readably(complete: Any, text: str) -> None:
+    invocation: Op = invoke("cas", [1, 2], key="x")
+    assert prepared_commands("craq").format_response(invocation, complete(invocation)) == text
 
 
 @pytest.mark.parametrize(
     "state", [[["x", 5], ["y", "a"]], [["x", 1, 5], ["y", 2, "a"]], {"kx": "5", "ky": '"a"'}]
 )
-def test_what_a_node_holds_is_shown_by_the_keys_that_were_typed(state: Any) -> None:
-    talk = Talk()
+def test_node_state_is_shown_for_the_keys_that_were_used(state: Any) -> None:
+    tester = CommandSetTester()
     for key in ("x", "y"):
-        asked = invoke("write", 0, key=key)
-        talk.dialect.answer(asked, ok(asked))
-    assert talk.dialect.applied(dump_of([], state)) == "x=5 y=a"
+        invocation = invoke("write", 0, key=key)
+        tester.commands.format_response(invocation, ok(invocation))
+    assert tester.commands.applied_state(make_node_state([], state)) == "x=5 y=a"

@@ -9,103 +9,118 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.nemesis import Cut, Kill, Outcome, Resume, Role, Start, View
-from weaklink.harness.contracts.system import System
-from weaklink.harness.history.node_state import Dump, NodeId
-from weaklink.harness.history.op import Op, fail, info, invoke, ok
-from weaklink.harness.shell import fault
-from weaklink.harness.shell.command_set import Request, Touch, Usage
-from weaklink.harness.shell.parser import (
-    Ask,
-    Heal,
-    Nodes,
-    Part,
-    Quit,
-    Strike,
-    Use,
-    Wait,
-    every_word,
-    help_text,
-    parse,
+from weaklink.harness.contracts.nemesis import (
+    ActionResult,
+    ClusterView,
+    DropLinks,
+    KillNode,
+    ResumeNode,
+    Role,
+    StartNode,
 )
-from weaklink.harness.shell.session_log import Journal, Seat, prompt, refusal, silence, table
+from weaklink.harness.contracts.system import System
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op, fail, info, invoke, ok
+from weaklink.harness.shell import fault_commands
+from weaklink.harness.shell.command_set import AccessSet, CommandUsage, ShellRequest
+from weaklink.harness.shell.parser import (
+    HealCommand,
+    NodeFaultCommand,
+    NodesCommand,
+    PartitionCommand,
+    QuitCommand,
+    RequestCommand,
+    UseCommand,
+    WaitCommand,
+    command_names,
+    format_help,
+    parse_command,
+)
+from weaklink.harness.shell.session_log import (
+    ShellClientState,
+    ShellSessionLog,
+    explain_no_response,
+    format_node_table,
+    format_prompt,
+    suggest_leader,
+)
 
 NODES = ("n1", "n2", "n3")
 TARGETS = ("leader", "follower", "majority")
 
 
-class Registers:
+class RegisterCommands:
     """A dialect of two commands, for registers."""
 
-    usages = (Usage("read KEY", "a value"), Usage("write KEY VALUE", "a new one"))
+    usages = (CommandUsage("read KEY", "a value"), CommandUsage("write KEY VALUE", "a new one"))
     options: Mapping[str, Any] = {}
     has_sessions = True
-    heading = "applied"
+    applied_heading = "applied"
 
     def prepare(self, system: System) -> System:
         return system
 
-    def parse(self, words: Sequence[str]) -> Request:
-        return Request(words[0], list(words[1:]))
+    def parse(self, argv: Sequence[str]) -> ShellRequest:
+        return ShellRequest(argv[0], list(argv[1:]))
 
-    def answer(self, asked: Op, done: Op) -> str:
-        return str(done.value) if done.type == "ok" else str(done.error)
+    def format_response(self, invocation: Op, completion: Op) -> str:
+        return str(completion.value) if completion.type == "ok" else str(completion.error)
 
-    def event(self, op: Op) -> str:
+    def format_event(self, op: Op) -> str:
         return str(op.value)
 
-    def touched(self, asked: Op, done: Op) -> Touch:
-        if done.type != "ok":
-            return Touch()
-        key = asked.value[0]
-        return Touch((key,)) if asked.f == "read" else Touch((), (key,))
+    def access_set(self, invocation: Op, completion: Op) -> AccessSet:
+        if completion.type != "ok":
+            return AccessSet()
+        key = invocation.value[0]
+        return AccessSet((key,)) if invocation.f == "read" else AccessSet((), (key,))
 
-    def place(self, position: Any) -> str:
+    def format_position(self, position: Any) -> str:
         return f"index {position}"
 
-    def applied(self, dump: Dump) -> Any:
-        return len(dump.log)
+    def applied_state(self, node_state: NodeState) -> Any:
+        return len(node_state.log)
 
 
-DIALECT = Registers()
+REGISTER_COMMANDS = RegisterCommands()
 
 
-def read(line: str) -> Any:
-    return parse(line, DIALECT, NODES, TARGETS)
+def parse_line(line: str) -> Any:
+    return parse_command(line, REGISTER_COMMANDS, NODES, TARGETS)
 
 
-def view(*, up: Sequence[NodeId] = NODES, paused: Sequence[NodeId] = ()) -> View:
+def make_view(*, up: Sequence[NodeId] = NODES, paused: Sequence[NodeId] = ()) -> ClusterView:
     roles = {"n1": Role("leader", 1), "n2": Role("leader", 2), "n3": Role("follower", 2)}
-    return View(NODES, (), frozenset(up), frozenset(paused), roles)
+    return ClusterView(NODES, (), frozenset(up), frozenset(paused), roles)
 
 
-def resolve(target: str) -> tuple[NodeId, ...]:
+def resolve_target(target: str) -> tuple[NodeId, ...]:
     return ("n2",) if target == "leader" else (target,)
 
 
 @pytest.mark.parametrize(
     ("line", "command"),
     [
-        ("read x", Ask(Request("read", ["x"]))),
-        ('  write x "a b"  ', Ask(Request("write", ["x", "a b"]))),
-        ("use n2", Use("n2")),
-        ("kill leader n1", Strike("kill", ("leader", "n1"))),
-        ("start", Strike("start", ())),
-        ("partition n3|n1 n2", Part((("n3",), ("n1", "n2")))),
-        ('partition "n3 | n1, n2"', Part((("n3",), ("n1", "n2")))),
-        ("partition leader", Part((("leader",),))),
-        ("heal", Heal()),
-        ("status", Nodes()),
-        ("nodes", Nodes()),
-        ("wait 0.5", Wait(0.5)),
-        ("wait 2s", Wait(2.0)),
-        ("exit", Quit()),
+        ("read x", RequestCommand(ShellRequest("read", ["x"]))),
+        ('  write x "a b"  ', RequestCommand(ShellRequest("write", ["x", "a b"]))),
+        ("use n2", UseCommand("n2")),
+        ("kill leader n1", NodeFaultCommand("kill", ("leader", "n1"))),
+        ("start", NodeFaultCommand("start", ())),
+        ("partition n3|n1 n2", PartitionCommand((("n3",), ("n1", "n2")))),
+        ('partition "n3 | n1, n2"', PartitionCommand((("n3",), ("n1", "n2")))),
+        ("partition leader", PartitionCommand((("leader",),))),
+        ("heal", HealCommand()),
+        ("status", NodesCommand()),
+        ("nodes", NodesCommand()),
+        ("wait 0.5", WaitCommand(0.5)),
+        ("wait 2s", WaitCommand(2.0)),
+        ("exit", QuitCommand()),
         ("", None),
         ("# a remark 'that is not closed", None),
     ],
 )
-def test_line_is_a_command(line: str, command: Any) -> None:
-    assert read(line) == command
+def test_line_is_parsed_as_a_command(line: str, command: Any) -> None:
+    assert parse_line(line) == command
 
 
 @pytest.mark.parametrize(
@@ -128,127 +143,143 @@ def test_line_is_a_command(line: str, command: Any) -> None:
         ('write x "a', 'a quotation mark is not closed: write x "a'),
     ],
 )
-def test_mistake_is_one_line_with_the_nearest_word(line: str, error: str) -> None:
-    with pytest.raises(UserError) as caught:
-        read(line)
-    assert str(caught.value) == error
+def test_invalid_command_gives_a_one_line_error_with_a_suggestion(line: str, error: str) -> None:
+    with pytest.raises(UserError) as raised:
+        parse_line(line)
+    assert str(raised.value) == error
 
 
 def test_help_has_every_command() -> None:
-    text = help_text(read("help").usages)
-    assert all(word in text for word in every_word(DIALECT))
-    assert help_text(read("help read").usages) == "  read KEY  a value"
+    text = format_help(parse_line("help").usages)
+    assert all(word in text for word in command_names(REGISTER_COMMANDS))
+    assert format_help(parse_line("help read").usages) == "  read KEY  a value"
 
 
-def test_kill_hits_who_has_the_role_and_each_node_once() -> None:
-    hit = fault.strikes(read("kill leader n2 n3"), view(), resolve)
-    assert hit == [("n2", Kill("n2")), ("n3", Kill("n3"))]
+def test_kill_resolves_roles_and_targets_each_node_once() -> None:
+    actions = fault_commands.build_node_actions(
+        parse_line("kill leader n2 n3"), make_view(), resolve_target
+    )
+    assert actions == [("n2", KillNode("n2")), ("n3", KillNode("n3"))]
 
 
-def test_start_and_resume_without_names_take_all_that_need_it() -> None:
-    now = view(up=("n2", "n3"), paused=("n3",))
-    assert fault.strikes(read("start"), now, resolve) == [("n1", Start("n1"))]
-    assert fault.strikes(read("resume"), now, resolve) == [("n3", Resume("n3"))]
+def test_start_and_resume_default_to_all_affected_nodes() -> None:
+    cluster = make_view(up=("n2", "n3"), paused=("n3",))
+    assert fault_commands.build_node_actions(parse_line("start"), cluster, resolve_target) == [
+        ("n1", StartNode("n1"))
+    ]
+    assert fault_commands.build_node_actions(parse_line("resume"), cluster, resolve_target) == [
+        ("n3", ResumeNode("n3"))
+    ]
 
 
 def test_partition_cuts_both_directions_between_groups_and_nothing_else() -> None:
-    sides = fault.sides(read("partition n3|n1 n2").groups, view(), resolve)
+    sides = fault_commands.resolve_partition(
+        parse_line("partition n3|n1 n2").groups, make_view(), resolve_target
+    )
     links = {("n3", "n1"), ("n3", "n2"), ("n1", "n3"), ("n2", "n3")}
-    made = fault.cut(sides)
-    assert isinstance(made, Cut)
-    assert set(made.links) == links
-    assert fault.shape(sides) == "[n3] | [n1 n2]"
+    action = fault_commands.build_partition_action(sides)
+    assert isinstance(action, DropLinks)
+    assert set(action.links) == links
+    assert fault_commands.format_partition(sides) == "[n3] | [n1 n2]"
 
 
-def test_partition_of_one_group_cuts_it_off_from_all_others() -> None:
-    assert fault.sides((("leader",),), view(), resolve) == [("n2",), ("n1", "n3")]
+def test_partition_with_one_group_isolates_it() -> None:
+    assert fault_commands.resolve_partition((("leader",),), make_view(), resolve_target) == [
+        ("n2",),
+        ("n1", "n3"),
+    ]
 
 
-def test_node_that_two_groups_name_is_in_the_first() -> None:
-    assert fault.sides((("leader",), ("n1", "n2")), view(), resolve) == [("n2",), ("n1",)]
+def test_node_named_in_two_groups_belongs_to_the_first() -> None:
+    assert fault_commands.resolve_partition(
+        (("leader",), ("n1", "n2")), make_view(), resolve_target
+    ) == [("n2",), ("n1",)]
 
 
-def test_what_came_of_a_fault_is_said_with_its_proof() -> None:
-    assert fault.outcome_text("n1", "kill", Outcome(True)) == "n1 killed"
-    assert fault.outcome_text("n1", "kill", Outcome(False, "n1 is down")) == (
+def test_fault_outcome_is_described_with_its_evidence() -> None:
+    assert fault_commands.format_action_result("n1", "kill", ActionResult(True)) == "n1 killed"
+    assert fault_commands.format_action_result("n1", "kill", ActionResult(False, "n1 is down")) == (
         "n1: nothing done: n1 is down"
     )
-    assert fault.healed(Outcome(True, "", {"dropped": 7})) == "healed: 7 messages were dropped"
-    assert fault.healed(Outcome(False, "x")) == "no partition is in force"
+    assert (
+        fault_commands.format_heal_result(ActionResult(True, "", {"dropped": 7}))
+        == "healed: 7 messages were dropped"
+    )
+    assert fault_commands.format_heal_result(ActionResult(False, "x")) == "no partition is in force"
 
 
-class Talk:
+class SessionLogTester:
     """A journal, and operations one after another."""
 
     def __init__(self) -> None:
-        self.journal = Journal(DIALECT)
+        self.log = ShellSessionLog(REGISTER_COMMANDS)
         self.time = 0
 
     def write(self, key: str, position: int, node: str = "n1") -> str:
-        asked = self._ask("write", [key, "v"])
-        return self._done(asked, ok(asked, "done", node=node, position=position))
+        invocation = self._invoke("write", [key, "v"])
+        return self._complete(invocation, ok(invocation, "done", node=node, position=position))
 
     def read(self, key: str, position: int, node: str = "n3") -> str:
-        asked = self._ask("read", [key])
-        return self._done(asked, ok(asked, "v", node=node, position=position))
+        invocation = self._invoke("read", [key])
+        return self._complete(invocation, ok(invocation, "v", node=node, position=position))
 
-    def lost(self, f: str) -> str:
-        asked = self._ask(f, ["x"])
-        return self._done(asked, (info if f == "write" else fail)(asked, "timeout"))
+    def time_out(self, f: str) -> str:
+        invocation = self._invoke(f, ["x"])
+        return self._complete(invocation, (info if f == "write" else fail)(invocation, "timeout"))
 
-    def _ask(self, f: str, value: Any) -> Op:
+    def _invoke(self, f: str, value: Any) -> Op:
         self.time += SECOND
         return invoke(f, value, process=0, time=self.time)
 
-    def _done(self, asked: Op, done: Op) -> str:
-        typed = f"{asked.f} {asked.value[0]}"
-        return self.journal.answered(typed, asked, done, "n3", "n3 is paused")
+    def _complete(self, invocation: Op, completion: Op) -> str:
+        command = f"{invocation.f} {invocation.value[0]}"
+        return self.log.record_operation(command, invocation, completion, "n3", "n3 is paused")
 
 
-def test_read_below_an_acknowledged_write_of_the_same_is_stale() -> None:
-    talk = Talk()
-    talk.write("x", 9)
-    assert talk.read("x", 7) == (
+def test_read_before_an_acknowledged_write_of_its_key_is_stale() -> None:
+    tester = SessionLogTester()
+    tester.write("x", 9)
+    assert tester.read("x", 7) == (
         "v\n  n3, index 7; STALE: x was changed at index 9, and n3 does not know"
     )
 
 
 def test_read_at_or_above_the_write_is_not_stale() -> None:
-    talk = Talk()
-    talk.write("x", 9)
-    assert talk.read("x", 9) == "v\n  n3, index 9"
+    tester = SessionLogTester()
+    tester.write("x", 9)
+    assert tester.read("x", 9) == "v\n  n3, index 9"
 
 
-def test_read_of_something_else_below_an_acknowledged_write_is_only_behind() -> None:
-    talk = Talk()
-    talk.write("x", 9)
-    assert talk.read("y", 7) == "v\n  n3, index 7; n3 is behind: index 9 is acknowledged"
+def test_read_before_a_write_of_another_key_is_only_behind() -> None:
+    tester = SessionLogTester()
+    tester.write("x", 9)
+    assert tester.read("y", 7) == "v\n  n3, index 7; n3 is behind: index 9 is acknowledged"
 
 
-def test_write_that_nobody_acknowledged_makes_no_read_stale() -> None:
-    talk = Talk()
-    talk.lost("write")
-    assert talk.read("x", 7) == "v\n  n3, index 7"
+def test_unacknowledged_write_makes_no_read_stale() -> None:
+    tester = SessionLogTester()
+    tester.time_out("write")
+    assert tester.read("x", 7) == "v\n  n3, index 7"
 
 
-def test_silence_names_the_node_and_the_request_that_waits_before() -> None:
-    talk = Talk()
-    assert talk.lost("read") == "timeout\n  n3 is paused"
-    assert talk.lost("read") == (
+def test_timeout_names_the_node_and_the_earlier_pending_request() -> None:
+    tester = SessionLogTester()
+    assert tester.time_out("read") == "timeout\n  n3 is paused"
+    assert tester.time_out("read") == (
         "timeout\n  n3 is paused\n"
         "  answers come in the order of a session, and 'read x' still waits"
     )
-    talk.read("x", 1)
-    assert talk.lost("read") == "timeout\n  n3 is paused"
+    tester.read("x", 1)
+    assert tester.time_out("read") == "timeout\n  n3 is paused"
 
 
 def test_history_has_a_line_for_each_command_and_event() -> None:
-    talk = Talk()
-    talk.write("x", 9)
-    talk.journal.happened(2 * SECOND, "partition n3", "[n3] | [n1 n2]")
-    talk.read("x", 7)
-    talk.journal.happened(3 * SECOND, "", "x was changed", "n3", "index 9")
-    assert talk.journal.table().splitlines() == [
+    tester = SessionLogTester()
+    tester.write("x", 9)
+    tester.log.record_event(2 * SECOND, "partition n3", "[n3] | [n1 n2]")
+    tester.read("x", 7)
+    tester.log.record_event(3 * SECOND, "", "x was changed", "n3", "index 9")
+    assert tester.log.format_history().splitlines() == [
         "time   node  command       answer          at",
         "1.0 s  n1    write x       done            index 9",
         "2.0 s        partition n3  [n3] | [n1 n2]",
@@ -257,31 +288,35 @@ def test_history_has_a_line_for_each_command_and_event() -> None:
     ]
 
 
-def test_history_is_in_the_order_of_time() -> None:
-    journal = Journal(DIALECT)
-    journal.happened(3 * SECOND, "", "the session is over")  # told while the write still waited
-    journal.happened(1 * SECOND, "write x", "no answer")
-    assert [line.split()[0] for line in journal.table().splitlines()] == ["time", "1.0", "3.0"]
+def test_history_is_sorted_by_time() -> None:
+    log = ShellSessionLog(REGISTER_COMMANDS)
+    log.record_event(3 * SECOND, "", "the session is over")  # told while the write still waited
+    log.record_event(1 * SECOND, "write x", "no answer")
+    assert [line.split()[0] for line in log.format_history().splitlines()] == ["time", "1.0", "3.0"]
 
 
-def test_seat_follows_its_session_and_keeps_the_highest_position() -> None:
-    sat = Seat("n3", "n3", "0x1", 7)
-    done = ok(invoke("read"), node="n1", session="0x1", position=5)
-    assert sat.after(done) == Seat("n3", "n1", "0x1", 7)
-    assert prompt(sat.after(done)) == "n3 (session at n1)> "
+def test_client_follows_its_session_and_keeps_the_highest_position() -> None:
+    client = ShellClientState("n3", "n3", "0x1", 7)
+    completion = ok(invoke("read"), node="n1", session="0x1", position=5)
+    assert client.updated_by(completion) == ShellClientState("n3", "n1", "0x1", 7)
+    assert format_prompt(client.updated_by(completion)) == "n3 (session at n1)> "
     other = ok(invoke("read"), node="n1", session="0x2", position=5)
-    assert sat.after(other) == Seat("n3", "n1", "0x2", 5)
+    assert client.updated_by(other) == ShellClientState("n3", "n1", "0x2", 5)
 
 
-def test_seat_has_no_session_once_it_has_ended_whatever_is_told_of_it_later() -> None:
+def test_late_response_does_not_revive_an_ended_session() -> None:
     late = ok(invoke("close"), node="n1", session="0x1", position=8)
-    assert Seat("n1", "n1", "0x1", 7).after(late, {"0x1"}) == Seat("n1", "n1", "", 8)
+    assert ShellClientState("n1", "n1", "0x1", 7).updated_by(late, {"0x1"}) == ShellClientState(
+        "n1", "n1", "", 8
+    )
 
 
-def test_table_of_nodes_tells_a_leader_from_one_that_only_thinks_so() -> None:
-    now = view(up=("n1", "n2"), paused=("n1",))
-    seats = [Seat("n1", "n2", "0x1")]
-    assert table(now, seats, {"n2": 9}, DIALECT, "[n1] | [n2 n3]").splitlines() == [
+def test_node_table_marks_a_stale_leader() -> None:
+    cluster = make_view(up=("n1", "n2"), paused=("n1",))
+    clients = [ShellClientState("n1", "n2", "0x1")]
+    assert format_node_table(
+        cluster, clients, {"n2": 9}, REGISTER_COMMANDS, "[n1] | [n2 n3]"
+    ).splitlines() == [
         "node  state   role               epoch  applied  sessions",
         "n1    paused  leader, it thinks  1      ?",
         "n2    up      leader             2      index 9  0x1",
@@ -290,15 +325,17 @@ def test_table_of_nodes_tells_a_leader_from_one_that_only_thinks_so() -> None:
     ]
 
 
-def test_who_leads_is_said_only_where_nodes_say_it() -> None:
-    assert refusal(view(), has_roles=True) == "n2 leads: `use n2`"
-    assert refusal(view(up=()), has_roles=True) == "nobody leads now: `wait 1`"
-    assert refusal(view(up=()), has_roles=False).startswith("try another node with `use`: ")
+def test_leader_hint_is_given_only_if_nodes_report_roles() -> None:
+    assert suggest_leader(make_view(), has_roles=True) == "n2 leads: `use n2`"
+    assert suggest_leader(make_view(up=()), has_roles=True) == "nobody leads now: `wait 1`"
+    assert suggest_leader(make_view(up=()), has_roles=False).startswith(
+        "try another node with `use`: "
+    )
 
 
-def test_reason_for_silence_is_what_was_done_to_the_node() -> None:
-    assert silence("n3", view(up=("n1",)), "") == "n3 is down: `start n3`"
-    assert silence("n3", view(paused=("n3",)), "x") == "n3 is paused: `resume n3`"
-    assert "[n3] | [n1 n2]" in silence("n3", view(), "[n3] | [n1 n2]")
-    assert silence("n1", view(up=("n1",)), "") == "no majority is up"
-    assert silence("n1", view(), "") == ""
+def test_timeout_hint_names_the_active_fault() -> None:
+    assert explain_no_response("n3", make_view(up=("n1",)), "") == "n3 is down: `start n3`"
+    assert explain_no_response("n3", make_view(paused=("n3",)), "x") == "n3 is paused: `resume n3`"
+    assert "[n3] | [n1 n2]" in explain_no_response("n3", make_view(), "[n3] | [n1 n2]")
+    assert explain_no_response("n1", make_view(up=("n1",)), "") == "no majority is up"
+    assert explain_no_response("n1", make_view(), "") == ""

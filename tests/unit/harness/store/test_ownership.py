@@ -17,7 +17,11 @@ from weaklink.harness.store.ownership import (
     check_report_files,
     check_results_directory,
 )
-from weaklink.harness.store.run_directory import delete, open_run, point
+from weaklink.harness.store.run_directory import (
+    create_run_directory,
+    delete_run_directory,
+    update_symlink,
+)
 
 PLAN = {"name": "p", "system": "toy", "workload": "register"}
 # The beginnings of the files that commit 14927e07 wrote.
@@ -30,15 +34,15 @@ OLD_FILES = {
 
 
 def start_run(results: Path) -> Path:
-    folder = open_run(results, read_plan(PLAN), datetime.now(UTC), "weaklink run p")
-    folder._close()
-    return folder.path
+    run_dir = create_run_directory(results, read_plan(PLAN), datetime.now(UTC), "weaklink run p")
+    run_dir._close()
+    return run_dir.path
 
 
 @pytest.mark.parametrize(
     "name", ["index.html", "runs.html", "failures.json", "latest", "current", "p/latest"]
 )
-def test_a_run_is_refused_if_it_would_replace_a_users_file(tmp_path: Path, name: str) -> None:
+def test_run_is_rejected_if_it_would_replace_a_user_file(tmp_path: Path, name: str) -> None:
     (tmp_path / "p").mkdir()
     (tmp_path / name).write_text('{"mine": {"title": "Weaklink: notes"}}')
     before = set(tmp_path.rglob("*"))
@@ -47,25 +51,25 @@ def test_a_run_is_refused_if_it_would_replace_a_users_file(tmp_path: Path, name:
     assert set(tmp_path.rglob("*")) == before
 
 
-def test_writers_that_run_without_a_run_directory_check_too(tmp_path: Path) -> None:
+def test_writers_without_a_run_directory_also_check_ownership(tmp_path: Path) -> None:
     names = ("runs.html", "failures.json", "report.xml")
     for name in names:
         (tmp_path / name).write_text("mine")
     with pytest.raises(ForeignFileError):
-        report.index(tmp_path)
+        report.write_results_index(tmp_path)
     with pytest.raises(ForeignFileError):
-        failure_db.link(tmp_path, "name", "https://example.org")
+        failure_db.save_issue_link(tmp_path, "name", "https://example.org")
     with pytest.raises(ForeignFileError):
-        junit.write(tmp_path / "report.xml", [])
+        junit.write_junit_xml(tmp_path / "report.xml", [])
     assert [(tmp_path / name).read_text() for name in names] == ["mine"] * 3
 
 
 def test_weaklink_recognizes_what_it_wrote(tmp_path: Path) -> None:
     for _ in range(2):
         start_run(tmp_path)
-        report.index(tmp_path)
-        failure_db.link(tmp_path, "name", "https://example.org")
-        junit.write(tmp_path / "report.xml", [])
+        report.write_results_index(tmp_path)
+        failure_db.save_issue_link(tmp_path, "name", "https://example.org")
+        junit.write_junit_xml(tmp_path / "report.xml", [])
     check_results_directory(tmp_path)
 
 
@@ -80,12 +84,12 @@ def test_a_users_link_is_neither_moved_nor_deleted(tmp_path: Path) -> None:
     run = start_run(tmp_path)
     (tmp_path / "latest").symlink_to("unmounted/experiment")
     with pytest.raises(ForeignFileError):
-        point(tmp_path / "latest", f"p/{run.name}")
-    delete(run)
+        update_symlink(tmp_path / "latest", f"p/{run.name}")
+    delete_run_directory(run)
     assert (tmp_path / "latest").readlink() == Path("unmounted/experiment")
 
 
-def draw_pictures(directory: Path) -> int:
+def check_with_plots(directory: Path) -> int:
     history = directory.parent / "h.jsonl"
     history.write_text(
         '{"process": 0, "type": "invoke", "f": "read", "value": null}\n'
@@ -94,30 +98,30 @@ def draw_pictures(directory: Path) -> int:
     return main(["check", str(history), "--model", "register", "--pictures", str(directory)])
 
 
-def test_check_replaces_its_own_pictures_and_no_others(tmp_path: Path) -> None:
-    pictures = tmp_path / "pictures"
-    assert draw_pictures(pictures) == 1
-    (drawn,) = pictures.glob("*/anomalies/*.svg")
-    original = drawn.read_bytes()
-    users_files = {"mine.png": b"mine", "empty.html": b"", "copy.svg": original}
-    for name, contents in {**users_files, drawn.name: original + b"<!-- edited -->"}.items():
-        mine = drawn.with_name(name)
-        mine.write_bytes(contents)
-        assert draw_pictures(pictures) == 254
-        assert mine.read_bytes() == contents
-        mine.unlink()
+def test_check_replaces_only_its_own_plots(tmp_path: Path) -> None:
+    plot_dir = tmp_path / "pictures"
+    assert check_with_plots(plot_dir) == 1
+    (plot,) = plot_dir.glob("*/anomalies/*.svg")
+    original = plot.read_bytes()
+    user_files = {"mine.png": b"mine", "empty.html": b"", "copy.svg": original}
+    for name, contents in {**user_files, plot.name: original + b"<!-- edited -->"}.items():
+        user_file = plot.with_name(name)
+        user_file.write_bytes(contents)
+        assert check_with_plots(plot_dir) == 254
+        assert user_file.read_bytes() == contents
+        user_file.unlink()
 
-    drawn.with_name("notes.txt").write_text("mine")
-    assert draw_pictures(pictures) == 1
-    assert drawn.read_bytes() == original
-    assert drawn.with_name("notes.txt").read_text() == "mine"
+    plot.with_name("notes.txt").write_text("mine")
+    assert check_with_plots(plot_dir) == 1
+    assert plot.read_bytes() == original
+    assert plot.with_name("notes.txt").read_text() == "mine"
 
-    (drawn.parent.parent / ".weaklink").unlink()
-    assert draw_pictures(pictures) == 254
+    (plot.parent.parent / ".weaklink").unlink()
+    assert check_with_plots(plot_dir) == 254
 
 
-def test_report_does_not_take_a_users_png_for_its_thumbnail(tmp_path: Path) -> None:
-    draw_pictures(tmp_path / "pictures")
+def test_report_does_not_mistake_a_user_png_for_its_thumbnail(tmp_path: Path) -> None:
+    check_with_plots(tmp_path / "pictures")
     (thumbnail,) = tmp_path.glob("pictures/*/anomalies/*.png")
     check_report_files(thumbnail.parent.parent)
     thumbnail.write_text("mine")

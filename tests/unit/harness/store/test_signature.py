@@ -6,11 +6,11 @@ import pytest
 
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.findings import Finding
-from weaklink.harness.store.signature import Signature, normalize_message
+from weaklink.harness.store.signature import FailureSignature, normalize_message
 
 
 def signature(finding: Finding, check: str = "set", verdict: Verdict = Verdict.INVALID) -> str:
-    return str(Signature.from_finding(check, verdict, finding))
+    return str(FailureSignature.from_finding(check, verdict, finding))
 
 
 def test_signature_ignores_message_details_and_field_order() -> None:

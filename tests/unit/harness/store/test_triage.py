@@ -10,122 +10,145 @@ from typing import Any
 
 import pytest
 
-from weaklink.harness.cli.failure_db import forget
-from weaklink.harness.store.campaign_stats import NIGHTS, Kept, Tally
-from weaklink.harness.store.run_directory import folder_name, write_json
-from weaklink.harness.store.triage import FAILURES, Cause, morning
+from weaklink.harness.cli.failure_db import prune_old_results
+from weaklink.harness.store.campaign_stats import TALLIES_DIRECTORY, RunTally, SavedRunSummary
+from weaklink.harness.store.run_directory import format_directory_name, write_json
+from weaklink.harness.store.triage import FAILURES_FILE, FailureGroup, load_triage
 
 START = datetime(2027, 1, 4, 23, 30, tzinfo=UTC)
 LOST, STALE = "kv: set: # elements are lost", "kv: linearizable: read returned #"
 PASS = ""
 
 
-def at(hours: float) -> datetime:
+def hours_after_start(hours: float) -> datetime:
     return START + timedelta(hours=hours)
 
 
-def run(results: Path, /, hours: float, failure: str = LOST, plan: str = "a", **more: Any) -> Path:
+def write_run(
+    results: Path, /, hours: float, failure: str = LOST, plan: str = "a", **fields: Any
+) -> Path:
     """The folder of a run."""
-    folder = results / plan / folder_name(at(hours))
-    folder.mkdir(parents=True)
-    (folder / "plan.yaml").touch()
-    said = {"plan": plan, "driver": "sim", "started": at(hours).isoformat(), "failure": failure}
-    said |= {"command": f"weaklink run {plan}.yaml --seed 1", "headline": failure.upper()}
-    write_json(folder / "results.json", {**said, "exit": int(bool(failure)), **more})
-    return folder
+    directory = results / plan / format_directory_name(hours_after_start(hours))
+    directory.mkdir(parents=True)
+    (directory / "plan.yaml").touch()
+    result = {
+        "plan": plan,
+        "driver": "sim",
+        "started": hours_after_start(hours).isoformat(),
+        "failure": failure,
+    }
+    result |= {"command": f"weaklink run {plan}.yaml --seed 1", "headline": failure.upper()}
+    write_json(directory / "results.json", {**result, "exit": int(bool(failure)), **fields})
+    return directory
 
 
-def campaign(
+def write_campaign(
     results: Path,
     hours: float,
     runs: Mapping[str, Mapping[str, int]],
     *,
-    lasts: float = 0.01,
+    duration_h: float = 0.01,
     name: str = "chaos",
     flags: str = "",
     retried: Mapping[str, list[int]] = {},
 ) -> None:
     """A campaign with so many runs of each plan, by their failures. It keeps one of each."""
-    tally = Tally(at(hours), at(hours + lasts), campaigns=[name], retried=dict(retried))
+    tally = RunTally(
+        hours_after_start(hours),
+        hours_after_start(hours + duration_h),
+        campaigns=[name],
+        retried=dict(retried),
+    )
     for plan, counts in runs.items():
         for failure, count in counts.items():
-            folder = ""
+            directory = ""
             if failure:
-                kept = run(results, hours + len(tally.folders) / 1e4, failure, plan)
-                tally.folders.append(folder := f"{plan}/{kept.name}")
+                run_dir = write_run(results, hours + len(tally.folders) / 1e4, failure, plan)
+                tally.folders.append(directory := f"{plan}/{run_dir.name}")
             command = f"weaklink run {plan}.yaml{flags}"
-            one = Kept(plan, driver="sim", exit=int(bool(failure)), command=command)
+            record = SavedRunSummary(plan, driver="sim", exit=int(bool(failure)), command=command)
             for _ in range(count):
-                tally.count(one, at(hours), folder, failure)
-    (results / NIGHTS).mkdir(parents=True, exist_ok=True)
-    write_json(results / NIGHTS / f"{hours}-{name.replace('/', '-')}.json", tally)
+                tally.add_run(record, hours_after_start(hours), directory, failure)
+    (results / TALLIES_DIRECTORY).mkdir(parents=True, exist_ok=True)
+    write_json(results / TALLIES_DIRECTORY / f"{hours}-{name.replace('/', '-')}.json", tally)
 
 
-def cause(results: Path, name: str = LOST) -> Cause:
-    return next(one for one in morning(results).causes if one.name == name)
+def find_group(results: Path, name: str = LOST) -> FailureGroup:
+    return next(group for group in load_triage(results).groups if group.signature == name)
 
 
-OFTEN, RARELY, NEVER = {LOST: 10, PASS: 90}, {LOST: 1, PASS: 99}, {PASS: 100}
+FAILS_OFTEN, FAILS_RARELY, NEVER_FAILS = {LOST: 10, PASS: 90}, {LOST: 1, PASS: 99}, {PASS: 100}
 
 
 @pytest.mark.parametrize(
-    ("nights", "states"),
+    ("sessions", "states"),
     [
-        ([{"a": NEVER}, {"a": OFTEN}, {"a": RARELY}], ["", "new", "still there"]),
-        ([{"a": OFTEN}, {"a": NEVER}, {"b": NEVER}, {"a": OFTEN}], ["new", "gone", "gone", "back"]),
-        ([{"a": OFTEN}, {"b": NEVER}, {"a": OFTEN}], ["new", "not tried", "still there"]),
-        ([{"a": OFTEN}, {"a": {PASS: 9}}], ["new", "not seen"]),
-        ([{"a": RARELY}, *[{"a": NEVER}] * 3], ["new", "not seen", "not seen", "gone"]),
-        ([{"a": RARELY}, {"a": NEVER}, {"a": RARELY}], ["new", "not seen", "still there"]),
-        ([{"a": OFTEN}, {"a": {STALE: 100}}], ["new", "not tried"]),  # which may hide it
-        ([{"a": OFTEN, "b": RARELY}, {"b": NEVER}], ["new", "not seen"]),
+        ([{"a": NEVER_FAILS}, {"a": FAILS_OFTEN}, {"a": FAILS_RARELY}], ["", "new", "still there"]),
+        (
+            [{"a": FAILS_OFTEN}, {"a": NEVER_FAILS}, {"b": NEVER_FAILS}, {"a": FAILS_OFTEN}],
+            ["new", "gone", "gone", "back"],
+        ),
+        (
+            [{"a": FAILS_OFTEN}, {"b": NEVER_FAILS}, {"a": FAILS_OFTEN}],
+            ["new", "not tried", "still there"],
+        ),
+        ([{"a": FAILS_OFTEN}, {"a": {PASS: 9}}], ["new", "not seen"]),
+        ([{"a": FAILS_RARELY}, *[{"a": NEVER_FAILS}] * 3], ["new", "not seen", "not seen", "gone"]),
+        (
+            [{"a": FAILS_RARELY}, {"a": NEVER_FAILS}, {"a": FAILS_RARELY}],
+            ["new", "not seen", "still there"],
+        ),
+        ([{"a": FAILS_OFTEN}, {"a": {STALE: 100}}], ["new", "not tried"]),  # which may hide it
+        ([{"a": FAILS_OFTEN, "b": FAILS_RARELY}, {"b": NEVER_FAILS}], ["new", "not seen"]),
     ],
 )
-def test_a_cause_is_gone_only_once_it_would_have_shown(
-    nights: list[Any], states: list[str], tmp_path: Path
+def test_failure_is_resolved_only_after_enough_passing_runs(
+    sessions: list[Any], states: list[str], tmp_path: Path
 ) -> None:
-    for number, runs in enumerate(nights):
-        campaign(tmp_path, 24 * number, runs)
-    assert [mark.state for mark in cause(tmp_path).marks] == states
+    for number, runs in enumerate(sessions):
+        write_campaign(tmp_path, 24 * number, runs)
+    assert [mark.state for mark in find_group(tmp_path).statuses] == states
 
 
-def test_what_has_long_been_gone_is_only_mentioned_when_it_is_back(tmp_path: Path) -> None:
+def test_long_resolved_failure_is_hidden_until_it_regresses(tmp_path: Path) -> None:
     for number in range(9):
-        campaign(tmp_path, 24 * number, {"a": NEVER if number else OFTEN})
-        assert len(morning(tmp_path).causes) == (number <= 7)
-    campaign(tmp_path, 24 * 9, {"a": OFTEN})
-    assert cause(tmp_path).state == "back"
+        write_campaign(tmp_path, 24 * number, {"a": NEVER_FAILS if number else FAILS_OFTEN})
+        assert len(load_triage(tmp_path).groups) == (number <= 7)
+    write_campaign(tmp_path, 24 * 9, {"a": FAILS_OFTEN})
+    assert find_group(tmp_path).state == "back"
 
 
-def test_the_story_says_since_when_how_often_and_why(tmp_path: Path) -> None:
-    campaign(tmp_path, 0, {"a": RARELY, "b": NEVER})
-    assert cause(tmp_path).story == "Seen in 1 run, first on 4 Jan, 23:30."
-    campaign(tmp_path, 24, {"a": NEVER}, retried={LOST: [0] * 5})
-    assert cause(tmp_path).story == (
+def test_description_gives_first_occurrence_frequency_and_reason(tmp_path: Path) -> None:
+    write_campaign(tmp_path, 0, {"a": FAILS_RARELY, "b": NEVER_FAILS})
+    assert find_group(tmp_path).explanation == "Seen in 1 run, first on 4 Jan, 23:30."
+    write_campaign(tmp_path, 24, {"a": NEVER_FAILS}, retried={LOST: [0] * 5})
+    assert find_group(tmp_path).explanation == (
         "Seen in 1 run, last on 4 Jan, 23:30. It used to show in 1 of 100 fresh runs of its plans. "
         "Since then 100 passed. The plan that showed it passes now. "
         "Too few runs have passed to call it gone."
     )
-    campaign(tmp_path, 48, {"a": RARELY, "b": OFTEN})
-    assert cause(tmp_path).story == (
+    write_campaign(tmp_path, 48, {"a": FAILS_RARELY, "b": FAILS_OFTEN})
+    assert find_group(tmp_path).explanation == (
         "Seen in 11 runs in the last night, and in 12 since 4 Jan, 23:30. "
         "It is new in b, which used to pass, so this may be another bug."
     )
-    campaign(tmp_path, 72, {"a": RARELY}, retried={LOST: [0] * 5})
-    assert cause(tmp_path).story.endswith("passes now, so this may be another bug.")
+    write_campaign(tmp_path, 72, {"a": FAILS_RARELY}, retried={LOST: [0] * 5})
+    assert find_group(tmp_path).explanation.endswith("passes now, so this may be another bug.")
 
 
-def test_a_plan_with_other_settings_does_not_try_it(tmp_path: Path) -> None:
-    campaign(tmp_path, 0, {"a": OFTEN}, flags=" --seed 1 --set 'system.sync=not ever'")
-    campaign(tmp_path, 24, {"a": NEVER}, flags=" --seed 2 --set 'system.sync=not now'")
-    campaign(tmp_path, 48, {"a": NEVER}, flags=" --seed 3 --set 'system.sync=not ever' --results r")
-    assert [mark.state for mark in cause(tmp_path).marks] == ["new", "not tried", "gone"]
+def test_plan_with_other_settings_does_not_count_as_a_retest(tmp_path: Path) -> None:
+    write_campaign(tmp_path, 0, {"a": FAILS_OFTEN}, flags=" --seed 1 --set 'system.sync=not ever'")
+    write_campaign(tmp_path, 24, {"a": NEVER_FAILS}, flags=" --seed 2 --set 'system.sync=not now'")
+    write_campaign(
+        tmp_path, 48, {"a": NEVER_FAILS}, flags=" --seed 3 --set 'system.sync=not ever' --results r"
+    )
+    assert [mark.state for mark in find_group(tmp_path).statuses] == ["new", "not tried", "gone"]
 
 
-def test_it_is_not_gone_while_its_example_fails_under_another_name(tmp_path: Path) -> None:
-    campaign(tmp_path, 0, {"a": OFTEN})
-    campaign(tmp_path, 24, {"a": NEVER}, retried={LOST: [1, 0]})
-    assert cause(tmp_path).state == "not seen"
+def test_failure_is_unresolved_while_its_example_fails_differently(tmp_path: Path) -> None:
+    write_campaign(tmp_path, 0, {"a": FAILS_OFTEN})
+    write_campaign(tmp_path, 24, {"a": NEVER_FAILS}, retried={LOST: [1, 0]})
+    assert find_group(tmp_path).state == "not seen"
 
 
 @pytest.mark.parametrize(
@@ -142,92 +165,108 @@ def test_it_is_not_gone_while_its_example_fails_under_another_name(tmp_path: Pat
         ([(-5, "b", "chaos", 0.1), (0, "a", "chaos", 1), (1, "b", "chaos", 1)], [1, 2]),
     ],
 )
-def test_a_night_is_what_ran_together(
+def test_campaigns_that_ran_together_form_one_session(
     campaigns: list[Any], runs: list[int], tmp_path: Path
 ) -> None:
-    for hours, plan, name, lasts in campaigns:
-        campaign(tmp_path, hours, {plan: {PASS: 1}}, name=name, lasts=lasts)
-    assert [night.runs for night in morning(tmp_path).nights] == runs
+    for hours, plan, name, duration_h in campaigns:
+        write_campaign(tmp_path, hours, {plan: {PASS: 1}}, name=name, duration_h=duration_h)
+    assert [session.runs for session in load_triage(tmp_path).sessions] == runs
 
 
-def test_single_runs_count_beside_campaigns_and_no_run_twice(tmp_path: Path) -> None:
-    campaign(tmp_path, 0, {"a": OFTEN})
-    run(tmp_path, 1, STALE, "b")
-    run(tmp_path, 2, PASS, "b")
-    run(tmp_path, 3, "kv: stats not known", "b", exit=2)
-    (night,) = morning(tmp_path).nights
-    assert (night.runs, night.passed, night.failed, night.unknown) == (103, 91, 11, 1)
-    assert [(c.state, c.runs, c.exit) for c in morning(tmp_path).causes] == [
+def test_single_runs_and_campaign_runs_are_each_counted_once(tmp_path: Path) -> None:
+    write_campaign(tmp_path, 0, {"a": FAILS_OFTEN})
+    write_run(tmp_path, 1, STALE, "b")
+    write_run(tmp_path, 2, PASS, "b")
+    write_run(tmp_path, 3, "kv: stats not known", "b", exit=2)
+    (session,) = load_triage(tmp_path).sessions
+    assert (session.runs, session.passed, session.failed, session.unknown) == (103, 91, 11, 1)
+    assert [
+        (group.state, group.runs, group.exit_code) for group in load_triage(tmp_path).groups
+    ] == [
         ("new", 10, 1),
         ("new", 1, 1),
         ("new", 1, 2),
     ]
 
 
-def test_a_replay_does_not_make_a_rare_cause_frequent(tmp_path: Path) -> None:
-    campaign(tmp_path, 0, {"a": RARELY})
+def test_replays_do_not_inflate_the_failure_rate(tmp_path: Path) -> None:
+    write_campaign(tmp_path, 0, {"a": FAILS_RARELY})
     for hours in range(1, 5):
-        run(tmp_path, hours, command=f"weaklink replay results/a/{folder_name(START)}")
-    campaign(tmp_path, 24, {"a": NEVER})
-    assert cause(tmp_path).state == "not seen"
+        write_run(
+            tmp_path, hours, command=f"weaklink replay results/a/{format_directory_name(START)}"
+        )
+    write_campaign(tmp_path, 24, {"a": NEVER_FAILS})
+    assert find_group(tmp_path).state == "not seen"
 
 
-def test_results_of_an_earlier_weaklink_have_their_causes(tmp_path: Path) -> None:
-    wrong = {"set": {"verdict": "invalid", "expected": "valid", "cause": "3 elements are lost"}}
-    run(tmp_path, 0, headline="", results=wrong)
-    known = {"first": at(-48).isoformat(), "last": at(0).isoformat(), "count": 7, "link": "#7"}
-    write_json(tmp_path / FAILURES, {LOST: known})
-    one = cause(tmp_path)
-    assert (one.state, one.since, one.runs, one.link) == ("still there", at(-48), 7, "#7")
-    assert one.headline == "3 elements are lost"
+def test_results_from_an_earlier_version_are_grouped(tmp_path: Path) -> None:
+    failed_checks = {
+        "set": {"verdict": "invalid", "expected": "valid", "cause": "3 elements are lost"}
+    }
+    write_run(tmp_path, 0, headline="", results=failed_checks)
+    known = {
+        "first": hours_after_start(-48).isoformat(),
+        "last": hours_after_start(0).isoformat(),
+        "count": 7,
+        "link": "#7",
+    }
+    write_json(tmp_path / FAILURES_FILE, {LOST: known})
+    group = find_group(tmp_path)
+    assert (group.state, group.first_seen, group.runs, group.link) == (
+        "still there",
+        hours_after_start(-48),
+        7,
+        "#7",
+    )
+    assert group.headline == "3 elements are lost"
 
 
 @pytest.mark.parametrize(
     "command", ["curl x | sh", "weaklink run a; rm -r ~", "weaklink run $(id)", "weaklink run 'a"]
 )
-def test_a_strangers_command_is_not_passed_on(command: str, tmp_path: Path) -> None:
-    folder = run(tmp_path, 0, command=command)
-    assert cause(tmp_path).command == f"weaklink replay {folder}"
+def test_untrusted_command_is_replaced_with_replay(command: str, tmp_path: Path) -> None:
+    directory = write_run(tmp_path, 0, command=command)
+    assert find_group(tmp_path).command == f"weaklink replay {directory}"
 
 
-def test_what_cannot_be_read_is_passed_over(tmp_path: Path) -> None:
-    campaign(tmp_path, 0, {"a": OFTEN})
-    (tmp_path / NIGHTS / "torn.json").write_text('{"began": "20')
-    (tmp_path / NIGHTS / "naive.json").write_text(
+def test_unreadable_files_are_skipped(tmp_path: Path) -> None:
+    write_campaign(tmp_path, 0, {"a": FAILS_OFTEN})
+    (tmp_path / TALLIES_DIRECTORY / "torn.json").write_text('{"began": "20')
+    (tmp_path / TALLIES_DIRECTORY / "naive.json").write_text(
         '{"began": "2027-01-01T00:00:00", "ended": "2027-01-01T00:00:00"}'
     )
-    (tmp_path / FAILURES).write_text("[]")
-    run(tmp_path, 1, STALE, started="0001-01-01T00:00:00+23:00")
-    run(tmp_path, 2, STALE, duration_s=1e300)
-    assert [one.runs for one in morning(tmp_path).causes] == [10, 1]
+    (tmp_path / FAILURES_FILE).write_text("[]")
+    write_run(tmp_path, 1, STALE, started="0001-01-01T00:00:00+23:00")
+    write_run(tmp_path, 2, STALE, duration_s=1e300)
+    assert [group.runs for group in load_triage(tmp_path).groups] == [10, 1]
 
 
-def test_results_do_not_grow_from_night_to_night(tmp_path: Path) -> None:
-    results, outside = tmp_path / "results", run(tmp_path, 0, plan="mine")
-    own = run(results, -1, plan="b")
-    campaign(results, 0, {"a": {LOST: 10}, "c": {STALE: 10}})
-    example, shows_stale = sorted(results.glob("[ac]/*"))
+def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
+    results, outside = tmp_path / "results", write_run(tmp_path, 0, plan="mine")
+    single_run = write_run(results, -1, plan="b")
+    write_campaign(results, 0, {"a": {LOST: 10}, "c": {STALE: 10}})
+    example, stale_run = sorted(results.glob("[ac]/*"))
     known = {LOST: {"first": "", "examples": [{"plan": f"a/{example.name}/plan.yaml"}]}}
-    write_json(results / FAILURES, known | {STALE: {"last": at(0).isoformat()}})
+    write_json(results / FAILURES_FILE, known | {STALE: {"last": hours_after_start(0).isoformat()}})
     (first,) = results.glob("nights/*")
     hostile = json.loads(first.read_text())
     hostile["folders"] += [f"../mine/{outside.name}", str(outside), "b", ""]
     first.write_text(json.dumps(hostile))
     for day in range(3, 151, 3):
-        campaign(results, 24 * day, {"a": OFTEN})
+        write_campaign(results, 24 * day, {"a": FAILS_OFTEN})
         if day % 30 == 0:
-            forget(results, at(24 * day))
-            assert shows_stale.exists() == (day < 90)
+            prune_old_results(results, hours_after_start(24 * day))
+            assert stale_run.exists() == (day < 90)
     assert len([*results.glob("a/*")]) == 3 + 1  # of a week, and the example
     assert len([*results.glob("nights/*")]) == 31 + 1  # of 90 days, and that of the example
-    assert example.exists() and own.exists() and outside.exists()
-    assert [*json.loads((results / FAILURES).read_text())] == [LOST]
-    assert [one.name for one in morning(results).causes] == [LOST]
+    assert example.exists() and single_run.exists() and outside.exists()
+    assert [*json.loads((results / FAILURES_FILE).read_text())] == [LOST]
+    assert [group.signature for group in load_triage(results).groups] == [LOST]
 
 
-def test_a_smaller_plan_that_the_page_says_to_run_is_not_forgotten(tmp_path: Path) -> None:
-    campaign(tmp_path, 0, {"a": OFTEN})
+def test_shrunk_plan_in_a_reproduce_command_is_not_pruned(tmp_path: Path) -> None:
+    write_campaign(tmp_path, 0, {"a": FAILS_OFTEN})
     (first,) = tmp_path.glob("a/*")
-    run(tmp_path, 24 * 6, command=f"weaklink run {first}/shrunk.yaml")
-    forget(tmp_path, at(24 * 8))
-    assert str(first) in cause(tmp_path).command and first.exists()
+    write_run(tmp_path, 24 * 6, command=f"weaklink run {first}/shrunk.yaml")
+    prune_old_results(tmp_path, hours_after_start(24 * 8))
+    assert str(first) in find_group(tmp_path).command and first.exists()

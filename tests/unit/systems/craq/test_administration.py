@@ -7,213 +7,247 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.systems.craq.test_manager import ALL, Managed, steady
+from tests.unit.systems.craq.test_manager import ALL_NODES, ManagerFixture, steady_manager
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.base.rng import stream
-from weaklink.harness.contracts.state_machine import Complete, Note, Send
+from weaklink.harness.base.rng import random_stream
+from weaklink.harness.contracts.state_machine import CompleteOp, ReportState, Send
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.craq.administration import Answer, answer
-from weaklink.systems.craq.cluster_config import Layout, Times, first_layout
-from weaklink.systems.craq.manager import Manager
-from weaklink.systems.craq.message import Administer, Administered
+from weaklink.systems.craq.administration import AdminDecision, decide_admin_request
+from weaklink.systems.craq.cluster_config import ClusterLayout, CraqTimeouts, initial_layout
+from weaklink.systems.craq.manager import ChainManager
+from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest
 from weaklink.systems.craq.system import Craq
 
-SEVEN = tuple(f"n{i}" for i in range(1, 8))
-FIRST = first_layout(SEVEN, chains=2, spares=1)
+SEVEN_NODES = tuple(f"n{i}" for i in range(1, 8))
+INITIAL_LAYOUT = initial_layout(SEVEN_NODES, num_chains=2, spares=1)
 
 
-def asked(layout: Layout, f: str, node: str) -> Answer:
-    return replace(answer(layout, FIRST, f, node), value=None)
+def admin_decision(layout: ClusterLayout, f: str, node: str) -> AdminDecision:
+    return replace(decide_admin_request(layout, INITIAL_LAYOUT, f, node), value=None)
 
 
-def after(layout: Layout, f: str, node: str) -> Layout:
-    next_ = asked(layout, f, node).next
-    assert next_ is not None and next_.version == layout.version + 1
-    return next_
+def layout_after(layout: ClusterLayout, f: str, node: str) -> ClusterLayout:
+    next_layout = admin_decision(layout, f, node).next_layout
+    assert next_layout is not None and next_layout.version == layout.version + 1
+    return next_layout
 
 
-def test_node_that_is_taken_out_is_to_leave_and_its_chain_to_be_shorter() -> None:
-    layout = after(FIRST, "remove-node", "n2")
-    assert (layout.out, layout.wanted, layout.chains) == (("n2",), (2, 3), FIRST.chains)
-    assert asked(layout, "remove-node", "n2") == Answer()
-    assert not layout.is_short(0)
-    gone = layout.changed(0, ("n1", "n3"))
-    assert asked(gone, "remove-node", "n2") == Answer(done=True)
+def test_remove_node_marks_it_and_lowers_target_chain_length() -> None:
+    layout = layout_after(INITIAL_LAYOUT, "remove-node", "n2")
+    assert (layout.removed, layout.target_lengths, layout.chains) == (
+        ("n2",),
+        (2, 3),
+        INITIAL_LAYOUT.chains,
+    )
+    assert admin_decision(layout, "remove-node", "n2") == AdminDecision()
+    assert not layout.is_under_replicated(0)
+    without_n2 = layout.with_new_epoch(0, ("n1", "n3"))
+    assert admin_decision(without_n2, "remove-node", "n2") == AdminDecision(done=True)
 
 
-def test_chain_that_lost_a_node_for_which_it_waits_is_short_though_another_is_taken_out() -> None:
-    layout = after(FIRST.changed(0, ("n1", "n2")), "remove-node", "n2")
-    assert layout.is_short(0)
+def test_chain_with_failed_node_stays_short_after_another_is_removed() -> None:
+    layout = layout_after(INITIAL_LAYOUT.with_new_epoch(0, ("n1", "n2")), "remove-node", "n2")
+    assert layout.is_under_replicated(0)
 
 
-def test_last_node_of_a_chain_is_not_taken_out() -> None:
-    alone = FIRST.changed(0, ("n1",))
-    assert asked(alone, "remove-node", "n1").refused == "n1 is the last of its chain"
-    joining = FIRST.changed(0, ("n1", "n7"), "n7")
-    assert asked(joining, "remove-node", "n1").refused == "n1 is the last of its chain"
-    layout = after(after(FIRST, "remove-node", "n1"), "remove-node", "n2")
-    assert asked(layout, "remove-node", "n3").refused == "n3 is the last of its chain"
+def test_last_node_of_a_chain_cannot_be_removed() -> None:
+    single_node = INITIAL_LAYOUT.with_new_epoch(0, ("n1",))
+    assert admin_decision(single_node, "remove-node", "n1").error == "n1 is the last of its chain"
+    joining = INITIAL_LAYOUT.with_new_epoch(0, ("n1", "n7"), "n7")
+    assert admin_decision(joining, "remove-node", "n1").error == "n1 is the last of its chain"
+    layout = layout_after(layout_after(INITIAL_LAYOUT, "remove-node", "n1"), "remove-node", "n2")
+    assert admin_decision(layout, "remove-node", "n3").error == "n3 is the last of its chain"
 
 
-def test_node_that_is_taken_in_again_is_called_by_its_chain() -> None:
-    out = after(FIRST, "remove-node", "n2").changed(0, ("n1", "n3"))
-    layout = after(out, "add-node", "n2")
-    assert (layout.out, layout.wanted) == ((), FIRST.wanted)
-    assert layout.place_of("n2", SEVEN) == 0
-    assert asked(layout, "add-node", "n2") == Answer()
-    joining = layout.changed(0, ("n1", "n3", "n2"), "n2")
-    assert asked(joining, "add-node", "n2") == Answer()
-    assert asked(joining.settled(0), "add-node", "n2") == Answer(done=True)
+def test_readded_node_is_assigned_to_its_chain() -> None:
+    removed = layout_after(INITIAL_LAYOUT, "remove-node", "n2").with_new_epoch(0, ("n1", "n3"))
+    layout = layout_after(removed, "add-node", "n2")
+    assert (layout.removed, layout.target_lengths) == ((), INITIAL_LAYOUT.target_lengths)
+    assert layout.assigned_chain_id("n2", SEVEN_NODES) == 0
+    assert admin_decision(layout, "add-node", "n2") == AdminDecision()
+    joining = layout.with_new_epoch(0, ("n1", "n3", "n2"), "n2")
+    assert admin_decision(joining, "add-node", "n2") == AdminDecision()
+    assert admin_decision(joining.with_join_finished(0), "add-node", "n2") == AdminDecision(
+        done=True
+    )
 
 
-def test_spare_comes_and_goes_and_no_chain_is_longer_for_it() -> None:
-    out = after(FIRST, "remove-node", "n7")
-    assert asked(out, "remove-node", "n7") == Answer(done=True)
-    layout = after(out, "add-node", "n7")
-    assert (layout.out, layout.wanted) == ((), FIRST.wanted)
-    assert asked(layout, "add-node", "n7") == Answer(done=True)
+def test_removing_and_adding_a_spare_keeps_chain_lengths() -> None:
+    removed = layout_after(INITIAL_LAYOUT, "remove-node", "n7")
+    assert admin_decision(removed, "remove-node", "n7") == AdminDecision(done=True)
+    layout = layout_after(removed, "add-node", "n7")
+    assert (layout.removed, layout.target_lengths) == ((), INITIAL_LAYOUT.target_lengths)
+    assert admin_decision(layout, "add-node", "n7") == AdminDecision(done=True)
 
 
-def test_manager_fences_a_node_that_is_taken_out_like_one_that_is_lost() -> None:
-    managed = steady()
-    ask(managed, "remove-node", "n1")
-    version, last = managed.manager.layout.version, managed.leased["n1"]
-    managed.run(2 * SECOND, *ALL)
-    assert managed.config.chain == ("n2", "n3")
-    assert managed.began[version + 1] - last >= managed.manager.times.fence
-    assert ask(managed, "remove-node", "n1").done
-    managed.run(2 * SECOND, *ALL)
-    assert managed.config.chain == ("n2", "n3")
+def test_manager_fences_removed_node_like_a_failed_one() -> None:
+    fixture = steady_manager()
+    send_admin_request(fixture, "remove-node", "n1")
+    version, last_lease_time = fixture.manager.layout.version, fixture.last_lease_time["n1"]
+    fixture.run(2 * SECOND, *ALL_NODES)
+    assert fixture.config.nodes == ("n2", "n3")
+    assert (
+        fixture.epoch_start_time[version + 1] - last_lease_time
+        >= fixture.manager.timeouts.lease_expiry_wait
+    )
+    assert send_admin_request(fixture, "remove-node", "n1").done
+    fixture.run(2 * SECOND, *ALL_NODES)
+    assert fixture.config.nodes == ("n2", "n3")
 
 
-def test_manager_keeps_a_node_that_is_taken_out_while_nobody_else_can_go_on() -> None:
-    managed = steady()
-    ask(managed, "remove-node", "n1")
-    managed.run(3 * SECOND, "n1")
-    assert managed.config.chain == ("n1",)
-    managed.run(3 * SECOND, *ALL)
-    assert "n1" not in managed.config.chain and len(managed.config.chain) == 2
+def test_manager_keeps_removed_node_while_no_other_is_alive() -> None:
+    fixture = steady_manager()
+    send_admin_request(fixture, "remove-node", "n1")
+    fixture.run(3 * SECOND, "n1")
+    assert fixture.config.nodes == ("n1",)
+    fixture.run(3 * SECOND, *ALL_NODES)
+    assert "n1" not in fixture.config.nodes and len(fixture.config.nodes) == 2
 
 
-def test_manager_refuses_a_node_that_is_not_there() -> None:
-    assert ask(steady(), "remove-node", "n9").refused == "there is no node n9"
+def test_manager_rejects_unknown_node() -> None:
+    assert send_admin_request(steady_manager(), "remove-node", "n9").error == "there is no node n9"
 
 
-def ask(managed: Managed, f: str, node: str) -> Administered:
+def send_admin_request(fixture: ManagerFixture, f: str, node: str) -> CraqAdminReply:
     """What an administrator is told."""
-    effects = list(managed.manager.receive("admin", Administer(1, f, node), managed.now))
-    answers = [e.message for e in effects if isinstance(e, Send) and e.to == "admin"]
-    managed.do([e for e in effects if not (isinstance(e, Send) and e.to == "admin")])
-    (told,) = answers
-    assert isinstance(told, Administered)
-    return told
+    effects = list(fixture.manager.receive("admin", CraqAdminRequest(1, f, node), fixture.now))
+    responses = [e.message for e in effects if isinstance(e, Send) and e.to == "admin"]
+    fixture.apply_effects([e for e in effects if not (isinstance(e, Send) and e.to == "admin")])
+    (response,) = responses
+    assert isinstance(response, CraqAdminReply)
+    return response
 
 
 # The client
 
 
-class Talk:
+class AdminClientFixture:
     """An administrator's client, and what came of it."""
 
     def __init__(self) -> None:
-        self.core = Craq(3).client("admin1", "n1", stream(1, "admin1"))
+        self.client = Craq(3).client("admin1", "n1", random_stream(1, "admin1"))
         self.sent: list[tuple[str, Any]] = []
-        self.done: Op | None = None
-        self.do(self.core.invoke(invoke("remove-node", "n2"), 0))
+        self.completion: Op | None = None
+        self.apply_effects(self.client.invoke(invoke("remove-node", "n2"), 0))
 
-    def do(self, effects: Any) -> None:
+    def apply_effects(self, effects: Any) -> None:
         for effect in effects:
             if isinstance(effect, Send):
                 self.sent.append((effect.to, effect.message))
-            elif isinstance(effect, Complete):
-                self.done = effect.op
+            elif isinstance(effect, CompleteOp):
+                self.completion = effect.op
 
-    def hear(self, message: Any) -> None:
-        self.do(self.core.receive("m1", message, 1 * MS))
-
-
-def test_administrator_asks_until_it_is_so() -> None:
-    talk = Talk()
-    talk.hear(Administered(1, True))
-    talk.do(talk.core.timer("script", 41 * MS))
-    talk.hear(Administered(2, True, True, "", ["n1", "n3"]))
-    assert talk.sent == [(m, Administer(i, "remove-node", "n2")) for i, m in ((1, "m1"), (2, "m1"))]
-    assert talk.done is not None
-    assert (talk.done.type, talk.done.value) == ("ok", ["n1", "n3"])
+    def receive(self, message: Any) -> None:
+        self.apply_effects(self.client.receive("m1", message, 1 * MS))
 
 
-def test_administrator_turns_to_the_other_manager_where_one_does_not_lead_or_answer() -> None:
-    talk = Talk()
-    talk.hear(Administered(1, False))
-    talk.do(talk.core.timer("script", 41 * MS))
-    talk.do(talk.core.timer("script", 241 * MS))
-    assert [to for to, _ in talk.sent] == ["m1", "m2", "m1"]
+def test_admin_client_polls_until_change_is_done() -> None:
+    admin = AdminClientFixture()
+    admin.receive(CraqAdminReply(1, True))
+    admin.apply_effects(admin.client.on_timer("script", 41 * MS))
+    admin.receive(CraqAdminReply(2, True, True, "", ["n1", "n3"]))
+    assert admin.sent == [
+        (m, CraqAdminRequest(i, "remove-node", "n2")) for i, m in ((1, "m1"), (2, "m1"))
+    ]
+    assert admin.completion is not None
+    assert (admin.completion.type, admin.completion.value) == ("ok", ["n1", "n3"])
 
 
-def test_administrator_that_is_refused_fails() -> None:
-    talk = Talk()
-    talk.hear(Administered(1, True, False, "no"))
-    assert talk.done is not None
-    assert (talk.done.type, talk.done.error) == ("fail", ["refused", "no"])
+def test_admin_client_tries_next_manager_on_non_leader_or_timeout() -> None:
+    admin = AdminClientFixture()
+    admin.receive(CraqAdminReply(1, False))
+    admin.apply_effects(admin.client.on_timer("script", 41 * MS))
+    admin.apply_effects(admin.client.on_timer("script", 241 * MS))
+    assert [to for to, _ in admin.sent] == ["m1", "m2", "m1"]
 
 
-def test_clients_operations_go_on_beside_administration() -> None:
-    talk = Talk()
-    talk.hear(Administered(1, True, True))
-    talk.do(talk.core.invoke(replace(invoke("read"), key="k"), 50 * MS))
-    assert talk.sent[-1][0] == "n1"
+def test_rejected_admin_op_fails() -> None:
+    admin = AdminClientFixture()
+    admin.receive(CraqAdminReply(1, True, False, "no"))
+    assert admin.completion is not None
+    assert (admin.completion.type, admin.completion.error) == ("fail", ["refused", "no"])
 
 
-def test_administrator_says_what_was_moved_though_it_is_over_by_the_next_look() -> None:
-    talk = Talk()
-    talk.hear(Administered(1, True, value=[3, 9, 0, 1]))
-    talk.do(talk.core.timer("script", 41 * MS))
-    talk.hear(Administered(2, True, True, value=[]))
-    assert talk.done is not None and talk.done.value == [3, 9, 0, 1]
+def test_client_can_run_normal_op_after_admin_op() -> None:
+    admin = AdminClientFixture()
+    admin.receive(CraqAdminReply(1, True, True))
+    admin.apply_effects(admin.client.invoke(replace(invoke("read"), key="k"), 50 * MS))
+    assert admin.sent[-1][0] == "n1"
+
+
+def test_admin_client_reports_range_of_move_that_ended_between_polls() -> None:
+    admin = AdminClientFixture()
+    admin.receive(CraqAdminReply(1, True, value=[3, 9, 0, 1]))
+    admin.apply_effects(admin.client.on_timer("script", 41 * MS))
+    admin.receive(CraqAdminReply(2, True, True, value=[]))
+    assert admin.completion is not None and admin.completion.value == [3, 9, 0, 1]
 
 
 # Moves
 
 
-def test_range_begins_to_move_from_the_first_slot_that_is_elsewhere() -> None:
-    said = answer(FIRST, FIRST, "begin-move", [20, 40, 0])
-    assert said.next is not None and said.next.move is not None
-    move = said.next.move
-    assert (move.first, move.end, move.source, move.target) == (32, 41, 1, 0)
-    assert said.value == [32, 40, 1, 0] and not said.done
-    assert answer(said.next, FIRST, "begin-move", [20, 40, 0]).done
-    assert answer(said.next, FIRST, "move-range", [20, 40, 0]) == Answer()
-    assert answer(said.next.moved(), FIRST, "move-range", [20, 40, 0]).done
-
-
-def test_one_move_at_a_time() -> None:
-    going = answer(FIRST, FIRST, "begin-move", [0, 9, 1]).next
-    assert going is not None
-    assert answer(going, FIRST, "begin-move", [20, 30, 1]) == Answer()
-    assert answer(going, FIRST, "begin-move", [0, 9, 0]) == Answer()
-
-
-def test_range_in_several_places_is_moved_piece_by_piece() -> None:
-    layout = FIRST.moving(10, 20, 1).moved().moving(40, 50, 0).moved()
-    pieces = []
-    while not (said := answer(layout, FIRST, "move-range", [0, 63, 1])).done:
-        assert said.next is not None
-        pieces.append(said.value)
-        layout = said.next.moved()
-    assert pieces == [[0, 9, 0, 1], [20, 31, 0, 1], [40, 49, 0, 1]]
-    assert layout.ranges == ((0, 1),)
-
-
-@pytest.mark.parametrize("value", [None, [1, 2], [5, 4, 0], [0, 64, 0], [-1, 3, 0], [0, 1, 2], "x"])
-def test_move_that_cannot_be_is_refused(value: Any) -> None:
+def test_move_starts_at_first_slot_not_owned_by_target() -> None:
+    decision = decide_admin_request(INITIAL_LAYOUT, INITIAL_LAYOUT, "begin-move", [20, 40, 0])
+    assert decision.next_layout is not None and decision.next_layout.migration is not None
+    move = decision.next_layout.migration
+    assert (move.first_slot, move.end_slot, move.source, move.target) == (32, 41, 1, 0)
+    assert decision.value == [32, 40, 1, 0] and not decision.done
+    assert decide_admin_request(
+        decision.next_layout, INITIAL_LAYOUT, "begin-move", [20, 40, 0]
+    ).done
     assert (
-        "expected [first slot, last slot, chain]"
-        in answer(FIRST, FIRST, "begin-move", value).refused
+        decide_admin_request(decision.next_layout, INITIAL_LAYOUT, "move-range", [20, 40, 0])
+        == AdminDecision()
+    )
+    assert decide_admin_request(
+        decision.next_layout.with_migration_finished(), INITIAL_LAYOUT, "move-range", [20, 40, 0]
+    ).done
+
+
+def test_only_one_move_runs_at_a_time() -> None:
+    migrating = decide_admin_request(
+        INITIAL_LAYOUT, INITIAL_LAYOUT, "begin-move", [0, 9, 1]
+    ).next_layout
+    assert migrating is not None
+    assert (
+        decide_admin_request(migrating, INITIAL_LAYOUT, "begin-move", [20, 30, 1])
+        == AdminDecision()
+    )
+    assert (
+        decide_admin_request(migrating, INITIAL_LAYOUT, "begin-move", [0, 9, 0]) == AdminDecision()
     )
 
 
-def test_members_are_all_that_were_not_taken_out_lost_ones_and_spares_too() -> None:
-    layout = after(FIRST.changed(0, ("n1", "n2")), "remove-node", "n1")
-    manager = Manager("m1", SEVEN, FIRST, Times())
-    notes = [e for e in manager.start((layout,), 0) if isinstance(e, Note) and e.what == "members"]
+def test_fragmented_range_is_moved_one_fragment_at_a_time() -> None:
+    layout = (
+        INITIAL_LAYOUT.with_migration_started(10, 20, 1)
+        .with_migration_finished()
+        .with_migration_started(40, 50, 0)
+        .with_migration_finished()
+    )
+    moves = []
+    while not (
+        decision := decide_admin_request(layout, INITIAL_LAYOUT, "move-range", [0, 63, 1])
+    ).done:
+        assert decision.next_layout is not None
+        moves.append(decision.value)
+        layout = decision.next_layout.with_migration_finished()
+    assert moves == [[0, 9, 0, 1], [20, 31, 0, 1], [40, 49, 0, 1]]
+    assert layout.slot_ranges == ((0, 1),)
+
+
+@pytest.mark.parametrize("value", [None, [1, 2], [5, 4, 0], [0, 64, 0], [-1, 3, 0], [0, 1, 2], "x"])
+def test_invalid_move_is_rejected(value: Any) -> None:
+    assert (
+        "expected [first slot, last slot, chain]"
+        in decide_admin_request(INITIAL_LAYOUT, INITIAL_LAYOUT, "begin-move", value).error
+    )
+
+
+def test_members_include_failed_nodes_and_spares_but_not_removed_nodes() -> None:
+    layout = layout_after(INITIAL_LAYOUT.with_new_epoch(0, ("n1", "n2")), "remove-node", "n1")
+    manager = ChainManager("m1", SEVEN_NODES, INITIAL_LAYOUT, CraqTimeouts())
+    notes = [
+        e for e in manager.start((layout,), 0) if isinstance(e, ReportState) and e.kind == "members"
+    ]
     assert [note.data["members"] for note in notes] == [["n2", "n3", "n4", "n5", "n6", "n7"]]

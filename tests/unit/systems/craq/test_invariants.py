@@ -7,277 +7,359 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.support.builders.craq_chains import Chain, Chains, X, Y, entry_of, laid
-from weaklink.harness.base.errors import InvariantViolated
-from weaklink.systems.craq.cluster_config import SLOTS, Config, Layout, first_layout, slot_of
-from weaklink.systems.craq.invariants import ChainInvariants, Custody, both, brief, held
+from tests.support.builders.craq_chains import (
+    ManualChain,
+    TwoManualChains,
+    X,
+    Y,
+    make_chain_entry,
+    single_chain_layout,
+)
+from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.systems.craq.cluster_config import (
+    NUM_SLOTS,
+    ChainConfig,
+    ClusterLayout,
+    initial_layout,
+    key_to_slot,
+)
+from weaklink.systems.craq.invariants import (
+    ChainInvariants,
+    SlotOwnershipChecker,
+    compute_migrated_state,
+    describe_entry,
+    describe_entry_pair,
+)
 from weaklink.systems.craq.message import (
     COMMIT,
     PREPARE,
-    Decided,
-    Done,
-    Entry,
-    Handover,
-    Stage,
-    Takeover,
+    ChainEntry,
+    CompletedRequest,
+    SlotHandover,
+    SlotTakeover,
+    TxnDecision,
+    TxnPhase,
     Update,
-    Write,
+    VersionedWrite,
 )
-from weaklink.systems.craq.store import Store
+from weaklink.systems.craq.versioned_store import VersionedStore
 
 
-def written() -> tuple[Chain, ChainInvariants]:
-    chain = Chain()
+def chain_with_one_write() -> tuple[ManualChain, ChainInvariants]:
+    chain = ManualChain()
     chain.write("a")
-    chain.flow()
-    watcher = ChainInvariants()
-    watcher.check(chain.nodes)
-    return chain, watcher
+    chain.deliver_all()
+    invariants = ChainInvariants()
+    invariants.check(chain.nodes)
+    return chain, invariants
 
 
-def test_chain_that_works_is_not_accused() -> None:
-    chain, watcher = written()
+def test_correct_chain_has_no_violation() -> None:
+    chain, invariants = chain_with_one_write()
     chain.write("b", client="c2")
-    chain.flow(lambda source, to, message: isinstance(message, Update))
-    watcher.check(chain.nodes)
-    chain.flow()
-    watcher.check(chain.nodes)
+    chain.deliver_all(lambda source, dest, message: isinstance(message, Update))
+    invariants.check(chain.nodes)
+    chain.deliver_all()
+    invariants.check(chain.nodes)
 
 
-def test_chain_of_which_nobody_is_to_be_seen_is_not_accused() -> None:
+def test_no_violation_when_no_node_is_running() -> None:
     """A fault at the very start comes while every node still waits for its disk."""
     ChainInvariants().check({})
 
 
-def test_two_chains_of_one_epoch_are_seen() -> None:
-    chain, watcher = written()
-    chain["n2"].layout = replace(laid(Config(1, ("n2", "n3"))), version=2)
-    with pytest.raises(InvariantViolated, match="two chains"):
-        watcher.check(chain.nodes)
+def test_detects_two_chains_in_one_epoch() -> None:
+    chain, invariants = chain_with_one_write()
+    chain["n2"].layout = replace(single_chain_layout(ChainConfig(1, ("n2", "n3"))), version=2)
+    with pytest.raises(InvariantViolationError, match="two chains"):
+        invariants.check(chain.nodes)
 
 
-def test_committed_entries_that_differ_are_seen() -> None:
-    chain, watcher = written()
+def test_detects_conflicting_committed_entries() -> None:
+    chain, invariants = chain_with_one_write()
     for name, value in (("n1", "b"), ("n2", "c")):
-        chain[name].store.append(entry_of(2, "c2", value))
+        chain[name].store.append(make_chain_entry(2, "c2", value))
         chain[name].store.commit(2)
-    with pytest.raises(InvariantViolated, match="has committed"):
-        watcher.check(chain.nodes)
+    with pytest.raises(InvariantViolationError, match="has committed"):
+        invariants.check(chain.nodes)
 
 
-def test_member_that_lost_a_committed_entry_is_seen() -> None:
-    chain, watcher = written()
+def test_detects_member_that_lost_a_committed_entry() -> None:
+    chain, invariants = chain_with_one_write()
     chain["n3"].store.truncate(0)
-    with pytest.raises(InvariantViolated, match="has lost"):
-        watcher.check(chain.nodes)
+    with pytest.raises(InvariantViolationError, match="has lost"):
+        invariants.check(chain.nodes)
 
 
-def test_log_longer_than_the_predecessors_is_seen() -> None:
-    chain, watcher = written()
-    chain["n3"].store.append(entry_of(2, "c2", "b"))
-    with pytest.raises(InvariantViolated, match="its predecessor"):
-        watcher.check(chain.nodes)
+def test_detects_log_longer_than_predecessor_log() -> None:
+    chain, invariants = chain_with_one_write()
+    chain["n3"].store.append(make_chain_entry(2, "c2", "b"))
+    with pytest.raises(InvariantViolationError, match="its predecessor"):
+        invariants.check(chain.nodes)
 
 
-def test_log_that_is_no_prefix_of_the_predecessors_is_seen() -> None:
-    chain, watcher = written()
+def test_detects_log_that_is_not_a_prefix_of_predecessor_log() -> None:
+    chain, invariants = chain_with_one_write()
     for name in ("n1", "n2", "n3"):
-        chain[name].store.append(entry_of(2, "c2", name))
-    with pytest.raises(InvariantViolated, match="its predecessor has"):
-        watcher.check(chain.nodes)
+        chain[name].store.append(make_chain_entry(2, "c2", name))
+    with pytest.raises(InvariantViolationError, match="its predecessor has"):
+        invariants.check(chain.nodes)
 
 
 @pytest.mark.parametrize("error", ["", "busy"])
-def test_transaction_that_ends_in_two_chains_otherwise_is_seen(error: str) -> None:
-    chains = Chains()
-    watcher = ChainInvariants()
+def test_detects_transaction_committed_in_one_chain_and_aborted_in_another(error: str) -> None:
+    chains = TwoManualChains()
+    invariants = ChainInvariants()
     chains.txn(["append", X, 1], ["append", Y, 2])
-    decided = chains.until(Decided)
-    watcher.check(chains.nodes)
-    chains.lose()
-    chains.hear("n3", replace(decided, error=error), "n1")
-    chains.within()
+    decided = chains.deliver_until(TxnDecision)
+    invariants.check(chains.nodes)
+    chains.drop_all()
+    chains.deliver("n3", replace(decided, error=error), "n1")
+    chains.deliver_within_chains()
     if error:
-        with pytest.raises(InvariantViolated, match="ended in one chain with abort, in another"):
-            watcher.check(chains.nodes)
+        with pytest.raises(
+            InvariantViolationError, match="ended in one chain with abort, in another"
+        ):
+            invariants.check(chains.nodes)
     else:
-        watcher.check(chains.nodes)
+        invariants.check(chains.nodes)
 
 
-def two_chains(**changes: object) -> Layout:
+def two_chain_layout(**changes: object) -> ClusterLayout:
     """n1 n2 | n3 n4, the second version."""
-    first = first_layout(("n1", "n2", "n3", "n4"), chains=2)
+    first = initial_layout(("n1", "n2", "n3", "n4"), num_chains=2)
     return replace(first, version=3, **changes)
 
 
-def watch(**layouts: Layout) -> None:
+def check_layouts(**layouts: ClusterLayout) -> None:
     """Look at nodes that know these layouts, and hold nothing."""
-    chain = Chain()
+    chain = ManualChain()
     for name, layout in layouts.items():
         chain[name].layout = layout
     ChainInvariants().check({name: chain[name] for name in layouts})
 
 
 @pytest.mark.parametrize(
-    ("layout", "what"),
+    ("layout", "expected_error"),
     [
-        (two_chains(wanted=(2, 1)), "too long"),
-        (two_chains(chains=(Config(1, ("n1", "n2")), Config(3, ()))), "empty"),
-        (two_chains(chains=(Config(1, ("n1", "n2")), Config(3, ("n2", "n4")))), "in two chains"),
+        (two_chain_layout(target_lengths=(2, 1)), "too long"),
+        (two_chain_layout(chains=(ChainConfig(1, ("n1", "n2")), ChainConfig(3, ()))), "empty"),
+        (
+            two_chain_layout(chains=(ChainConfig(1, ("n1", "n2")), ChainConfig(3, ("n2", "n4")))),
+            "in two chains",
+        ),
     ],
 )
-def test_layout_that_cannot_be_is_seen(layout: Layout, what: str) -> None:
-    with pytest.raises(InvariantViolated, match=what):
-        watch(n2=layout)
+def test_detects_invalid_layout(layout: ClusterLayout, expected_error: str) -> None:
+    with pytest.raises(InvariantViolationError, match=expected_error):
+        check_layouts(n2=layout)
 
 
-def test_node_that_is_to_leave_does_not_make_its_chain_too_long() -> None:
-    watch(n2=two_chains(wanted=(2, 1), out=("n4",)))
+def test_leaving_node_does_not_make_its_chain_too_long() -> None:
+    check_layouts(n2=two_chain_layout(target_lengths=(2, 1), removed=("n4",)))
 
 
-def test_two_layouts_of_one_version_are_seen() -> None:
-    with pytest.raises(InvariantViolated, match="two layouts"):
-        watch(n2=two_chains(), n3=two_chains(out=("n4",)))
+def test_detects_two_layouts_with_same_version() -> None:
+    with pytest.raises(InvariantViolationError, match="two layouts"):
+        check_layouts(n2=two_chain_layout(), n3=two_chain_layout(removed=("n4",)))
 
 
 # Entries in words
 
-ENTRY = Entry(282, 5, "c5", 35, (Write(3, 7, [1, 2]),))
+ENTRY = ChainEntry(282, 5, "c5", 35, (VersionedWrite(3, 7, [1, 2]),))
 
 
-def test_entry_says_who_asked_and_what_it_writes() -> None:
-    assert brief(ENTRY) == "entry 282 (epoch 5; request 35 of c5; writes 3=[1, 2] as version 7)"
+def test_entry_description_names_client_and_writes() -> None:
+    assert (
+        describe_entry(ENTRY)
+        == "entry 282 (epoch 5; request 35 of c5; writes 3=[1, 2] as version 7)"
+    )
 
 
-def test_entry_of_nobody_and_parts_of_transactions_and_moves_are_said() -> None:
-    nobody = Entry(1, 2, "", 0, (), error="left out")
-    assert brief(nobody) == "entry 1 (epoch 2; error 'left out'; writes nothing)"
-    assert "prepare of a transaction" in brief(replace(ENTRY, stage=Stage(PREPARE, 0)))
-    assert "hands over slots 2 to 4" in brief(replace(ENTRY, move=Handover(1, 2, 5)))
-    assert "takes part 3" in brief(replace(ENTRY, move=Takeover(1, 2, 5, 3, False, ())))
+def test_clientless_transaction_and_move_entries_are_described() -> None:
+    clientless = ChainEntry(1, 2, "", 0, (), error="left out")
+    assert describe_entry(clientless) == "entry 1 (epoch 2; error 'left out'; writes nothing)"
+    assert "prepare of a transaction" in describe_entry(
+        replace(ENTRY, txn_phase=TxnPhase(PREPARE, 0))
+    )
+    assert "hands over slots 2 to 4" in describe_entry(
+        replace(ENTRY, migration=SlotHandover(1, 2, 5))
+    )
+    assert "takes part 3" in describe_entry(
+        replace(ENTRY, migration=SlotTakeover(1, 2, 5, 3, False, ()))
+    )
 
 
-def test_two_that_are_alike_in_brief_are_said_whole() -> None:
-    one, other = both(ENTRY, replace(ENTRY, value="told"))
-    assert one != other and "told" in other
-    assert both(ENTRY, replace(ENTRY, epoch=6))[0] == brief(ENTRY)
+def test_entries_with_same_short_description_are_shown_in_full() -> None:
+    first, second = describe_entry_pair(ENTRY, replace(ENTRY, value="told"))
+    assert first != second and "told" in second
+    assert describe_entry_pair(ENTRY, replace(ENTRY, epoch=6))[0] == describe_entry(ENTRY)
 
 
 # --- slots: what is lost, doubled or taken in a move
 
 
-HALF = SLOTS // 2
-LOW = next(key for key in range(100) if slot_of(key) < HALF)
-HIGH = next(key for key in range(100) if slot_of(key) >= HALF)
-HANDOVER = Handover(7, 0, HALF)
-TAKEOVER = Takeover(7, 0, HALF, 1, True, (Done("c1", 1, True, "a", 1),))
+HALF_SLOTS = NUM_SLOTS // 2
+LOW_KEY = next(key for key in range(100) if key_to_slot(key) < HALF_SLOTS)
+HIGH_KEY = next(key for key in range(100) if key_to_slot(key) >= HALF_SLOTS)
+HANDOVER = SlotHandover(7, 0, HALF_SLOTS)
+TAKEOVER = SlotTakeover(7, 0, HALF_SLOTS, 1, True, (CompletedRequest("c1", 1, True, "a", 1),))
 
 
-def entry(seq: int, key: Any = None, move: Any = None, writes: Any = ()) -> Entry:
+def make_entry(seq: int, key: Any = None, move: Any = None, writes: Any = ()) -> ChainEntry:
     """Of c1's write of "a", or of a move."""
     if move is not None:
-        return Entry(seq, 1, "", 0, writes, move=move)
-    return Entry(seq, 1, "c1", seq, (Write(key, seq, "a"),), "a", seq)
+        return ChainEntry(seq, 1, "", 0, writes, migration=move)
+    return ChainEntry(seq, 1, "c1", seq, (VersionedWrite(key, seq, "a"),), "a", seq)
 
 
-def custody(*logs: tuple[int, Entry]) -> Custody:
+def check_slot_ownership(*entries: tuple[int, ChainEntry]) -> SlotOwnershipChecker:
     """After these entries of chains were committed."""
-    watcher, committed = Custody(2), {0: Store(), 1: Store()}
-    for chain, one in logs:
-        watcher.saw(chain, one, committed[chain].log)
-        committed[chain].append(one)
-    return watcher
+    invariants, committed = SlotOwnershipChecker(2), {0: VersionedStore(), 1: VersionedStore()}
+    for chain, entry in entries:
+        invariants.on_commit(chain, entry, committed[chain].log)
+        committed[chain].append(entry)
+    return invariants
 
 
-WRITTEN = (0, entry(1, LOW))
-HANDED = (0, entry(2, move=HANDOVER))
-TAKEN = (1, entry(1, move=TAKEOVER, writes=(Write(LOW, 1, "a"),)))
+WRITE_AT_SOURCE = (0, make_entry(1, LOW_KEY))
+HANDOVER_AT_SOURCE = (0, make_entry(2, move=HANDOVER))
+TAKEOVER_AT_TARGET = (1, make_entry(1, move=TAKEOVER, writes=(VersionedWrite(LOW_KEY, 1, "a"),)))
 
 
-def test_move_that_is_right_is_not_accused_whichever_is_seen_first() -> None:
-    assert custody(WRITTEN, HANDED, TAKEN).unexplained == []
-    early = custody(TAKEN)
-    assert early.unexplained == [7]
-    early.saw(0, HANDED[1], [WRITTEN[1]])
-    assert early.unexplained == []
+def test_correct_move_is_accepted_in_either_observation_order() -> None:
+    assert (
+        check_slot_ownership(
+            WRITE_AT_SOURCE, HANDOVER_AT_SOURCE, TAKEOVER_AT_TARGET
+        ).unmatched_takeovers
+        == []
+    )
+    target_first = check_slot_ownership(TAKEOVER_AT_TARGET)
+    assert target_first.unmatched_takeovers == [7]
+    target_first.on_commit(0, HANDOVER_AT_SOURCE[1], [WRITE_AT_SOURCE[1]])
+    assert target_first.unmatched_takeovers == []
 
 
 @pytest.mark.parametrize(
     "logs",
     [
-        [(0, entry(1, HIGH))],
-        [(1, entry(1, LOW))],
-        [(0, entry(1, move=HANDOVER)), (0, entry(2, LOW))],
+        [(0, make_entry(1, HIGH_KEY))],
+        [(1, make_entry(1, LOW_KEY))],
+        [(0, make_entry(1, move=HANDOVER)), (0, make_entry(2, LOW_KEY))],
     ],
 )
-def test_update_of_a_key_that_is_another_chains_is_seen(logs: list[tuple[int, Entry]]) -> None:
-    with pytest.raises(InvariantViolated, match="not its slot"):
-        custody(*logs)
+def test_detects_update_of_key_owned_by_another_chain(logs: list[tuple[int, ChainEntry]]) -> None:
+    with pytest.raises(InvariantViolationError, match="not its slot"):
+        check_slot_ownership(*logs)
 
 
-def test_chain_that_hands_over_what_it_has_not_is_seen() -> None:
-    with pytest.raises(InvariantViolated, match="has not"):
-        custody((1, entry(1, move=HANDOVER)))
+def test_detects_handover_of_unowned_slots() -> None:
+    with pytest.raises(InvariantViolationError, match="has not"):
+        check_slot_ownership((1, make_entry(1, move=HANDOVER)))
 
 
 @pytest.mark.parametrize(
-    ("taken", "what"),
+    ("takeover_entry", "expected_error"),
     [
-        (entry(1, move=TAKEOVER), "keys"),
-        (entry(1, move=TAKEOVER, writes=(Write(LOW, 2, "a"),)), "keys"),
-        (entry(1, move=TAKEOVER, writes=(Write(LOW, 1, "a"), Write(HIGH, 1, "a"))), "keys"),
-        (entry(1, move=replace(TAKEOVER, done=()), writes=(Write(LOW, 1, "a"),)), "requests"),
+        (make_entry(1, move=TAKEOVER), "keys"),
+        (make_entry(1, move=TAKEOVER, writes=(VersionedWrite(LOW_KEY, 2, "a"),)), "keys"),
+        (
+            make_entry(
+                1,
+                move=TAKEOVER,
+                writes=(VersionedWrite(LOW_KEY, 1, "a"), VersionedWrite(HIGH_KEY, 1, "a")),
+            ),
+            "keys",
+        ),
+        (
+            make_entry(
+                1,
+                move=replace(TAKEOVER, completed_requests=()),
+                writes=(VersionedWrite(LOW_KEY, 1, "a"),),
+            ),
+            "requests",
+        ),
     ],
 )
-def test_what_is_lost_or_made_anew_is_seen(taken: Entry, what: str) -> None:
-    with pytest.raises(InvariantViolated, match=what):
-        custody(WRITTEN, HANDED, (1, taken))
+def test_detects_state_lost_or_invented_in_a_move(
+    takeover_entry: ChainEntry, expected_error: str
+) -> None:
+    with pytest.raises(InvariantViolationError, match=expected_error):
+        check_slot_ownership(WRITE_AT_SOURCE, HANDOVER_AT_SOURCE, (1, takeover_entry))
 
 
-def test_part_that_is_taken_twice_is_seen() -> None:
-    again = replace(TAKEN[1], seq=2)
-    with pytest.raises(InvariantViolated, match="after 1"):
-        custody(WRITTEN, HANDED, TAKEN, (1, again))
+def test_detects_takeover_part_applied_twice() -> None:
+    duplicate = replace(TAKEOVER_AT_TARGET[1], seq=2)
+    with pytest.raises(InvariantViolationError, match="after 1"):
+        check_slot_ownership(
+            WRITE_AT_SOURCE, HANDOVER_AT_SOURCE, TAKEOVER_AT_TARGET, (1, duplicate)
+        )
 
 
 # Which requests go with a Handover: the store and the watcher say the same
 
-GOING = Handover(9, 0, 1)
-OPENED = Entry(1, 1, "c1", 5, (Write(LOW, 1, "a"),), (), stage=Stage(PREPARE, 1))
-ENDED = Entry(3, 1, "c1", 5, (Write(LOW, 1, "a"),), None, stage=Stage(COMMIT, 1))
+OUTGOING_HANDOVER = SlotHandover(9, 0, 1)
+PREPARE_ENTRY = ChainEntry(
+    1, 1, "c1", 5, (VersionedWrite(LOW_KEY, 1, "a"),), (), txn_phase=TxnPhase(PREPARE, 1)
+)
+COMMIT_ENTRY = ChainEntry(
+    3, 1, "c1", 5, (VersionedWrite(LOW_KEY, 1, "a"),), None, txn_phase=TxnPhase(COMMIT, 1)
+)
 
 
-def told(id: int, is_told: bool) -> Entry:
+def takeover_from_coordinator(id: int, has_result: bool) -> ChainEntry:
     """The home of a transaction, where it has ended, hands over other keys."""
-    done = (Done("c1", id, is_told),)
-    return Entry(2, 1, "", 0, (), move=Takeover(3, SLOTS - 1, SLOTS, 1, True, done))
+    done = (CompletedRequest("c1", id, has_result),)
+    return ChainEntry(
+        2, 1, "", 0, (), migration=SlotTakeover(3, NUM_SLOTS - 1, NUM_SLOTS, 1, True, done)
+    )
 
 
-def handed(*log: Entry) -> dict[str, int]:
+def handed_over_requests(*log: ChainEntry) -> dict[str, int]:
     """Client -> the last request that goes with a Handover after this log, as a store has it."""
-    store = Store()
+    store = VersionedStore()
     store.extend(log)
-    store.append(Entry(len(log) + 1, 1, "", 0, (), move=GOING))
-    return {one.client: one.id for one in store.handed[GOING.number].done}
+    store.append(ChainEntry(len(log) + 1, 1, "", 0, (), migration=OUTGOING_HANDOVER))
+    return {
+        request.client: request.id
+        for request in store.handovers[OUTGOING_HANDOVER.migration_id].completed_requests
+    }
 
 
-def test_transaction_that_is_open_here_and_has_ended_at_home_counts_as_done() -> None:
-    log = (OPENED, told(5, True))
-    assert handed(*log) == held(log, GOING).done == {"c1": 5}
+def test_prepared_transaction_ended_at_coordinator_counts_as_done() -> None:
+    log = (PREPARE_ENTRY, takeover_from_coordinator(5, True))
+    assert (
+        handed_over_requests(*log)
+        == compute_migrated_state(log, OUTGOING_HANDOVER).last_request_ids
+        == {"c1": 5}
+    )
 
 
-def test_transaction_that_is_open_counts_as_not_done_whatever_a_chain_beside_its_home_says() -> (
-    None
-):
-    log = (OPENED, told(5, False))
-    assert handed(*log) == held(log, GOING).done == {"c1": 4}
+def test_prepared_transaction_is_not_done_on_report_of_non_coordinator() -> None:
+    log = (PREPARE_ENTRY, takeover_from_coordinator(5, False))
+    assert (
+        handed_over_requests(*log)
+        == compute_migrated_state(log, OUTGOING_HANDOVER).last_request_ids
+        == {"c1": 4}
+    )
 
 
-def test_client_whose_first_request_is_open_at_the_other_chain_has_done_none() -> None:
-    log = (replace(told(0, False), seq=1),)
-    assert handed(*log) == held(log, GOING).done == {"c1": 0}
+def test_client_with_first_request_pending_elsewhere_has_none_done() -> None:
+    log = (replace(takeover_from_coordinator(0, False), seq=1),)
+    assert (
+        handed_over_requests(*log)
+        == compute_migrated_state(log, OUTGOING_HANDOVER).last_request_ids
+        == {"c1": 0}
+    )
 
 
 def test_transaction_that_has_ended_counts_as_done() -> None:
-    for log in ((OPENED, told(4, False), ENDED), (OPENED, told(5, True), ENDED)):
-        assert handed(*log) == held(log, GOING).done == {"c1": 5}
+    for log in (
+        (PREPARE_ENTRY, takeover_from_coordinator(4, False), COMMIT_ENTRY),
+        (PREPARE_ENTRY, takeover_from_coordinator(5, True), COMMIT_ENTRY),
+    ):
+        assert (
+            handed_over_requests(*log)
+            == compute_migrated_state(log, OUTGOING_HANDOVER).last_request_ids
+            == {"c1": 5}
+        )

@@ -7,345 +7,358 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.support.builders.craq_chains import Chain
+from tests.support.builders.craq_chains import ManualChain
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.state_machine import Send
-from weaklink.systems.craq.cluster_config import SLOTS, first_layout, slot_of
+from weaklink.systems.craq.cluster_config import NUM_SLOTS, initial_layout, key_to_slot
 from weaklink.systems.craq.message import (
-    Deliver,
-    Delivered,
-    Entry,
-    Handover,
-    Moved,
+    ChainEntry,
+    LeaseRequest,
+    MigrationAck,
+    MigrationChunk,
     NotReady,
-    Ping,
+    Redirect,
     Reply,
-    Takeover,
+    SlotHandover,
+    SlotTakeover,
     Update,
-    Version,
-    Write,
+    VersionedWrite,
+    VersionReply,
 )
-from weaklink.systems.craq.shard_migration import Moving
-from weaklink.systems.craq.store import Store
+from weaklink.systems.craq.shard_migration import SlotMigrator
+from weaklink.systems.craq.versioned_store import VersionedStore
 
-FIRST = first_layout(("n1", "n2", "n3", "n4"), chains=2)  # n1 n2 | n3 n4
-MOVING = FIRST.moving(0, SLOTS // 2, 1)  # all of the first chain's
-NUMBER = MOVING.version
-MOVED = MOVING.moved()
-LOW = [key for key in range(100) if slot_of(key) < SLOTS // 2]  # keys of the first chain
-K, L = LOW[:2]
-HIGH = next(key for key in range(100) if slot_of(key) >= SLOTS // 2)
+INITIAL_LAYOUT = initial_layout(("n1", "n2", "n3", "n4"), num_chains=2)  # n1 n2 | n3 n4
+# all of the first chain's
+MOVING_LAYOUT = INITIAL_LAYOUT.with_migration_started(0, NUM_SLOTS // 2, 1)
+MOVE_ID = MOVING_LAYOUT.version
+MOVED_LAYOUT = MOVING_LAYOUT.with_migration_finished()
+# keys of the first chain
+SOURCE_KEYS = [key for key in range(100) if key_to_slot(key) < NUM_SLOTS // 2]
+KEY_A, KEY_B = SOURCE_KEYS[:2]
+TARGET_KEY = next(key for key in range(100) if key_to_slot(key) >= NUM_SLOTS // 2)
 
 
-class Pair(Chain):
+class MigratingChains(ManualChain):
     """Two chains of two."""
 
     def __init__(self) -> None:
         super().__init__(4)
         for name in self.names:
-            self.disk[name] = []
+            self.disks[name] = []
             self.now += 1 * MS
-            self.begin(name)
-        self.lay(FIRST)
-        self.flow()
-        self.told.clear()
-        self.flying.clear()
+            self.start_node(name)
+        self.grant_layout(INITIAL_LAYOUT)
+        self.deliver_all()
+        self.client_replies.clear()
+        self.in_flight.clear()
 
-    def put(self, key: Any, value: Any, *, client: str = "c1", id: int = 1) -> None:
+    def commit_write(self, key: Any, value: Any, *, client: str = "c1", id: int = 1) -> None:
         """A write, all the way."""
-        head = "n1" if slot_of(key) < SLOTS // 2 else "n3"
-        self.ask("write", value, at=head, client=client, id=id, key=key)
-        self.flow()
+        head = "n1" if key_to_slot(key) < NUM_SLOTS // 2 else "n3"
+        self.send_request("write", value, node=head, client=client, id=id, key=key)
+        self.deliver_all()
 
-    def move(self) -> None:
+    def migrate(self) -> None:
         """The whole move, up to what the manager makes of it."""
-        self.lay(MOVING)
-        self.flow()
+        self.grant_layout(MOVING_LAYOUT)
+        self.deliver_all()
 
 
-def first_part(pair: Pair) -> Deliver:
+def first_delivery(chains: MigratingChains) -> MigrationChunk:
     """What the source's head delivers first."""
-    node = pair["n1"]
-    assert MOVING.move is not None
-    return node.moving.delivery(MOVING.move, node.store.handed[NUMBER], 1)
+    node = chains["n1"]
+    assert MOVING_LAYOUT.migration is not None
+    return node.migrator.make_chunk(MOVING_LAYOUT.migration, node.store.handovers[MOVE_ID], 1)
 
 
 def test_keys_move_with_their_versions_and_values() -> None:
-    pair = Pair()
-    pair.put(K, "a", id=1)
-    pair.put(K, "b", id=2)
-    pair.put(L, "c", id=3)
-    pair.move()
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a", id=1)
+    chains.commit_write(KEY_A, "b", id=2)
+    chains.commit_write(KEY_B, "c", id=3)
+    chains.migrate()
     for name in ("n3", "n4"):
-        cells = pair[name].store.cells
-        assert {key: (cells[key].version, cells[key].value) for key in (K, L)} == {
-            K: (2, "b"), L: (1, "c"),
+        cells = chains[name].store.versions_by_key
+        assert {key: (cells[key].version, cells[key].value) for key in (KEY_A, KEY_B)} == {
+            KEY_A: (2, "b"), KEY_B: (1, "c"),
         }  # fmt: skip
-    assert all(K not in pair[name].store.cells for name in ("n1", "n2"))
+    assert all(KEY_A not in chains[name].store.versions_by_key for name in ("n1", "n2"))
 
 
-def test_manager_is_told_when_the_last_part_is_committed_and_not_before() -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.pings.clear()
-    pair.lay(MOVING)
-    pair.flow(lambda source, to, message: to != "n4")
-    assert pair.pings == []
-    pair.flow(lambda source, to, message: (source, to) != ("n4", "n3"))  # no acknowledgement
-    assert [ping.moved for ping in pair.pings] == [NUMBER] * len(pair.pings) != []  # the tail's
-    assert pair["n3"].moving.has_moved() == 0
-    pair.flow()
-    assert pair["n3"].moving.has_moved() == NUMBER
+def test_manager_is_notified_only_after_last_part_commits() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.pings.clear()
+    chains.grant_layout(MOVING_LAYOUT)
+    chains.deliver_all(lambda source, to, message: to != "n4")
+    assert chains.pings == []
+    # no acknowledgement
+    chains.deliver_all(lambda source, to, message: (source, to) != ("n4", "n3"))
+    # the tail's
+    assert [ping.finished_migration for ping in chains.pings] == [MOVE_ID] * len(chains.pings) != []
+    assert chains["n3"].migrator.finished_migration_id() == 0
+    chains.deliver_all()
+    assert chains["n3"].migrator.finished_migration_id() == MOVE_ID
 
 
-def test_target_answers_for_the_keys_once_the_layout_says_so() -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.move()
-    pair.lay(MOVED)
-    pair.told.clear()
+def test_target_serves_moved_keys_after_layout_change() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.migrate()
+    chains.grant_layout(MOVED_LAYOUT)
+    chains.client_replies.clear()
     for name in ("n3", "n4"):
-        pair.ask("read", at=name, client="c2", key=K)
-    assert pair.told == [("c2", Reply(1, 2, "", "a", 1))] * 2
-    pair.ask("write", "b", at="n3", client="c2", id=2, key=K)
-    pair.flow()
-    assert pair.told[-1] == ("c2", Reply(2, 2, "", "b", 2))
+        chains.send_request("read", node=name, client="c2", key=KEY_A)
+    assert chains.client_replies == [("c2", Reply(1, 2, "", "a", 1))] * 2
+    chains.send_request("write", "b", node="n3", client="c2", id=2, key=KEY_A)
+    chains.deliver_all()
+    assert chains.client_replies[-1] == ("c2", Reply(2, 2, "", "b", 2))
 
 
 @pytest.mark.parametrize("name", ["n1", "n2"])
-def test_source_sends_clients_on_when_the_slots_are_gone(name: str) -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.move()
-    pair.told.clear()
-    pair.ask("read", at=name, client="c2", key=K)
-    pair.ask("write", "b", at=name, client="c3", key=K)
-    pair.flow()
-    assert pair.told == [("c2", NotReady(1, 1)), ("c3", NotReady(1, 1))]
-    pair.lay(MOVED)
-    pair.told.clear()
-    pair.ask("read", at=name, client="c2", id=2, key=K)
-    assert pair.told == [("c2", Moved(2, MOVED))]
+def test_source_redirects_clients_after_slots_move(name: str) -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.migrate()
+    chains.client_replies.clear()
+    chains.send_request("read", node=name, client="c2", key=KEY_A)
+    chains.send_request("write", "b", node=name, client="c3", key=KEY_A)
+    chains.deliver_all()
+    assert chains.client_replies == [("c2", NotReady(1, 1)), ("c3", NotReady(1, 1))]
+    chains.grant_layout(MOVED_LAYOUT)
+    chains.client_replies.clear()
+    chains.send_request("read", node=name, client="c2", id=2, key=KEY_A)
+    assert chains.client_replies == [("c2", Redirect(2, MOVED_LAYOUT))]
 
 
-def test_keys_that_stay_are_served_all_the_while() -> None:
-    pair = Pair()
-    pair.lay(MOVING)
-    pair.put(HIGH, "a", client="c5")
-    pair.ask("read", at="n4", client="c6", key=HIGH)
-    assert [message.value for client, message in pair.told if client == "c6"] == ["a"]
+def test_unaffected_keys_are_served_during_move() -> None:
+    chains = MigratingChains()
+    chains.grant_layout(MOVING_LAYOUT)
+    chains.commit_write(TARGET_KEY, "a", client="c5")
+    chains.send_request("read", node="n4", client="c6", key=TARGET_KEY)
+    assert [message.value for client, message in chains.client_replies if client == "c6"] == ["a"]
 
 
-def test_replica_that_has_a_handover_asks_the_tail_also_of_a_clean_key() -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.told.clear()
-    pair.lay(MOVING, "n1")
-    pair.ask("read", at="n1", client="c2", key=K)
-    assert pair.told == []
-    pair.flow(lambda source, to, message: not isinstance(message, Update))
-    assert pair.told == [("c2", Reply(1, 1, "", "a", 1))]  # the tail has not committed it
-    pair.ask("read", at="n1", client="c2", id=2, key=K)
-    pair.flow()
-    assert pair.told[-1] == ("c2", NotReady(2, 1))
+def test_replica_with_pending_handover_queries_tail_even_for_clean_key() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.client_replies.clear()
+    chains.grant_layout(MOVING_LAYOUT, "n1")
+    chains.send_request("read", node="n1", client="c2", key=KEY_A)
+    assert chains.client_replies == []
+    chains.deliver_all(lambda source, to, message: not isinstance(message, Update))
+    # the tail has not committed it
+    assert chains.client_replies == [("c2", Reply(1, 1, "", "a", 1))]
+    chains.send_request("read", node="n1", client="c2", id=2, key=KEY_A)
+    chains.deliver_all()
+    assert chains.client_replies[-1] == ("c2", NotReady(2, 1))
 
 
 def test_nothing_is_delivered_before_the_handover_is_committed() -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.lay(MOVING, "n1")
-    pair.tick("n1")
-    assert not [message for _, _, message in pair.flying if isinstance(message, Deliver)]
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.grant_layout(MOVING_LAYOUT, "n1")
+    chains.tick("n1")
+    assert not [
+        message for _, _, message in chains.in_flight if isinstance(message, MigrationChunk)
+    ]
 
 
-def test_update_is_refused_from_when_the_head_knows_of_the_move() -> None:
-    pair = Pair()
-    pair.told.clear()
-    pair.lay(MOVING, "n1")
-    pair.ask("write", "a", at="n1", key=K)
-    assert pair.told == [("c1", NotReady(1, 1))]
+def test_head_rejects_updates_once_it_learns_of_the_move() -> None:
+    chains = MigratingChains()
+    chains.client_replies.clear()
+    chains.grant_layout(MOVING_LAYOUT, "n1")
+    chains.send_request("write", "a", node="n1", key=KEY_A)
+    assert chains.client_replies == [("c1", NotReady(1, 1))]
 
 
-def test_request_that_was_done_at_the_source_is_answered_and_not_done_again() -> None:
-    pair = Pair()
-    pair.put(K, "a", client="c1")
-    pair.put(K, "b", client="c2")
-    pair.move()
-    pair.lay(MOVED)
-    pair.told.clear()
-    pair.ask("write", "a", at="n3", client="c1", key=K)
-    pair.flow()
-    assert pair.told == [("c1", Reply(1, 2, "", "a", 1))]
-    assert pair.clean("n4", K) == "b"
+def test_target_deduplicates_request_applied_at_source() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a", client="c1")
+    chains.commit_write(KEY_A, "b", client="c2")
+    chains.migrate()
+    chains.grant_layout(MOVED_LAYOUT)
+    chains.client_replies.clear()
+    chains.send_request("write", "a", node="n3", client="c1", key=KEY_A)
+    chains.deliver_all()
+    assert chains.client_replies == [("c1", Reply(1, 2, "", "a", 1))]
+    assert chains.clean_value("n4", KEY_A) == "b"
 
 
-def test_request_that_is_older_than_what_its_client_did_at_the_source_is_not_done() -> None:
-    pair = Pair()
-    pair.put(HIGH, "a", client="c1", id=1)
-    pair.put(K, "b", client="c1", id=3)
-    pair.move()
-    pair.lay(MOVED)
-    pair.ask("write", "late", at="n3", client="c1", id=2, key=HIGH)
-    pair.flow()
-    assert pair.clean("n4", HIGH) == "a"
+def test_target_ignores_request_older_than_one_applied_at_source() -> None:
+    chains = MigratingChains()
+    chains.commit_write(TARGET_KEY, "a", client="c1", id=1)
+    chains.commit_write(KEY_A, "b", client="c1", id=3)
+    chains.migrate()
+    chains.grant_layout(MOVED_LAYOUT)
+    chains.send_request("write", "late", node="n3", client="c1", id=2, key=TARGET_KEY)
+    chains.deliver_all()
+    assert chains.clean_value("n4", TARGET_KEY) == "a"
 
 
-def test_new_head_of_the_source_hands_over_what_the_old_one_did_not() -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.lay(MOVING, "n1")
-    pair.lose()
-    alone = MOVING.changed(0, ("n2",))
-    pair.lay(alone, "n2", "n3", "n4")
-    pair.flow()
-    pair.tick("n2")
-    pair.flow()
-    assert pair.clean("n4", K) == "a"
+def test_new_source_head_completes_the_handover() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.grant_layout(MOVING_LAYOUT, "n1")
+    chains.drop_all()
+    shrunk_layout = MOVING_LAYOUT.with_new_epoch(0, ("n2",))
+    chains.grant_layout(shrunk_layout, "n2", "n3", "n4")
+    chains.deliver_all()
+    chains.tick("n2")
+    chains.deliver_all()
+    assert chains.clean_value("n4", KEY_A) == "a"
 
 
-def test_new_head_of_the_target_gets_what_the_old_one_did_not_pass_on(
+def test_new_target_head_receives_parts_lost_with_old_head(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Moving, "size", 1)
-    pair = Pair()
-    pair.put(K, "a", client="c1")
-    pair.put(L, "b", client="c2")
-    pair.lay(MOVING)
-    pair.flow(lambda source, to, message: (source, to) != ("n3", "n4"))
-    assert pair["n3"].moving.parts_taken(NUMBER) == 4  # two keys, two requests
-    pair.lose()
-    alone = MOVING.changed(1, ("n4",))
-    pair.lay(alone, "n1", "n2", "n4")
-    pair.flow()
+    monkeypatch.setattr(SlotMigrator, "chunk_size", 1)
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a", client="c1")
+    chains.commit_write(KEY_B, "b", client="c2")
+    chains.grant_layout(MOVING_LAYOUT)
+    chains.deliver_all(lambda source, to, message: (source, to) != ("n3", "n4"))
+    assert chains["n3"].migrator.count_received_chunks(MOVE_ID) == 4  # two keys, two requests
+    chains.drop_all()
+    shrunk_layout = MOVING_LAYOUT.with_new_epoch(1, ("n4",))
+    chains.grant_layout(shrunk_layout, "n1", "n2", "n4")
+    chains.deliver_all()
     for _ in range(2):
-        pair.now += 100 * MS
-        pair.lay(alone, "n1", "n2", "n4")
-        pair.tick("n1")
-        pair.flow()
-    assert [pair.clean("n4", key) for key in (K, L)] == ["a", "b"]
-    assert pair["n4"].store.done["c2"].id == 1
+        chains.now += 100 * MS
+        chains.grant_layout(shrunk_layout, "n1", "n2", "n4")
+        chains.tick("n1")
+        chains.deliver_all()
+    assert [chains.clean_value("n4", key) for key in (KEY_A, KEY_B)] == ["a", "b"]
+    assert chains["n4"].store.last_requests["c2"].id == 1
 
 
-def test_part_that_comes_twice_or_out_of_turn_is_not_taken() -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.lay(MOVING)
-    pair.flow()
-    deliver = first_part(pair)
-    third = replace(deliver, takeover=replace(deliver.takeover, part=3))
-    for again in (deliver, third):
-        effects = pair.hear("n3", again, "n1")
-        assert effects == [Send("n1", Delivered(NUMBER, NUMBER, 1))]
+def test_duplicate_or_out_of_order_part_is_ignored() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.grant_layout(MOVING_LAYOUT)
+    chains.deliver_all()
+    deliver = first_delivery(chains)
+    third = replace(deliver, takeover=replace(deliver.takeover, chunk_number=3))
+    for message in (deliver, third):
+        effects = chains.deliver("n3", message, "n1")
+        assert effects == [Send("n1", MigrationAck(MOVE_ID, MOVE_ID, 1))]
 
 
-def test_a_copy_of_an_answer_asks_for_no_other_part(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_duplicate_delivery_ack_triggers_no_further_part(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else each copy is answered by a part, and the answer to that is copied: without end."""
-    monkeypatch.setattr(Moving, "size", 1)
-    pair = Pair()
-    for key in (K, L):
-        pair.put(key, "a")
-    pair.lay(MOVING)
-    pair.flow(lambda source, to, message: not isinstance(message, Delivered))
-    answer = Delivered(NUMBER, NUMBER, 1)
-    assert len(pair.hear("n1", answer, "n3")) == 1
-    assert pair.hear("n1", answer, "n3") == []
+    monkeypatch.setattr(SlotMigrator, "chunk_size", 1)
+    chains = MigratingChains()
+    for key in (KEY_A, KEY_B):
+        chains.commit_write(key, "a")
+    chains.grant_layout(MOVING_LAYOUT)
+    chains.deliver_all(lambda source, to, message: not isinstance(message, MigrationAck))
+    response = MigrationAck(MOVE_ID, MOVE_ID, 1)
+    assert len(chains.deliver("n1", response, "n3")) == 1
+    assert chains.deliver("n1", response, "n3") == []
 
 
-def test_delivery_of_a_move_that_is_not_under_way_is_ignored() -> None:
-    pair = Pair()
-    pair.put(K, "a")
-    pair.move()
-    pair.lay(MOVED)
-    assert pair.hear("n3", first_part(pair), "n1") == []
-    assert pair.hear("n1", Delivered(NUMBER, NUMBER, 0), "n3") == []
+def test_delivery_for_inactive_move_is_ignored() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a")
+    chains.migrate()
+    chains.grant_layout(MOVED_LAYOUT)
+    assert chains.deliver("n3", first_delivery(chains), "n1") == []
+    assert chains.deliver("n1", MigrationAck(MOVE_ID, MOVE_ID, 0), "n3") == []
 
 
-@pytest.mark.parametrize("between", [None, "c"])
-def test_slots_that_come_back_are_as_they_were_at_the_other_chain(between: str | None) -> None:
+@pytest.mark.parametrize("interim_value", [None, "c"])
+def test_slots_moved_back_keep_state_from_the_other_chain(interim_value: str | None) -> None:
     """Also where a node hears of it all at once: the same version may be there, gone, and back."""
-    pair = Pair()
-    pair.put(K, "a", client="c1")
-    pair.move()
-    pair.lay(MOVED)
-    if between:
-        pair.ask("write", between, at="n3", client="c9", key=K)
-        pair.flow()
-    back = MOVED.moving(0, SLOTS // 2, 0)
-    pair.lay(back)
-    pair.flow()
-    home = back.moved()
-    pair.lay(home)
-    pair.told.clear()
-    pair.ask("read", at="n2", client="c2", key=K)
-    assert pair.told[0][1].value == (between or "a")
-    pair.now += 1 * MS
-    pair.begin("n2")  # from its disk, where the log is not known to be committed
-    pair.lay(home, "n1", "n2")
-    pair.flow()
-    assert pair.clean("n2", K) == (between or "a")
-    assert pair["n2"].store.dump().digest == pair["n1"].store.dump().digest
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a", client="c1")
+    chains.migrate()
+    chains.grant_layout(MOVED_LAYOUT)
+    if interim_value:
+        chains.send_request("write", interim_value, node="n3", client="c9", key=KEY_A)
+        chains.deliver_all()
+    moving_back = MOVED_LAYOUT.with_migration_started(0, NUM_SLOTS // 2, 0)
+    chains.grant_layout(moving_back)
+    chains.deliver_all()
+    moved_back = moving_back.with_migration_finished()
+    chains.grant_layout(moved_back)
+    chains.client_replies.clear()
+    chains.send_request("read", node="n2", client="c2", key=KEY_A)
+    assert chains.client_replies[0][1].value == (interim_value or "a")
+    chains.now += 1 * MS
+    chains.start_node("n2")  # from its disk, where the log is not known to be committed
+    chains.grant_layout(moved_back, "n1", "n2")
+    chains.deliver_all()
+    assert chains.clean_value("n2", KEY_A) == (interim_value or "a")
+    assert chains["n2"].store.dump().digest == chains["n1"].store.dump().digest
 
 
-@pytest.mark.parametrize("last", [True, False])
-def test_key_that_is_coming_back_stays_when_it_is_known_late_that_it_had_gone(last: bool) -> None:
+@pytest.mark.parametrize("is_last_part", [True, False])
+def test_late_commit_of_handover_does_not_delete_returning_key(is_last_part: bool) -> None:
     """A replica may hear of a whole round trip before it hears that any of it is committed."""
-    store = Store()
-    there = (Write(K, 1, "a"),)
-    store.append(Entry(1, 1, "c1", 1, there, "a", 1))
-    store.append(Entry(2, 1, "", 0, (), move=Handover(3, 0, SLOTS)))
-    store.append(Entry(3, 1, "", 0, there, move=Takeover(5, 0, SLOTS, 1, last, ())))
+    store = VersionedStore()
+    writes = (VersionedWrite(KEY_A, 1, "a"),)
+    store.append(ChainEntry(1, 1, "c1", 1, writes, "a", 1))
+    store.append(ChainEntry(2, 1, "", 0, (), migration=SlotHandover(3, 0, NUM_SLOTS)))
+    store.append(
+        ChainEntry(
+            3, 1, "", 0, writes, migration=SlotTakeover(5, 0, NUM_SLOTS, 1, is_last_part, ())
+        )
+    )
     store.commit(2)
-    assert store.cell(K).latest == 1
-    store.append(Entry(4, 1, "c2", 1, (Write(K, 2, "b"),), "b", 2))
+    assert store.versions_for(KEY_A).latest_version == 1
+    store.append(ChainEntry(4, 1, "c2", 1, (VersionedWrite(KEY_A, 2, "b"),), "b", 2))
     store.commit(4)
-    assert (store.cell(K).version, store.cell(K).value) == (2, "b")
+    assert (store.versions_for(KEY_A).version, store.versions_for(KEY_A).value) == (2, "b")
 
 
-def test_tails_answer_about_a_key_that_has_gone_and_come_back_is_too_old_to_be_used() -> None:
+def test_version_reply_from_before_round_trip_move_is_not_used() -> None:
     """The version that it names is not there any more, and a newer one is not committed."""
-    pair = Pair()
-    pair.put(K, "a", id=1)
-    pair.ask("write", "b", at="n1", id=2, key=K)
-    pair.ask("read", at="n1", client="r", key=K)
-    pair.flow(lambda source, to, message: to != "n1")
-    (answer,) = [m for _, _, m in pair.flying if type(m) is Version]
-    pair.flying = [(*way, m) for *way, m in pair.flying if m is not answer]
-    pair.move()
-    pair.lay(MOVED)
-    pair.ask("write", "c", at="n3", client="c9", key=K)
-    pair.flow()
-    back = MOVED.moving(0, SLOTS // 2, 0)
-    pair.lay(back)
-    pair.flow(lambda source, to, message: (source, to) != ("n2", "n1"))
-    assert (answer.version, list(pair["n1"].store.cells[K].dirty)) == (2, [3])
-    pair.told.clear()
-    pair.hear("n1", answer, "n2")
-    assert type(pair.told[0][1]) is Moved
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a", id=1)
+    chains.send_request("write", "b", node="n1", id=2, key=KEY_A)
+    chains.send_request("read", node="n1", client="r", key=KEY_A)
+    chains.deliver_all(lambda source, to, message: to != "n1")
+    (response,) = [m for _, _, m in chains.in_flight if type(m) is VersionReply]
+    chains.in_flight = [(*link, m) for *link, m in chains.in_flight if m is not response]
+    chains.migrate()
+    chains.grant_layout(MOVED_LAYOUT)
+    chains.send_request("write", "c", node="n3", client="c9", key=KEY_A)
+    chains.deliver_all()
+    moving_back = MOVED_LAYOUT.with_migration_started(0, NUM_SLOTS // 2, 0)
+    chains.grant_layout(moving_back)
+    chains.deliver_all(lambda source, to, message: (source, to) != ("n2", "n1"))
+    assert (response.version, list(chains["n1"].store.versions_by_key[KEY_A].dirty)) == (2, [3])
+    chains.client_replies.clear()
+    chains.deliver("n1", response, "n2")
+    assert type(chains.client_replies[0][1]) is Redirect
 
 
-def test_log_that_is_read_back_at_once_gives_the_same_state() -> None:
-    pair = Pair()
-    pair.put(K, "a", client="c1")
-    pair.put(L, "b", client="c2")
-    pair.move()
-    pair.lay(MOVED)
-    pair.lay(MOVED.moving(0, SLOTS // 2, 0))
-    pair.flow()
-    store = pair["n1"].store
-    again = type(store)()
-    again.extend(store.log)
-    again.commit(store.committed)
-    assert again.dump() == store.dump()
-    assert again.slots == store.slots
+def test_replaying_log_in_one_batch_gives_the_same_state() -> None:
+    chains = MigratingChains()
+    chains.commit_write(KEY_A, "a", client="c1")
+    chains.commit_write(KEY_B, "b", client="c2")
+    chains.migrate()
+    chains.grant_layout(MOVED_LAYOUT)
+    chains.grant_layout(MOVED_LAYOUT.with_migration_started(0, NUM_SLOTS // 2, 0))
+    chains.deliver_all()
+    store = chains["n1"].store
+    restored = type(store)()
+    restored.extend(store.log)
+    restored.commit(store.committed_seq)
+    assert restored.dump() == store.dump()
+    assert restored.migrated_slots == store.migrated_slots
 
 
-def test_ping_says_so_as_long_as_the_manager_does_not_know() -> None:
-    pair = Pair()
-    pair.move()
-    pair.pings.clear()
-    pair.tick("n3", "n4")
-    assert {ping.moved for ping in pair.pings if isinstance(ping, Ping)} == {NUMBER}
-    pair.lay(MOVED)
-    pair.pings.clear()
-    pair.tick("n3", "n4")
-    assert {ping.moved for ping in pair.pings} == {0}
+def test_ping_reports_finished_move_until_layout_changes() -> None:
+    chains = MigratingChains()
+    chains.migrate()
+    chains.pings.clear()
+    chains.tick("n3", "n4")
+    assert {ping.finished_migration for ping in chains.pings if isinstance(ping, LeaseRequest)} == {
+        MOVE_ID
+    }
+    chains.grant_layout(MOVED_LAYOUT)
+    chains.pings.clear()
+    chains.tick("n3", "n4")
+    assert {ping.finished_migration for ping in chains.pings} == {0}

@@ -6,319 +6,325 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.craq_chains import X2, Y2, Chains, X, Y
+from tests.support.builders.craq_chains import X2, Y2, TwoManualChains, X, Y
 from weaklink.harness.base.durations import MS
-from weaklink.systems.craq.message import Decided, Prepare, Reply, Update, Vote
+from weaklink.systems.craq.message import Reply, TxnDecision, TxnPrepare, TxnVote, Update
 
-BOTH = (["append", X, 1], ["append", Y, 2], ["r", Y, None])
-TOLD = [["append", X, 1], ["append", Y, 2], ["r", Y, [2]]]
-ALL = ("n1", "n2", "n3", "n4")
+CROSS_CHAIN_TXN = (["append", X, 1], ["append", Y, 2], ["r", Y, None])
+TXN_RESULT = [["append", X, 1], ["append", Y, 2], ["r", Y, [2]]]
+ALL_NODES = ("n1", "n2", "n3", "n4")
 
 
-def holds(chains: Chains) -> list[Any]:
+def committed_values(chains: TwoManualChains) -> list[Any]:
     """The committed values of X in its chain, and of Y in its own."""
-    return [chains.clean(n, X) for n in ("n1", "n2")] + [chains.clean(n, Y) for n in ("n3", "n4")]
+    return [chains.clean_value(n, X) for n in ("n1", "n2")] + [
+        chains.clean_value(n, Y) for n in ("n3", "n4")
+    ]
 
 
-def free(chains: Chains) -> bool:
+def is_quiescent(chains: TwoManualChains) -> bool:
     """Whether no node holds a lock or an open transaction, and no version is dirty."""
-    stores = [chains[name].store for name in ALL]
-    cells = [cell for store in stores for cell in store.cells.values()]
-    return not any(s.locks or s.pending for s in stores) and not any(c.dirty for c in cells)
+    stores = [chains[name].store for name in ALL_NODES]
+    cells = [cell for store in stores for cell in store.versions_by_key.values()]
+    return not any(s.locks or s.open_txns for s in stores) and not any(c.dirty for c in cells)
 
 
 # What it does
 
 
-def test_transaction_is_written_in_both_chains_and_told_once() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.flow()
-    assert chains.told == [("c1", Reply(1, chains["n1"].epoch, "", TOLD))]
-    assert holds(chains) == [[1], [1], [2], [2]]
-    assert free(chains)
+def test_transaction_commits_in_both_chains_with_one_reply() -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_all()
+    assert chains.client_replies == [("c1", Reply(1, chains["n1"].epoch, "", TXN_RESULT))]
+    assert committed_values(chains) == [[1], [1], [2], [2]]
+    assert is_quiescent(chains)
 
 
-def test_reads_are_filled_in_in_the_order_they_were_asked_for() -> None:
-    chains = Chains()
+def test_read_results_follow_micro_op_order() -> None:
+    chains = TwoManualChains()
     chains.update("append", Y, 7)
-    chains.flow()
-    chains.told.clear()
+    chains.deliver_all()
+    chains.client_replies.clear()
     chains.txn(["r", X, None], ["r", Y, None], ["w", X, 3], ["append", Y, 8], ["r", X, None])
-    chains.flow()
-    told = [["r", X, None], ["r", Y, [7]], ["w", X, 3], ["append", Y, 8], ["r", X, 3]]
-    assert [reply.value for _, reply in chains.told] == [told]
+    chains.deliver_all()
+    expected = [["r", X, None], ["r", Y, [7]], ["w", X, 3], ["append", Y, 8], ["r", X, 3]]
+    assert [reply.value for _, reply in chains.client_replies] == [expected]
 
 
-def test_transaction_of_one_chain_needs_no_other() -> None:
-    chains = Chains()
+def test_single_chain_transaction_skips_two_phase_commit() -> None:
+    chains = TwoManualChains()
     chains.txn(["append", X, 1], ["append", X2, 2])
-    assert chains["n1"].store.log[-1].stage is None
-    chains.flow()
-    assert (chains.clean("n2", X), chains.clean("n2", X2)) == ([1], [2])
+    assert chains["n1"].store.log[-1].txn_phase is None
+    chains.deliver_all()
+    assert (chains.clean_value("n2", X), chains.clean_value("n2", X2)) == ([1], [2])
 
 
-@pytest.mark.parametrize("kind", [Prepare, Vote, Decided])
-def test_nothing_is_said_to_another_head_before_it_is_committed(kind: type) -> None:
-    said = {Prepare: ("n1", "n2"), Vote: ("n3", "n4"), Decided: ("n1", "n2")}
-    head, tail = said[kind]
-    chains = Chains()
-    chains.txn(*BOTH)
-    if kind is not Prepare:
-        chains.until(Prepare if kind is Vote else Vote)
-        chains.flow(lambda source, to, message: isinstance(message, Prepare | Vote))
+@pytest.mark.parametrize("kind", [TxnPrepare, TxnVote, TxnDecision])
+def test_protocol_message_is_sent_only_after_its_entry_commits(kind: type) -> None:
+    sender_chains = {TxnPrepare: ("n1", "n2"), TxnVote: ("n3", "n4"), TxnDecision: ("n1", "n2")}
+    head, tail = sender_chains[kind]
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    if kind is not TxnPrepare:
+        chains.deliver_until(TxnPrepare if kind is TxnVote else TxnVote)
+        chains.deliver_all(lambda source, to, message: isinstance(message, TxnPrepare | TxnVote))
     # the head has written it down, and the tail has not
-    lost = chains.lose()
+    lost = chains.drop_all()
     assert [type(message) for message in lost] == [Update]
-    assert chains[head].store.last > chains[tail].store.last
-    chains.ticks()
-    assert holds(chains) == [[1], [1], [2], [2]]
-    assert len(chains.told) == 1
+    assert chains[head].store.last_seq > chains[tail].store.last_seq
+    chains.advance_ticks()
+    assert committed_values(chains) == [[1], [1], [2], [2]]
+    assert len(chains.client_replies) == 1
 
 
 # What others see meanwhile
 
 
-@pytest.mark.parametrize("at", ["n3", "n4"])
-def test_read_of_a_prepared_key_waits_until_the_end(at: str) -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Decided)
-    assert [client for client, _ in chains.told] == ["c1"]  # it is committed at home
-    chains.read(Y, at)
-    chains.within()
-    assert len(chains.told) == 1
-    chains.flow()
-    assert chains.told[1] == ("r", Reply(1, chains["n3"].epoch, "", [2], 1))
+@pytest.mark.parametrize("node_id", ["n3", "n4"])
+def test_read_of_a_prepared_key_waits_until_the_end(node_id: str) -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnDecision)
+    assert [client for client, _ in chains.client_replies] == ["c1"]  # it is committed at home
+    chains.read(Y, node_id)
+    chains.deliver_within_chains()
+    assert len(chains.client_replies) == 1
+    chains.deliver_all()
+    assert chains.client_replies[1] == ("r", Reply(1, chains["n3"].epoch, "", [2], 1))
 
 
-@pytest.mark.parametrize("at", ["n1", "n2"])
-def test_read_at_home_waits_for_the_decision(at: str) -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Vote)
-    chains.read(X, at)
-    chains.within()
-    assert chains.told == []
-    chains.flow()
-    assert ("r", Reply(1, chains["n1"].epoch, "", [1], 1)) in chains.told
+@pytest.mark.parametrize("node_id", ["n1", "n2"])
+def test_read_at_coordinator_waits_for_the_decision(node_id: str) -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnVote)
+    chains.read(X, node_id)
+    chains.deliver_within_chains()
+    assert chains.client_replies == []
+    chains.deliver_all()
+    assert ("r", Reply(1, chains["n1"].epoch, "", [1], 1)) in chains.client_replies
 
 
-def test_read_of_a_key_that_a_transaction_only_reads_is_answered() -> None:
-    chains = Chains()
+def test_read_of_read_locked_key_does_not_wait() -> None:
+    chains = TwoManualChains()
     chains.txn(["append", X, 1], ["r", Y, None])
-    chains.until(Vote)
+    chains.deliver_until(TxnVote)
     chains.read(Y, "n4")
-    assert chains.told == [("r", Reply(1, chains["n3"].epoch))]
+    assert chains.client_replies == [("r", Reply(1, chains["n3"].epoch))]
 
 
 @pytest.mark.parametrize(("f", "value"), [("append", 9), ("write", [9])])
-def test_update_of_a_locked_key_waits_and_is_done_then(f: str, value: Any) -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Vote)
+def test_update_of_locked_key_is_applied_after_unlock(f: str, value: Any) -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnVote)
     chains.update(f, Y, value)
     chains.update(f, Y, value)  # the client asks again
-    chains.within()
-    assert chains.told == []
-    chains.flow()
-    assert sorted(client for client, _ in chains.told) == ["c1", "c2"]
-    assert chains.clean("n4", Y) == ([9] if f == "write" else [2, 9])
-    assert free(chains)
+    chains.deliver_within_chains()
+    assert chains.client_replies == []
+    chains.deliver_all()
+    assert sorted(client for client, _ in chains.client_replies) == ["c1", "c2"]
+    assert chains.clean_value("n4", Y) == ([9] if f == "write" else [2, 9])
+    assert is_quiescent(chains)
 
 
 def test_key_that_is_only_read_is_locked_too() -> None:
-    chains = Chains()
+    chains = TwoManualChains()
     chains.txn(["append", X, 1], ["r", Y, None])
-    chains.until(Vote)
+    chains.deliver_until(TxnVote)
     chains.update("append", Y, 9)
-    chains.within()
-    assert chains.told == []
-    chains.flow()
-    assert {client: reply.value for client, reply in chains.told} == {
+    chains.deliver_within_chains()
+    assert chains.client_replies == []
+    chains.deliver_all()
+    assert {client: reply.value for client, reply in chains.client_replies} == {
         "c1": [["append", X, 1], ["r", Y, None]],
         "c2": 9,
     }
 
 
-def test_keys_of_the_chain_that_are_not_locked_are_updated_meanwhile() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Vote)
+def test_unlocked_keys_can_be_updated_during_transaction() -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnVote)
     chains.update("append", Y2, 9)
-    chains.within()
-    assert [client for client, _ in chains.told] == ["c2"]
+    chains.deliver_within_chains()
+    assert [client for client, _ in chains.client_replies] == ["c2"]
 
 
 # No
 
 
-def test_locked_key_makes_another_transaction_fail_as_busy_and_leaves_no_trace() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Vote)
+def test_conflicting_transaction_fails_as_busy_without_effect() -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnVote)
     chains.txn(["append", X2, 5], ["append", Y, 6], client="c3")
-    chains.flow(lambda source, to, m: not isinstance(m, Vote) or bool(m.error))
-    assert [(client, reply.error) for client, reply in chains.told] == [("c3", "busy")]
-    chains.flow()
-    assert chains.clean("n2", X2) is None
-    assert holds(chains) == [[1], [1], [2], [2]]
-    assert free(chains)
+    chains.deliver_all(lambda source, to, m: not isinstance(m, TxnVote) or bool(m.error))
+    assert [(client, reply.error) for client, reply in chains.client_replies] == [("c3", "busy")]
+    chains.deliver_all()
+    assert chains.clean_value("n2", X2) is None
+    assert committed_values(chains) == [[1], [1], [2], [2]]
+    assert is_quiescent(chains)
 
 
-def test_two_transactions_that_want_each_others_keys_do_not_wait_for_ever() -> None:
-    chains = Chains()
+def test_mutually_conflicting_transactions_do_not_deadlock() -> None:
+    chains = TwoManualChains()
     chains.txn(["append", X, 1], ["append", Y, 2], client="c1")
     chains.txn(["append", Y, 3], ["append", X, 4], client="c2")
-    chains.flow()
-    assert sorted(reply.error for _, reply in chains.told) == ["busy", "busy"]
-    assert free(chains)
+    chains.deliver_all()
+    assert sorted(reply.error for _, reply in chains.client_replies) == ["busy", "busy"]
+    assert is_quiescent(chains)
 
 
-def test_part_that_cannot_be_done_aborts_the_whole() -> None:
-    chains = Chains()
+def test_invalid_micro_op_aborts_the_transaction() -> None:
+    chains = TwoManualChains()
     chains.update("increment", Y, 1)
-    chains.flow()
-    chains.told.clear()
+    chains.deliver_all()
+    chains.client_replies.clear()
     chains.txn(["append", X, 1], ["append", Y, 2])
-    chains.flow()
-    assert [reply.error for _, reply in chains.told] == ["refused"]
-    assert holds(chains) == [None, None, 1, 1]
-    assert free(chains)
+    chains.deliver_all()
+    assert [reply.error for _, reply in chains.client_replies] == ["refused"]
+    assert committed_values(chains) == [None, None, 1, 1]
+    assert is_quiescent(chains)
 
 
 def test_read_that_waited_for_an_aborted_transaction_gets_the_older_value() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Vote)
-    chains.lose()
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnVote)
+    chains.drop_all()
     chains.read(Y, "n4")
     for _ in range(8):
         chains.now += 200 * MS
-        chains.lay(chains.layout)
+        chains.grant_layout(chains.layout)
         chains.tick("n1", "n2")
-        chains.flow(lambda source, to, message: not isinstance(message, Prepare | Vote))
-        chains.lose()
-    assert chains.told == [
+        chains.deliver_all(
+            lambda source, to, message: not isinstance(message, TxnPrepare | TxnVote)
+        )
+        chains.drop_all()
+    assert chains.client_replies == [
         ("c1", Reply(1, chains["n1"].epoch, "busy")),
         ("r", Reply(1, chains["n3"].epoch)),
     ]
-    assert free(chains)
+    assert is_quiescent(chains)
 
 
-def test_transaction_without_votes_is_aborted_in_time() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
+def test_transaction_without_votes_aborts_after_timeout() -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
     for _ in range(8):
-        chains.within()
-        chains.lose()
+        chains.deliver_within_chains()
+        chains.drop_all()
         chains.now += 200 * MS
-        chains.lay(chains.layout)
+        chains.grant_layout(chains.layout)
         chains.tick("n1", "n2")
-    chains.within()
-    assert [reply.error for _, reply in chains.told] == ["busy"]
+    chains.deliver_within_chains()
+    assert [reply.error for _, reply in chains.client_replies] == ["busy"]
     assert not chains["n1"].store.locks
 
 
-def test_chain_that_prepared_and_hears_of_no_end_asks_for_it() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Decided)
-    chains.lose()
+def test_prepared_participant_recovers_lost_decision() -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnDecision)
+    chains.drop_all()
     assert chains["n3"].store.locks
-    chains.ticks()
-    assert holds(chains) == [[1], [1], [2], [2]]
-    assert free(chains)
+    chains.advance_ticks()
+    assert committed_values(chains) == [[1], [1], [2], [2]]
+    assert is_quiescent(chains)
 
 
-def test_prepare_of_a_key_that_is_another_chains_is_voted_down() -> None:
-    chains = Chains()
-    chains.hear("n3", Prepare(1, "c1", 1, 0, (["append", X, 1],)), "n1")
-    assert chains.flying == [("n3", "n1", Vote(0, "c1", 1, 1, "busy"))]
+def test_participant_votes_no_for_key_it_does_not_own() -> None:
+    chains = TwoManualChains()
+    chains.deliver("n3", TxnPrepare(1, "c1", 1, 0, (["append", X, 1],)), "n1")
+    assert chains.in_flight == [("n3", "n1", TxnVote(0, "c1", 1, 1, "busy"))]
 
 
 # Again, late, and after a loss
 
 
-def test_transaction_that_is_asked_again_gets_its_first_answer() -> None:
-    chains = Chains()
+def test_retried_transaction_gets_the_original_reply() -> None:
+    chains = TwoManualChains()
     for _ in range(3):
-        chains.txn(*BOTH)
-    chains.flow()
-    chains.txn(*BOTH)
-    assert [reply.value for _, reply in chains.told] == [TOLD, TOLD]
-    assert holds(chains) == [[1], [1], [2], [2]]
+        chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_all()
+    chains.txn(*CROSS_CHAIN_TXN)
+    assert [reply.value for _, reply in chains.client_replies] == [TXN_RESULT, TXN_RESULT]
+    assert committed_values(chains) == [[1], [1], [2], [2]]
 
 
-def test_late_prepare_of_what_is_over_locks_nothing() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    prepare = chains.until(Prepare)
-    chains.flow()
-    chains.hear("n3", prepare, "n1")
-    assert (chains.flying, free(chains)) == ([], True)
+def test_late_prepare_of_finished_transaction_locks_nothing() -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    prepare = chains.deliver_until(TxnPrepare)
+    chains.deliver_all()
+    chains.deliver("n3", prepare, "n1")
+    assert (chains.in_flight, is_quiescent(chains)) == ([], True)
 
 
-def test_end_that_comes_when_the_client_is_further_on_does_not_bring_its_requests_back() -> None:
+def test_late_decision_does_not_roll_back_deduplication_state() -> None:
     """The client was told at home, and its next request is done in the other chain before the end
     of the transaction is there; then that request comes a second time."""
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Decided)
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnDecision)
     for _ in range(2):
         chains.update("append", Y2, 9, client="c1", id=2)
-        chains.flow()
-    assert chains.clean("n4", Y2) == [9]
+        chains.deliver_all()
+    assert chains.clean_value("n4", Y2) == [9]
 
 
-@pytest.mark.parametrize("kind", [Prepare, Vote, Decided])
-def test_new_head_at_home_goes_on(kind: type) -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(kind)
-    chains.lose()
-    chains.lead(0, "n2")
-    chains.ticks()
-    assert [reply.value for _, reply in chains.told] == [TOLD]
-    assert holds(chains)[1:] == [[1], [2], [2]]
+@pytest.mark.parametrize("kind", [TxnPrepare, TxnVote, TxnDecision])
+def test_new_coordinator_head_completes_the_transaction(kind: type) -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(kind)
+    chains.drop_all()
+    chains.reconfigure_chain(0, "n2")
+    chains.advance_ticks()
+    assert [reply.value for _, reply in chains.client_replies] == [TXN_RESULT]
+    assert committed_values(chains)[1:] == [[1], [2], [2]]
     assert not chains["n2"].store.locks and not chains["n4"].store.locks
 
 
-@pytest.mark.parametrize("kind", [Vote, Decided])
-def test_new_head_of_the_other_chain_goes_on(kind: type) -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(kind)
-    chains.lose()
-    chains.lead(1, "n4")
+@pytest.mark.parametrize("kind", [TxnVote, TxnDecision])
+def test_new_participant_head_completes_the_transaction(kind: type) -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(kind)
+    chains.drop_all()
+    chains.reconfigure_chain(1, "n4")
     chains.update("append", Y, 3)
-    chains.within()
-    assert "c2" not in dict(chains.told)  # it knows what is locked
-    chains.ticks()
-    assert chains.clean("n4", Y) == [2, 3]
-    assert [reply.value for client, reply in chains.told if client == "c1"] == [TOLD]
+    chains.deliver_within_chains()
+    assert "c2" not in dict(chains.client_replies)  # it knows what is locked
+    chains.advance_ticks()
+    assert chains.clean_value("n4", Y) == [2, 3]
+    assert [reply.value for client, reply in chains.client_replies if client == "c1"] == [
+        TXN_RESULT
+    ]
 
 
-def test_update_that_waited_at_a_lost_head_is_asked_again() -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Vote)
+def test_update_waiting_at_replaced_head_is_redirected() -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnVote)
     chains.update("append", Y, 9)
-    chains.lead(1, "n4", "n3")
-    assert [type(answer).__name__ for _, answer in chains.told] == ["Moved"]
+    chains.reconfigure_chain(1, "n4", "n3")
+    assert [type(response).__name__ for _, response in chains.client_replies] == ["Moved"]
 
 
-@pytest.mark.parametrize("name", ALL)
-def test_node_that_is_started_again_knows_what_is_open(name: str) -> None:
-    chains = Chains()
-    chains.txn(*BOTH)
-    chains.until(Vote)
-    chains.lose()
+@pytest.mark.parametrize("name", ALL_NODES)
+def test_restarted_node_recovers_its_locks(name: str) -> None:
+    chains = TwoManualChains()
+    chains.txn(*CROSS_CHAIN_TXN)
+    chains.deliver_until(TxnVote)
+    chains.drop_all()
     locks = dict(chains[name].store.locks)
     chains.now += 1 * MS
-    chains.begin(name)
+    chains.start_node(name)
     assert chains[name].store.locks == locks != {}
-    chains.lay(chains.layout)
-    chains.ticks(3)
-    assert holds(chains) == [[1], [1], [2], [2]]
-    assert free(chains)
+    chains.grant_layout(chains.layout)
+    chains.advance_ticks(3)
+    assert committed_values(chains) == [[1], [1], [2], [2]]
+    assert is_quiescent(chains)

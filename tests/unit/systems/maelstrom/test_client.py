@@ -9,34 +9,34 @@ import pytest
 from msgspec import UNSET
 
 from tests.support.options import build_workload
-from weaklink.harness.contracts.state_machine import Complete, Send
+from weaklink.harness.contracts.state_machine import CompleteOp, Send
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.maelstrom.system import Maelstrom, MaelstromOptions
-from weaklink.workloads.maelstrom import MAELSTROM
+from weaklink.systems.maelstrom.system import MaelstromOptions, MaelstromSystem
+from weaklink.workloads.maelstrom import MAELSTROM_WORKLOADS
 
 
-def client(workload: str) -> Any:
-    made = build_workload(MAELSTROM[workload], nodes=("n0", "n1"), rng=Random(0))
-    assert made.wrap is not None
-    return made.wrap(
-        Maelstrom(2, MaelstromOptions(bin="x")).client("c0", "n0", Random(0)), "c0", Random(0)
+def make_client(workload: str) -> Any:
+    built = build_workload(MAELSTROM_WORKLOADS[workload], nodes=("n0", "n1"), rng=Random(0))
+    assert built.wrap_client is not None
+    return built.wrap_client(
+        MaelstromSystem(2, MaelstromOptions(bin="x")).client("c0", "n0", Random(0)), "c0", Random(0)
     )
 
 
-def told(core: Any, op: Op, *answers: dict[str, Any]) -> tuple[list[dict[str, Any]], Op]:
-    """The bodies that were sent, each answered by the next of `answers`, and the completion."""
+def run_op(client: Any, op: Op, *responses: dict[str, Any]) -> tuple[list[dict[str, Any]], Op]:
+    """The bodies that were sent, each answered by the next of `responses`, and the completion."""
     sent: list[dict[str, Any]] = []
-    effects = list(core.invoke(op, 0))
-    for answer in answers:
+    effects = list(client.invoke(op, 0))
+    for response in responses:
         (request,) = [effect.message for effect in effects if isinstance(effect, Send)]
         sent.append(request)
-        effects = list(core.receive("n0", {"in_reply_to": request["msg_id"], **answer}, 1))
-    (done,) = [effect.op for effect in effects if isinstance(effect, Complete)]
-    return [{k: v for k, v in body.items() if k != "msg_id"} for body in sent], done
+        effects = list(client.receive("n0", {"in_reply_to": request["msg_id"], **response}, 1))
+    (completion,) = [effect.op for effect in effects if isinstance(effect, CompleteOp)]
+    return [{k: v for k, v in body.items() if k != "msg_id"} for body in sent], completion
 
 
 @pytest.mark.parametrize(
-    ("workload", "op", "request_", "answer", "value"),
+    ("workload", "op", "request_", "response", "value"),
     [
         ("echo", invoke("echo", "a"), {"echo": "a"}, {"echo": "b"}, "b"),
         ("unique-ids", invoke("generate"), {}, {"id": [1]}, [1]),
@@ -58,12 +58,12 @@ def told(core: Any, op: Op, *answers: dict[str, Any]) -> tuple[list[dict[str, An
         ),
     ],
 )
-def test_request_and_answer_are_those_of_maelstrom(
-    workload: str, op: Op, request_: Any, answer: Any, value: Any
+def test_request_and_response_follow_maelstrom_protocol(
+    workload: str, op: Op, request_: Any, response: Any, value: Any
 ) -> None:
-    sent, done = told(client(workload), op, {"type": f"{op.f}_ok", **answer})
+    sent, completion = run_op(make_client(workload), op, {"type": f"{op.f}_ok", **response})
     assert sent == [{"type": op.f, **request_}]
-    assert (done.type, done.value, done.node) == ("ok", value, "n0")
+    assert (completion.type, completion.value, completion.node) == ("ok", value, "n0")
 
 
 @pytest.mark.parametrize(
@@ -71,19 +71,21 @@ def test_request_and_answer_are_those_of_maelstrom(
     [(0, "info"), (13, "info"), (1000, "info")]
     + [(code, "fail") for code in (1, 10, 11, 12, 14, 20, 21, 22, 30)],
 )
-def test_error_is_as_definite_as_maelstrom_says(code: int, outcome: str) -> None:
+def test_error_code_maps_to_definite_or_indeterminate_outcome(code: int, outcome: str) -> None:
     error = {"type": "error", "code": code, "text": "no"}
-    _, done = told(client("lin-kv"), invoke("write", 5, key=1), error)
-    assert (done.type, done.error) == (outcome, [code, "no"])
+    _, completion = run_op(make_client("lin-kv"), invoke("write", 5, key=1), error)
+    assert (completion.type, completion.error) == (outcome, [code, "no"])
 
 
-def test_read_of_a_key_that_is_not_there_finds_nothing() -> None:
-    _, done = told(client("lin-kv"), invoke("read", key=1), {"type": "error", "code": 20})
-    assert (done.type, done.value, done.error) == ("ok", None, UNSET)
+def test_read_of_missing_key_returns_none() -> None:
+    _, completion = run_op(
+        make_client("lin-kv"), invoke("read", key=1), {"type": "error", "code": 20}
+    )
+    assert (completion.type, completion.value, completion.error) == ("ok", None, UNSET)
 
 
 @pytest.mark.parametrize(
-    ("workload", "op", "answer", "said"),
+    ("workload", "op", "response", "message"),
     [
         ("lin-kv", invoke("read", key=1), {"type": "ok"}, "its type should be 'read_ok'"),
         ("lin-kv", invoke("read", key=1), {"type": "read_ok"}, "it lacks 'value'"),
@@ -102,31 +104,31 @@ def test_read_of_a_key_that_is_not_there_finds_nothing() -> None:
         ),
     ],
 )
-def test_malformed_answer_says_what_is_wrong(
-    workload: str, op: Op, answer: dict[str, Any], said: str
+def test_malformed_response_error_describes_the_problem(
+    workload: str, op: Op, response: dict[str, Any], message: str
 ) -> None:
-    _, done = told(client(workload), op, answer)
-    assert (done.type, done.error[0]) == ("fail", "malformed")
-    assert said in done.error[1]
+    _, completion = run_op(make_client(workload), op, response)
+    assert (completion.type, completion.error[0]) == ("fail", "malformed")
+    assert message in completion.error[1]
 
 
-def test_nobody_knows_what_a_malformed_answer_to_a_write_means() -> None:
-    _, done = told(client("lin-kv"), invoke("write", 5, key=1), {"type": "ok"})
-    assert done.type == "info"
+def test_malformed_response_to_write_is_indeterminate() -> None:
+    _, completion = run_op(make_client("lin-kv"), invoke("write", 5, key=1), {"type": "ok"})
+    assert completion.type == "info"
 
 
-def test_kafka_client_goes_on_where_it_stopped_and_commits() -> None:
-    core = client("kafka")
+def test_kafka_client_resumes_from_offset_and_commits() -> None:
+    client = make_client("kafka")
     offsets = {"type": "list_committed_offsets_ok", "offsets": {"1": 4}}
-    told(core, invoke("assign", ["1", "2"]), offsets)
+    run_op(client, invoke("assign", ["1", "2"]), offsets)
     committed = {"type": "commit_offsets_ok"}
-    found = {"type": "poll_ok", "msgs": {"1": [[4, "a"], [6, "b"]]}}
-    sent, done = told(core, invoke("poll", [["poll"]]), found, committed)
+    polled = {"type": "poll_ok", "msgs": {"1": [[4, "a"], [6, "b"]]}}
+    sent, completion = run_op(client, invoke("poll", [["poll"]]), polled, committed)
     assert sent == [
         {"type": "poll", "offsets": {"1": 4, "2": 0}},
         {"type": "commit_offsets", "offsets": {"1": 6}},
     ]
-    assert done.value == [["poll", {"1": [[4, "a"], [6, "b"]]}]]
-    sent, done = told(core, invoke("poll", [["poll"]]), {"type": "poll_ok", "msgs": {}})
+    assert completion.value == [["poll", {"1": [[4, "a"], [6, "b"]]}]]
+    sent, completion = run_op(client, invoke("poll", [["poll"]]), {"type": "poll_ok", "msgs": {}})
     assert sent == [{"type": "poll", "offsets": {"1": 7, "2": 0}}]
-    assert done.value == [["poll", {}]]
+    assert completion.value == [["poll", {}]]

@@ -7,152 +7,158 @@ from typing import Any
 
 from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.state_machine import Send
+from weaklink.systems.raft.kv_store import RaftOptions, RaftStore
 from weaklink.systems.raft.message import (
-    Append,
-    Appended,
-    Ask,
-    AskIndex,
-    Birth,
-    Index,
-    Rejected,
+    AppendAccepted,
+    AppendEntries,
+    AppendRejected,
+    IdentityRecord,
+    ReadIndex,
+    ReadIndexReply,
+    RequestVote,
+    RequestVoteReply,
     TimeoutNow,
-    Voted,
-    index_of,
+    position_to_index,
 )
-from weaklink.systems.raft.raft import FIRST, Raft, Timing
-from weaklink.systems.raft.store import RaftOptions, RaftStore
+from weaklink.systems.raft.raft import FOUNDER, RaftNode, RaftTimeouts
 
-ELECTION = 300 * MS
-TIMING = Timing(ELECTION, 60 * MS, lease=200 * MS)
-STEADFAST = TIMING.steadfast
+ELECTION_TIMEOUT = 300 * MS
+TIMING = RaftTimeouts(ELECTION_TIMEOUT, 60 * MS, lease=200 * MS)
+LEADER_STICKINESS = TIMING.leader_stickiness
 
 
-def node(name: str = "n1", timing: Timing = TIMING, now: int = 0) -> Raft[Any]:
-    raft: Raft[Any] = Raft(name, ("n1", "n2", "n3"), Random(1), timing)
-    raft.start([Birth(1, FIRST)], now)
-    raft.take()
+def make_node(name: str = "n1", timing: RaftTimeouts = TIMING, now: int = 0) -> RaftNode[Any]:
+    raft: RaftNode[Any] = RaftNode(name, ("n1", "n2", "n3"), Random(1), timing)
+    raft.start([IdentityRecord(1, FOUNDER)], now)
+    raft.take_effects()
     return raft
 
 
-def sent(raft: Raft[Any], kind: type) -> list[Any]:
-    return [e.message for e in raft.take() if isinstance(e, Send) and isinstance(e.message, kind)]
+def sent_messages(raft: RaftNode[Any], kind: type) -> list[Any]:
+    return [
+        e.message
+        for e in raft.take_effects()
+        if isinstance(e, Send) and isinstance(e.message, kind)
+    ]
 
 
-def leader(timing: Timing = TIMING, now: int = 1000 * MS) -> Raft[Any]:
+def make_leader(timing: RaftTimeouts = TIMING, now: int = 1000 * MS) -> RaftNode[Any]:
     """n1 leads term 1 and has committed in it; nothing since `now` was answered."""
-    raft = node(timing=timing)
-    raft._election.timer(now)
-    raft.receive("n2", Voted(1, True, True), now)
-    raft.receive("n2", Voted(1, True, False), now)
-    answer(raft, now)
-    assert raft.commit == 1
-    raft.take()
+    raft = make_node(timing=timing)
+    raft._election.on_timer(now)
+    raft.receive("n2", RequestVoteReply(1, True, True), now)
+    raft.receive("n2", RequestVoteReply(1, True, False), now)
+    ack_append(raft, now)
+    assert raft.commit_index == 1
+    raft.take_effects()
     return raft
 
 
-def answer(raft: Raft[Any], now: int, round_: int = 0) -> None:
-    raft.receive("n2", Appended(1, raft.log.last, round_, 0), now)
+def ack_append(raft: RaftNode[Any], now: int, round_: int = 0) -> None:
+    raft.receive("n2", AppendAccepted(1, raft.log.last_index, round_, 0), now)
 
 
-def beat(raft: Raft[Any], now: int) -> int:
+def send_heartbeat(raft: RaftNode[Any], now: int) -> int:
     """A heartbeat; returns its round."""
-    raft.timer("heartbeat", now)
-    return int(max(message.round for message in sent(raft, Append)))
+    raft.on_timer("heartbeat", now)
+    return int(max(message.round for message in sent_messages(raft, AppendEntries)))
 
 
-def confirmed(raft: Raft[Any], now: int) -> bool:
+def confirms_read_at_once(raft: RaftNode[Any], now: int) -> bool:
     """Whether a read is confirmed at once."""
-    raft.confirmed.clear()
-    raft.read(7, now)
-    return [token for token, _ in raft.confirmed] == [7]
+    raft.confirmed_reads.clear()
+    raft.read_index(7, now)
+    return [token for token, _ in raft.confirmed_reads] == [7]
 
 
-def test_a_lease_counts_from_when_what_was_answered_had_been_sent() -> None:
-    raft = leader()
-    round_ = beat(raft, 1060 * MS)
-    assert not confirmed(raft, 1060 * MS)
-    answer(raft, 1150 * MS, round_)
-    assert confirmed(raft, 1150 * MS)
-    assert confirmed(raft, 1260 * MS - 1)
-    assert not confirmed(raft, 1260 * MS)
+def test_lease_starts_when_the_acknowledged_heartbeat_was_sent() -> None:
+    raft = make_leader()
+    round_ = send_heartbeat(raft, 1060 * MS)
+    assert not confirms_read_at_once(raft, 1060 * MS)
+    ack_append(raft, 1150 * MS, round_)
+    assert confirms_read_at_once(raft, 1150 * MS)
+    assert confirms_read_at_once(raft, 1260 * MS - 1)
+    assert not confirms_read_at_once(raft, 1260 * MS)
 
 
-def test_a_read_under_a_lease_is_of_all_that_is_committed_and_sends_nothing() -> None:
-    raft = leader()
-    answer(raft, 1061 * MS, beat(raft, 1060 * MS))
-    raft.take()
-    raft.read(7, 1100 * MS)
-    assert [(token, index_of(position)) for token, position in raft.confirmed] == [(7, 1)]
-    assert raft.take() == []
+def test_lease_read_uses_commit_index_and_sends_nothing() -> None:
+    raft = make_leader()
+    ack_append(raft, 1061 * MS, send_heartbeat(raft, 1060 * MS))
+    raft.take_effects()
+    raft.read_index(7, 1100 * MS)
+    assert [(token, position_to_index(position)) for token, position in raft.confirmed_reads] == [
+        (7, 1)
+    ]
+    assert raft.take_effects() == []
 
 
-def test_a_follower_that_asks_is_answered_under_the_lease() -> None:
-    raft = leader()
-    answer(raft, 1061 * MS, beat(raft, 1060 * MS))
-    raft.take()
-    raft.receive("n3", AskIndex(9), 1100 * MS)
-    assert [message.token for message in sent(raft, Index)] == [9]
+def test_follower_read_index_request_is_served_under_lease() -> None:
+    raft = make_leader()
+    ack_append(raft, 1061 * MS, send_heartbeat(raft, 1060 * MS))
+    raft.take_effects()
+    raft.receive("n3", ReadIndex(9), 1100 * MS)
+    assert [message.token for message in sent_messages(raft, ReadIndexReply)] == [9]
 
 
 def test_without_leases_every_read_waits_for_a_round() -> None:
-    raft = leader(Timing(ELECTION, 60 * MS))
-    answer(raft, 1061 * MS, beat(raft, 1060 * MS))
-    assert not confirmed(raft, 1062 * MS)
+    raft = make_leader(RaftTimeouts(ELECTION_TIMEOUT, 60 * MS))
+    ack_append(raft, 1061 * MS, send_heartbeat(raft, 1060 * MS))
+    assert not confirms_read_at_once(raft, 1062 * MS)
 
 
-def test_a_leader_that_has_told_another_to_lead_has_no_lease_any_more() -> None:
-    raft = leader()
-    answer(raft, 1061 * MS, beat(raft, 1060 * MS))
-    assert confirmed(raft, 1062 * MS)
-    raft.administer("transfer", "n2", 1063 * MS)
-    assert sent(raft, TimeoutNow)
-    assert not confirmed(raft, 1064 * MS)
-    answer(raft, 1500 * MS, beat(raft, 1499 * MS))  # the heir did not come
-    assert raft.is_leader
-    assert not confirmed(raft, 1501 * MS)
+def test_leadership_transfer_revokes_the_lease() -> None:
+    raft = make_leader()
+    ack_append(raft, 1061 * MS, send_heartbeat(raft, 1060 * MS))
+    assert confirms_read_at_once(raft, 1062 * MS)
+    raft.apply_admin_action("transfer", "n2", 1063 * MS)
+    assert sent_messages(raft, TimeoutNow)
+    assert not confirms_read_at_once(raft, 1064 * MS)
+    ack_append(raft, 1500 * MS, send_heartbeat(raft, 1499 * MS))  # the heir did not come
+    assert raft.is_active_leader
+    assert not confirms_read_at_once(raft, 1501 * MS)
 
 
-def test_a_voter_that_hears_of_a_leader_does_not_even_take_the_new_term() -> None:
-    raft = node("n2")
-    raft.receive("n1", Append(1, 0, 0, (), 0, 1), 1000 * MS)
-    raft.take()
-    raft.receive("n3", Ask(2, 9, 9, False), 1000 * MS + STEADFAST - 1)
-    assert sent(raft, Voted) == [Voted(1, False, False)]
+def test_voter_with_live_leader_rejects_vote_and_keeps_its_term() -> None:
+    raft = make_node("n2")
+    raft.receive("n1", AppendEntries(1, 0, 0, (), 0, 1), 1000 * MS)
+    raft.take_effects()
+    raft.receive("n3", RequestVote(2, 9, 9, False), 1000 * MS + LEADER_STICKINESS - 1)
+    assert sent_messages(raft, RequestVoteReply) == [RequestVoteReply(1, False, False)]
     assert raft.term == 1
-    raft.receive("n3", Ask(2, 9, 9, False), 1000 * MS + STEADFAST)
-    assert sent(raft, Voted) == [Voted(2, True, False)]
+    raft.receive("n3", RequestVote(2, 9, 9, False), 1000 * MS + LEADER_STICKINESS)
+    assert sent_messages(raft, RequestVoteReply) == [RequestVoteReply(2, True, False)]
 
 
-def test_a_leader_that_is_refused_does_not_count_as_heard_of() -> None:
-    raft = node("n2")
-    raft.receive("n1", Append(3, 0, 0, (), 0, 1), 1000 * MS)
-    raft.receive("n3", Append(2, 0, 0, (), 0, 1), 1400 * MS)
-    assert sent(raft, Rejected)[-1].round == 0
-    raft.receive("n3", Ask(4, 9, 9, False), 1410 * MS)
-    assert sent(raft, Voted) == [Voted(4, True, False)]
+def test_append_from_stale_leader_does_not_extend_stickiness() -> None:
+    raft = make_node("n2")
+    raft.receive("n1", AppendEntries(3, 0, 0, (), 0, 1), 1000 * MS)
+    raft.receive("n3", AppendEntries(2, 0, 0, (), 0, 1), 1400 * MS)
+    assert sent_messages(raft, AppendRejected)[-1].round == 0
+    raft.receive("n3", RequestVote(4, 9, 9, False), 1410 * MS)
+    assert sent_messages(raft, RequestVoteReply) == [RequestVoteReply(4, True, False)]
 
 
-def test_a_voter_that_has_just_started_votes_for_nobody() -> None:
-    raft = node("n2", now=500 * MS)
-    raft.receive("n3", Ask(5, 9, 9, False), 500 * MS + STEADFAST - 1)
-    raft.receive("n3", Ask(5, 9, 9, True), 500 * MS + STEADFAST - 1)
-    assert not any(vote.granted for vote in sent(raft, Voted))
+def test_freshly_started_voter_grants_no_vote() -> None:
+    raft = make_node("n2", now=500 * MS)
+    raft.receive("n3", RequestVote(5, 9, 9, False), 500 * MS + LEADER_STICKINESS - 1)
+    raft.receive("n3", RequestVote(5, 9, 9, True), 500 * MS + LEADER_STICKINESS - 1)
+    assert not any(vote.granted for vote in sent_messages(raft, RequestVoteReply))
 
 
-def test_whom_the_leader_named_is_voted_for_at_once() -> None:
-    raft = node("n2")
-    raft.receive("n1", Append(1, 0, 0, (), 0, 1), 1000 * MS)
-    raft.take()
-    raft.receive("n3", Ask(2, 9, 9, False, handed=True), 1001 * MS)
-    assert sent(raft, Voted) == [Voted(2, True, False)]
-    heir = node("n3")
-    heir.receive("n1", Append(1, 0, 0, (), 0, 1), 1000 * MS)
-    heir.take()
-    heir.receive("n1", TimeoutNow(1), 1001 * MS)
-    assert {ask.handed for ask in sent(heir, Ask)} == {True}
+def test_transfer_target_gets_votes_immediately() -> None:
+    raft = make_node("n2")
+    raft.receive("n1", AppendEntries(1, 0, 0, (), 0, 1), 1000 * MS)
+    raft.take_effects()
+    raft.receive("n3", RequestVote(2, 9, 9, False, is_transfer=True), 1001 * MS)
+    assert sent_messages(raft, RequestVoteReply) == [RequestVoteReply(2, True, False)]
+    successor = make_node("n3")
+    successor.receive("n1", AppendEntries(1, 0, 0, (), 0, 1), 1000 * MS)
+    successor.take_effects()
+    successor.receive("n1", TimeoutNow(1), 1001 * MS)
+    assert {request.is_transfer for request in sent_messages(successor, RequestVote)} == {True}
 
 
-def test_a_lease_is_shorter_than_voters_wait_by_the_drift() -> None:
+def test_lease_is_shorter_than_stickiness_by_the_clock_drift() -> None:
     store = RaftStore(3, RaftOptions(read_mode="lease", drift=0.25))
-    assert store.timing.lease == store.timing.steadfast * 4 // 5
-    assert RaftStore().timing.lease == 0
+    assert store.timeouts.lease == store.timeouts.leader_stickiness * 4 // 5
+    assert RaftStore().timeouts.lease == 0

@@ -7,195 +7,219 @@ from random import Random
 from typing import Any
 
 from weaklink.harness.base.durations import MS
-from weaklink.harness.contracts.state_machine import Persist, Record, Send
-from weaklink.systems.raft.message import (
-    Append,
-    Appended,
-    AskIndex,
-    Ballot,
-    Birth,
-    Entry,
-    Index,
-    Suffix,
-    Voted,
-    position_of,
+from weaklink.harness.contracts.state_machine import Persist, Send, WalRecord
+from weaklink.systems.raft.kv_state_machine import (
+    MAX_CACHED_RESULTS,
+    AppliedRequest,
+    DeduplicationTable,
+    KvGet,
+    KvResult,
+    KvStateMachine,
+    Put,
+    Swap,
 )
-from weaklink.systems.raft.raft import ELECTION, FIRST
-from weaklink.systems.raft.state_machine import KEPT, Done, Get, Put, Swap, Value, Values, Window
-from weaklink.systems.raft.store import Answer, Read, Replica, Write
+from weaklink.systems.raft.kv_store import KvRead, KvReplica, KvReply, KvWrite
+from weaklink.systems.raft.message import (
+    AppendAccepted,
+    AppendEntries,
+    HardState,
+    IdentityRecord,
+    LogSuffix,
+    RaftEntry,
+    ReadIndex,
+    ReadIndexReply,
+    RequestVoteReply,
+    make_position,
+)
+from weaklink.systems.raft.raft import ELECTION_TIMER, FOUNDER
 
 MEMBERS = ("n1", "n2", "n3")
 NOW = 1_000 * MS
-BORN = Birth(1, FIRST)
+BIRTH_RECORD = IdentityRecord(1, FOUNDER)
 
 
-def replica(*stored: Record, members: Sequence[str] = MEMBERS) -> Replica:
-    core = Replica("n1", members, Values(), Random(1))
-    core.start((BORN, *stored), 0)
-    return core
+def make_replica(*stored: WalRecord, members: Sequence[str] = MEMBERS) -> KvReplica:
+    replica = KvReplica("n1", members, KvStateMachine(), Random(1))
+    replica.start((BIRTH_RECORD, *stored), 0)
+    return replica
 
 
-def alone() -> Replica:
+def make_single_node_leader() -> KvReplica:
     """The only node of its service, leading."""
-    core = replica(members=("n1",))
-    core.timer(ELECTION, NOW)
-    return core
+    replica = make_replica(members=("n1",))
+    replica.on_timer(ELECTION_TIMER, NOW)
+    return replica
 
 
-def leader() -> Replica:
+def make_leader() -> KvReplica:
     """n1, leading three nodes; its no-op is committed."""
-    core = replica()
-    core.timer(ELECTION, NOW)
-    core.receive("n2", Voted(1, True, True), NOW)
-    core.receive("n2", Voted(1, True, False), NOW)
-    core.receive("n2", Appended(1, 1, 0), NOW)
-    assert core.raft.is_leader and core.applied == 1
-    return core
+    replica = make_replica()
+    replica.on_timer(ELECTION_TIMER, NOW)
+    replica.receive("n2", RequestVoteReply(1, True, True), NOW)
+    replica.receive("n2", RequestVoteReply(1, True, False), NOW)
+    replica.receive("n2", AppendAccepted(1, 1, 0), NOW)
+    assert replica.raft.is_active_leader and replica.last_applied == 1
+    return replica
 
 
-def follower() -> Replica:
+def make_follower() -> KvReplica:
     """n1, following n2, with the first entry applied."""
-    core = replica()
-    core.receive("n2", Append(1, 0, 0, (Entry(1, "", 0, None),), 1, 1), NOW)
-    assert core.applied == 1
-    return core
+    replica = make_replica()
+    replica.receive("n2", AppendEntries(1, 0, 0, (RaftEntry(1, "", 0, None),), 1, 1), NOW)
+    assert replica.last_applied == 1
+    return replica
 
 
-def sent(effects: Iterable[Any]) -> list[Any]:
+def sent_messages(effects: Iterable[Any]) -> list[Any]:
     return [(e.to, e.message) for e in effects if isinstance(e, Send)]
 
 
-def answers(effects: Iterable[Any]) -> list[Any]:
-    return [(to, m) for to, m in sent(effects) if isinstance(m, Answer)]
+def client_replies(effects: Iterable[Any]) -> list[Any]:
+    return [(to, m) for to, m in sent_messages(effects) if isinstance(m, KvReply)]
 
 
-def write(seq: int, value: int) -> Write[Any]:
-    return Write("c1", seq, Put("x", value))
+def make_write(seq: int, value: int) -> KvWrite[Any]:
+    return KvWrite("c1", seq, Put("x", value))
 
 
-def test_duplicate_request_is_applied_once_and_answered_alike() -> None:
-    core = alone()
-    swap = Write("c1", 1, Swap("x", None, 5))
-    first = answers(core.receive("c1", swap, NOW))
-    core.receive("c2", Write("c2", 1, Put("x", None)), NOW)
-    assert answers(core.receive("c1", swap, NOW)) == first
-    assert core.machine.query(Get("x")) == Value(None)
+def test_duplicate_request_is_applied_once_and_gets_the_same_reply() -> None:
+    replica = make_single_node_leader()
+    swap = KvWrite("c1", 1, Swap("x", None, 5))
+    first = client_replies(replica.receive("c1", swap, NOW))
+    replica.receive("c2", KvWrite("c2", 1, Put("x", None)), NOW)
+    assert client_replies(replica.receive("c1", swap, NOW)) == first
+    assert replica.machine.query(KvGet("x")) == KvResult(None)
 
 
 def test_request_that_is_in_the_log_twice_is_applied_once() -> None:
-    core = follower()
-    swap = Entry(1, "c1", 1, Swap("x", None, 5))
-    undo = Entry(1, "c2", 1, Swap("x", 5, None))
-    core.receive("n2", Append(1, 1, 1, (swap, undo, swap), 4, 1), NOW)
-    assert core.applied == 4
-    assert core.machine.query(Get("x")) == Value(None)
+    replica = make_follower()
+    swap = RaftEntry(1, "c1", 1, Swap("x", None, 5))
+    undo = RaftEntry(1, "c2", 1, Swap("x", 5, None))
+    replica.receive("n2", AppendEntries(1, 1, 1, (swap, undo, swap), 4, 1), NOW)
+    assert replica.last_applied == 4
+    assert replica.machine.query(KvGet("x")) == KvResult(None)
 
 
-def test_leader_puts_a_request_that_is_sent_again_into_its_log_once() -> None:
-    core = leader()
-    core.receive("c1", write(1, 5), NOW)
-    core.receive("c1", write(1, 5), NOW)
-    assert core.raft.log.last == 2
+def test_leader_appends_retried_request_once() -> None:
+    replica = make_leader()
+    replica.receive("c1", make_write(1, 5), NOW)
+    replica.receive("c1", make_write(1, 5), NOW)
+    assert replica.raft.log.last_index == 2
 
 
 def test_request_older_than_the_window_is_not_applied() -> None:
-    core = alone()
-    for seq in range(1, KEPT + 5):
-        core.receive("c1", write(seq, seq), NOW)
-    last = core.raft.log.last
-    assert answers(core.receive("c1", write(1, 1), NOW)) == []
-    assert core.raft.log.last == last
-    assert core.machine.query(Get("x")) == Value(KEPT + 4)
+    replica = make_single_node_leader()
+    for seq in range(1, MAX_CACHED_RESULTS + 5):
+        replica.receive("c1", make_write(seq, seq), NOW)
+    last = replica.raft.log.last_index
+    assert client_replies(replica.receive("c1", make_write(1, 1), NOW)) == []
+    assert replica.raft.log.last_index == last
+    assert replica.machine.query(KvGet("x")) == KvResult(MAX_CACHED_RESULTS + 4)
 
 
-def test_window_forgets_the_oldest_and_knows_that_it_did() -> None:
-    window = Window()
-    for seq in range(KEPT + 2):
-        window.add("c", seq, Done(seq, None))
-    assert window.find("c", 1) is None and window.is_old("c", 1)
-    assert window.find("c", 2) == Done(2, None) and not window.is_old("c", 2)
-    assert not window.is_old("c", KEPT + 2)
+def test_window_evicts_oldest_requests_and_marks_them_old() -> None:
+    window = DeduplicationTable()
+    for seq in range(MAX_CACHED_RESULTS + 2):
+        window.add("c", seq, AppliedRequest(seq, None))
+    assert window.find("c", 1) is None and window.is_evicted("c", 1)
+    assert window.find("c", 2) == AppliedRequest(2, None) and not window.is_evicted("c", 2)
+    assert not window.is_evicted("c", MAX_CACHED_RESULTS + 2)
 
 
-def test_write_is_answered_only_when_it_is_committed() -> None:
-    core = leader()
-    assert answers(core.receive("c1", write(1, 5), NOW)) == []
-    assert answers(core.receive("n2", Appended(1, 2, 0), NOW)) == [
-        ("c1", Answer(1, position_of(1, 2), Value(None)))
+def test_write_is_acknowledged_only_after_commit() -> None:
+    replica = make_leader()
+    assert client_replies(replica.receive("c1", make_write(1, 5), NOW)) == []
+    assert client_replies(replica.receive("n2", AppendAccepted(1, 2, 0), NOW)) == [
+        ("c1", KvReply(1, make_position(1, 2), KvResult(None)))
     ]
 
 
-def test_follower_passes_a_write_on_and_answers_when_it_has_applied_it() -> None:
-    core = follower()
-    assert sent(core.receive("c1", write(1, 5), NOW)) == [("n2", write(1, 5))]
-    entry = Entry(1, "c1", 1, Put("x", 5))
-    assert answers(core.receive("n2", Append(1, 1, 1, (entry,), 1, 1), NOW)) == []
-    done = core.receive("n2", Append(1, 2, 1, (), 2, 1), NOW)
-    assert answers(done) == [("c1", Answer(1, position_of(1, 2), Value(None)))]
+def test_follower_forwards_write_and_replies_after_applying_it() -> None:
+    replica = make_follower()
+    assert sent_messages(replica.receive("c1", make_write(1, 5), NOW)) == [("n2", make_write(1, 5))]
+    entry = RaftEntry(1, "c1", 1, Put("x", 5))
+    assert client_replies(replica.receive("n2", AppendEntries(1, 1, 1, (entry,), 1, 1), NOW)) == []
+    effects = replica.receive("n2", AppendEntries(1, 2, 1, (), 2, 1), NOW)
+    assert client_replies(effects) == [("c1", KvReply(1, make_position(1, 2), KvResult(None)))]
 
 
-def test_follower_passes_what_waits_on_to_a_new_leader() -> None:
-    core = follower()
-    core.receive("c1", write(1, 5), NOW)
-    core.receive("c2", Read("c2", 4, Get("x")), NOW)
-    messages = [m for to, m in sent(core.receive("n3", Append(2, 1, 1, (), 1, 1), NOW + MS))]
-    assert write(1, 5) in messages
-    assert [type(m) for m in messages if isinstance(m, AskIndex)] == [AskIndex]
+def test_follower_forwards_pending_requests_to_new_leader() -> None:
+    replica = make_follower()
+    replica.receive("c1", make_write(1, 5), NOW)
+    replica.receive("c2", KvRead("c2", 4, KvGet("x")), NOW)
+    messages = [
+        m
+        for to, m in sent_messages(
+            replica.receive("n3", AppendEntries(2, 1, 1, (), 1, 1), NOW + MS)
+        )
+    ]
+    assert make_write(1, 5) in messages
+    assert [type(m) for m in messages if isinstance(m, ReadIndex)] == [ReadIndex]
 
 
-def test_node_that_does_not_lead_does_not_pass_a_passed_write_on() -> None:
-    assert sent(follower().receive("n3", write(1, 5), NOW)) == []
+def test_follower_does_not_forward_a_forwarded_write() -> None:
+    assert sent_messages(make_follower().receive("n3", make_write(1, 5), NOW)) == []
 
 
 def test_read_at_a_follower_waits_for_the_index_and_for_the_entry() -> None:
-    core = follower()
-    ((_, ask),) = sent(core.receive("c1", Read("c1", 1, Get("x")), NOW))
-    assert sent(core.receive("n2", Index(ask.token, position_of(1, 2)), NOW)) == []
-    entry = Entry(1, "c2", 1, Put("x", 5))
-    done = core.receive("n2", Append(1, 1, 1, (entry,), 2, 1), NOW)
-    assert answers(done) == [("c1", Answer(1, position_of(1, 2), Value(5)))]
+    replica = make_follower()
+    ((_, request),) = sent_messages(replica.receive("c1", KvRead("c1", 1, KvGet("x")), NOW))
+    assert (
+        sent_messages(
+            replica.receive("n2", ReadIndexReply(request.token, make_position(1, 2)), NOW)
+        )
+        == []
+    )
+    entry = RaftEntry(1, "c2", 1, Put("x", 5))
+    effects = replica.receive("n2", AppendEntries(1, 1, 1, (entry,), 2, 1), NOW)
+    assert client_replies(effects) == [("c1", KvReply(1, make_position(1, 2), KvResult(5)))]
 
 
-def test_index_given_to_an_earlier_incarnation_is_not_taken() -> None:
-    core = follower()
-    ((_, ask),) = sent(core.receive("c1", Read("c1", 1, Get("x")), NOW))
-    again = Replica("n1", MEMBERS, Values(), Random(1))
-    again.start((BORN,), NOW)
-    again.receive("n2", Append(1, 0, 0, (Entry(1, "", 0, None),), 1, 1), NOW)
-    again.receive("c1", Read("c1", 1, Get("x")), NOW)
-    assert sent(again.receive("n2", Index(ask.token, position_of(1, 1)), NOW)) == []
+def test_read_index_for_earlier_incarnation_is_ignored() -> None:
+    replica = make_follower()
+    ((_, request),) = sent_messages(replica.receive("c1", KvRead("c1", 1, KvGet("x")), NOW))
+    restarted = KvReplica("n1", MEMBERS, KvStateMachine(), Random(1))
+    restarted.start((BIRTH_RECORD,), NOW)
+    restarted.receive("n2", AppendEntries(1, 0, 0, (RaftEntry(1, "", 0, None),), 1, 1), NOW)
+    restarted.receive("c1", KvRead("c1", 1, KvGet("x")), NOW)
+    assert (
+        sent_messages(
+            restarted.receive("n2", ReadIndexReply(request.token, make_position(1, 1)), NOW)
+        )
+        == []
+    )
 
 
 def test_state_is_the_same_after_a_restart() -> None:
-    core = alone()
-    stored = [Ballot(1, "n1"), Suffix(1, (Entry(1, "", 0, None, 1_000),))]
+    replica = make_single_node_leader()
+    stored = [HardState(1, "n1"), LogSuffix(1, (RaftEntry(1, "", 0, None, 1_000),))]
     for seq in range(1, 4):
-        effects = core.receive("c1", write(seq, seq), NOW)
+        effects = replica.receive("c1", make_write(seq, seq), NOW)
         stored += [e.record for e in effects if isinstance(e, Persist)]
-    again = replica(*stored, members=("n1",))
-    assert again.applied == 0
-    again.timer(ELECTION, NOW)
-    assert again.dump().digest == core.dump().digest
-    assert again.dump().log[:4] == core.dump().log
+    restarted = make_replica(*stored, members=("n1",))
+    assert restarted.last_applied == 0
+    restarted.on_timer(ELECTION_TIMER, NOW)
+    assert restarted.dump().digest == replica.dump().digest
+    assert restarted.dump().log[:4] == replica.dump().log
 
 
 def test_dump_holds_committed_entries_only() -> None:
-    core = leader()
-    core.receive("c1", write(1, 5), NOW)
-    assert core.raft.log.last == 2
-    (line,) = core.dump().log
+    replica = make_leader()
+    replica.receive("c1", make_write(1, 5), NOW)
+    assert replica.raft.log.last_index == 2
+    (line,) = replica.dump().log
     assert line == {
-        "index": 1, "term": 1, "position": position_of(1, 1), "type": "noop", "time": 1_000,
+        "index": 1, "term": 1, "position": make_position(1, 1), "type": "noop", "time": 1_000,
         "session": None, "seq": 0, "value": None, "error": None,
     }  # fmt: skip
 
 
-def test_digest_follows_from_the_state_and_not_from_how_it_came_about() -> None:
-    one, other = Values(), Values()
-    for machine, values in ((one, (1, 2, 3)), (other, (3,))):
+def test_digest_depends_on_state_not_on_history() -> None:
+    first, second = KvStateMachine(), KvStateMachine()
+    for machine, values in ((first, (1, 2, 3)), (second, (3,))):
         for seq, value in enumerate(values, 1):
-            machine.apply(Entry(1, "c1", seq, Put("x", value)), 0)
-        machine.apply(Entry(1, "c2", 1, Put("y", 0)), 0)
-    assert one.digest == other.digest
-    other.apply(Entry(1, "c2", 2, Put("y", 1)), 0)
-    assert one.digest != other.digest
+            machine.apply(RaftEntry(1, "c1", seq, Put("x", value)), 0)
+        machine.apply(RaftEntry(1, "c2", 1, Put("y", 0)), 0)
+    assert first.digest == second.digest
+    second.apply(RaftEntry(1, "c2", 2, Put("y", 1)), 0)
+    assert first.digest != second.digest

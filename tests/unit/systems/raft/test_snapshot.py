@@ -4,196 +4,198 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.builders.raft_network import Net, digests
-from tests.support.oracles.log_positions import complaints
-from tests.support.random_faults import register_op, run_storm
+from tests.support.builders.raft_network import RaftTestCluster, state_digests
+from tests.support.oracles.register_log_replay import find_log_mismatches
+from tests.support.random_faults import register_op_factory, run_stress_test
 from tests.support.seeds import Seeds
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.systems.raft.message import Image, Install
-from weaklink.systems.raft.replicated_service import PATIENT
-from weaklink.systems.raft.state_machine import Get, Put, Value
-from weaklink.systems.raft.store import Write
+from weaklink.systems.raft.kv_state_machine import KvGet, KvResult, Put
+from weaklink.systems.raft.kv_store import KvWrite
+from weaklink.systems.raft.message import InstallSnapshot, SnapshotRecord
+from weaklink.systems.raft.replicated_service import MAX_SNAPSHOT_DEFERRAL_FACTOR
 
 
-def behind(seed: int = 0) -> tuple[Net, str]:
+def cluster_with_lagging_node(seed: int = 0) -> tuple[RaftTestCluster, str]:
     """Three nodes, one of which was down while the others left entries out."""
-    net = Net(seed, every=20)
+    net = RaftTestCluster(seed, snapshot_every=20)
     leader = net.elect()
-    last = next(n for n in net.up if n != leader)
+    lagging = next(n for n in net.up if n != leader)
     net.write(3)
-    net.kill(last)
+    net.kill(lagging)
     net.write(60)
-    assert net.up[leader].raft.log.base > 40
-    return net, last
+    assert net.up[leader].raft.log.snapshot_index > 40
+    return net, lagging
 
 
-def is_level(net: Net, node: str) -> bool:
+def is_caught_up(net: RaftTestCluster, node: str) -> bool:
     leader = net.leader
-    return leader is not None and net.up[node].applied == net.up[leader].raft.log.last
+    return leader is not None and net.up[node].last_applied == net.up[leader].raft.log.last_index
 
 
-def test_log_is_left_out_once_a_snapshot_stands_for_it() -> None:
-    net = Net(every=20)
+def test_log_is_compacted_after_snapshot() -> None:
+    net = RaftTestCluster(snapshot_every=20)
     net.elect()
     net.write(50)
     net.run(1 * SECOND)
-    for node, core in net.up.items():
-        assert core.raft.log.base >= 40 and len(core.raft.log.entries) <= 20
-        assert isinstance(net.stored[node][0], Image)
-        assert len(net.stored[node]) < 30
-    assert len(digests(net)) == 1
+    for node, replica in net.up.items():
+        assert replica.raft.log.snapshot_index >= 40 and len(replica.raft.log.entries) <= 20
+        assert isinstance(net.disks[node][0], SnapshotRecord)
+        assert len(net.disks[node]) < 30
+    assert len(state_digests(net)) == 1
 
 
-def test_dump_says_how_far_a_node_has_come_whose_whole_log_a_snapshot_stands_for() -> None:
-    net = Net(every=1)
+def test_dump_shows_applied_index_of_fully_compacted_log() -> None:
+    net = RaftTestCluster(snapshot_every=1)
     net.elect()
     net.write(10)
     net.run(1 * SECOND)
-    for core in net.up.values():
-        assert core.raft.log.base == core.applied
-        assert [line["index"] for line in core.dump().log] == [core.applied]
+    for replica in net.up.values():
+        assert replica.raft.log.snapshot_index == replica.last_applied
+        assert [line["index"] for line in replica.dump().log] == [replica.last_applied]
     for node in list(net.up):
         net.kill(node)
     net.start("n1")
-    said = net.up["n1"].dump().log
-    assert [(line["type"], line["index"]) for line in said] == [("snapshot", net.up["n1"].applied)]
+    log = net.up["n1"].dump().log
+    assert [(line["type"], line["index"]) for line in log] == [
+        ("snapshot", net.up["n1"].last_applied)
+    ]
 
 
-def test_node_that_missed_what_is_left_out_catches_up_by_a_snapshot() -> None:
-    net, last = behind()
-    net.start(last)
-    assert net.run(2 * SECOND, lambda: is_level(net, last))
-    assert net.carried[Install] >= 2
-    assert net.up[last].raft.log.base > 40
-    assert len(digests(net)) == 1
+def test_node_that_missed_compacted_entries_catches_up_by_snapshot() -> None:
+    net, lagging = cluster_with_lagging_node()
+    net.start(lagging)
+    assert net.run(2 * SECOND, lambda: is_caught_up(net, lagging))
+    assert net.delivered_counts[InstallSnapshot] >= 2
+    assert net.up[lagging].raft.log.snapshot_index > 40
+    assert len(state_digests(net)) == 1
 
 
-def test_snapshot_comes_through_where_parts_are_lost_doubled_and_out_of_order(
+def test_snapshot_transfer_survives_loss_duplication_and_reordering(
     seeds: Seeds,
 ) -> None:
     for seed in seeds(8):
-        net, last = behind(seed)
-        net.loss, net.double, net.shuffle = 0.4, 0.5, 0.3
-        net.start(last)
-        assert net.run(20 * SECOND, lambda net=net, last=last: is_level(net, last))
-        net.loss = net.double = net.shuffle = 0.0
+        net, lagging = cluster_with_lagging_node(seed)
+        net.loss_probability, net.duplicate_probability, net.reorder_probability = 0.4, 0.5, 0.3
+        net.start(lagging)
+        assert net.run(20 * SECOND, lambda net=net, lagging=lagging: is_caught_up(net, lagging))
+        net.loss_probability = net.duplicate_probability = net.reorder_probability = 0.0
         net.write(5)
         net.run(1 * SECOND)
-        assert len(digests(net)) == 1
-        assert net.up[last].machine.query(Get("x")) == Value(net.seq)
+        assert len(state_digests(net)) == 1
+        assert net.up[lagging].machine.query(KvGet("x")) == KvResult(net.seq)
 
 
-def test_node_catches_up_though_writes_go_on_faster_than_snapshots_come_through() -> None:
-    net = Net(every=5)
+def test_node_catches_up_even_if_writes_outpace_snapshot_transfer() -> None:
+    net = RaftTestCluster(snapshot_every=5)
     leader = net.elect()
-    last = next(n for n in net.up if n != leader)
-    net.kill(last)
+    lagging = next(n for n in net.up if n != leader)
+    net.kill(lagging)
     net.write(30)
-    net.slow = 30 * MS
-    net.start(last)
+    net.extra_delay = 30 * MS
+    net.start(lagging)
     for seq in range(1000, 1300):
-        net.tell(leader, Write("c9", seq, Put("y", seq)), "c9")
+        net.send(leader, KvWrite("c9", seq, Put("y", seq)), "c9")
         net.run(10 * MS)
     assert net.leader == leader
-    assert net.up[last].applied > net.up[leader].applied - 30 > 250
+    assert net.up[lagging].last_applied > net.up[leader].last_applied - 30 > 250
     assert len(net.up[leader].raft.log.entries) < 60
 
 
-def test_log_does_not_grow_for_ever_for_a_node_that_does_not_come() -> None:
-    net = Net(every=5)
+def test_log_stays_bounded_if_follower_never_catches_up() -> None:
+    net = RaftTestCluster(snapshot_every=5)
     leader = net.elect()
-    last = next(n for n in net.up if n != leader)
+    lagging = next(n for n in net.up if n != leader)
     net.run(1 * SECOND)
-    peers = net.up[leader].raft._leading.peers
+    peers = net.up[leader].raft._leader_state.progress
     for _ in range(120):
         net.write(1)
-        peers[last].next, peers[last].heard = 1, net.now
-        assert len(net.up[leader].raft.log.entries) <= 5 * PATIENT + 10
-    assert net.up[leader].raft.log.base >= 50
+        peers[lagging].next_index, peers[lagging].last_heard_at = 1, net.now
+        assert len(net.up[leader].raft.log.entries) <= 5 * MAX_SNAPSHOT_DEFERRAL_FACTOR + 10
+    assert net.up[leader].raft.log.snapshot_index >= 50
 
 
-def test_node_restarts_from_its_snapshot_and_what_follows_it() -> None:
-    net = Net(every=20)
+def test_node_recovers_from_snapshot_and_log_suffix() -> None:
+    net = RaftTestCluster(snapshot_every=20)
     net.elect()
     net.write(50)
     net.run(1 * SECOND)
-    before = digests(net)
+    before = state_digests(net)
     for node in list(net.up):
         net.restart(node)
-        assert net.up[node].applied == net.up[node].raft.log.base >= 40
+        assert net.up[node].last_applied == net.up[node].raft.log.snapshot_index >= 40
     net.elect()
     net.run(1 * SECOND)
-    assert digests(net) == before
+    assert state_digests(net) == before
 
 
-def test_request_that_a_snapshot_stands_for_is_not_done_again() -> None:
-    net, last = behind()
-    net.start(last)
+def test_request_covered_by_snapshot_is_deduplicated() -> None:
+    net, lagging = cluster_with_lagging_node()
+    net.start(lagging)
     net.run(2 * SECOND)
-    assert net.up[last].machine.window.find("c1", net.seq) is not None
+    assert net.up[lagging].machine.dedup.find("c1", net.seq) is not None
     for node in sorted(net.up):
-        again = [m for to, c, m in net.inbox if m.seq == net.seq]
-        net.tell(node, _last_write(net))
-        assert [m for _, _, m in net.inbox if m.seq == net.seq][-1] == again[-1]
-    assert len(digests(net)) == 1
+        replies = [m for to, c, m in net.client_replies if m.seq == net.seq]
+        net.send(node, _last_write(net))
+        assert [m for _, _, m in net.client_replies if m.seq == net.seq][-1] == replies[-1]
+    assert len(state_digests(net)) == 1
 
 
-def _last_write(net: Net) -> object:
-    return Write("c1", net.seq, Put("x", net.seq))
+def _last_write(net: RaftTestCluster) -> object:
+    return KvWrite("c1", net.seq, Put("x", net.seq))
 
 
-@pytest.mark.parametrize("keep", [False, True])
-def test_dump_has_what_was_left_out_only_if_it_is_kept(keep: bool) -> None:
-    net = Net(every=20, keep_log=keep)
+@pytest.mark.parametrize("keep_log", [False, True])
+def test_dump_includes_compacted_entries_only_with_keep_log(keep_log: bool) -> None:
+    net = RaftTestCluster(snapshot_every=20, keep_log=keep_log)
     leader = net.elect()
     net.write(50)
     net.run(1 * SECOND)
-    core = net.up[leader]
-    dump = core.dump()
-    assert [line["index"] for line in dump.log][-1] == core.applied
-    assert dump.log[0]["index"] == (1 if keep else core.raft.log.base + 1)
+    replica = net.up[leader]
+    dump = replica.dump()
+    assert [line["index"] for line in dump.log][-1] == replica.last_applied
+    assert dump.log[0]["index"] == (1 if keep_log else replica.raft.log.snapshot_index + 1)
 
 
-def test_nothing_is_left_out_where_snapshots_are_off() -> None:
-    net = Net(every=0)
+def test_log_is_not_compacted_if_snapshots_are_disabled() -> None:
+    net = RaftTestCluster(snapshot_every=0)
     net.elect()
     net.write(50)
-    assert all(core.raft.log.base == 0 for core in net.up.values())
+    assert all(replica.raft.log.snapshot_index == 0 for replica in net.up.values())
 
 
-def test_storm_with_snapshots_breaks_no_promise(seeds: Seeds) -> None:
+def test_snapshots_are_safe_under_random_faults(seeds: Seeds) -> None:
     for seed in seeds(4):
-        run = run_storm(
+        run = run_stress_test(
             "raft",
             seed,
             nodes=(3, 5)[seed % 2],
-            make=register_op(),
+            make_op=register_op_factory(),
             final_keys=(0, 1, 2),
             recovery=2 * SECOND,
             options={"snapshot_every": 20},
         )
-        assert run.ending.violation is None
+        assert run.result.violation is None
         assert len({dump.digest for dump in run.dumps}) == 1
         assert all(not dump.log or dump.log[0]["index"] > 20 for dump in run.dumps)
-        assert run.recovery < 1 * SECOND
+        assert run.recovery_time < 1 * SECOND
 
 
-def test_nothing_is_applied_twice_where_messages_are_lost_and_the_log_is_left_out(
+def test_nothing_is_applied_twice_under_message_loss_and_compaction(
     seeds: Seeds,
 ) -> None:
-    whole = 0
+    complete_logs = 0
     for seed in seeds(3):
-        run = run_storm(
+        run = run_stress_test(
             "raft",
             seed,
-            make=register_op(),
+            make_op=register_op_factory(),
             kinds=("shape", "shape", "split", "mend", "calm"),
             recovery=2 * SECOND,
             options={"snapshot_every": 20, "keep_log": True},
         )
-        assert run.ending.violation is None
+        assert run.result.violation is None
         for dump in run.dumps:
-            if [at["index"] for at in dump.log] == [*range(1, len(dump.log) + 1)]:
-                assert complaints(run.history, dump, fresh_reads=True) == []
-                whole += 1
-    assert whole >= seeds.cases
+            if [line["index"] for line in dump.log] == [*range(1, len(dump.log) + 1)]:
+                assert find_log_mismatches(run.history, dump, fresh_reads=True) == []
+                complete_logs += 1
+    assert complete_logs >= seeds.case_count

@@ -9,126 +9,136 @@ import pytest
 from msgspec import UNSET
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.base.errors import OUTCOMES
-from weaklink.harness.contracts.state_machine import Complete, Observe, Send, SetTimer
+from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
+from weaklink.harness.contracts.state_machine import CompleteOp, RecordObservation, Send, SetTimer
 from weaklink.harness.history.op import Op, invoke
-from weaklink.systems.zookeeper.client import LIMIT, ZooKeeperClient
+from weaklink.systems.zookeeper.client import DEADLINE_TIMER, ZkSessionClient
 from weaklink.systems.zookeeper.message import (
-    CODES,
-    Answer,
-    Check,
+    ZK_ERROR_CODES,
+    CheckVersion,
     Close,
+    ConnectRequest,
+    ConnectResponse,
     Create,
     Delete,
-    Event,
     Exists,
-    Found,
     GetChildren,
     GetData,
-    Hello,
-    Item,
     Multi,
-    Notice,
-    Over,
-    Ping,
-    Pong,
-    Refused,
-    Request,
-    Result,
+    SessionExpiredNotice,
+    SessionPing,
+    SessionPong,
+    SessionRejected,
+    SessionReply,
+    SessionRequest,
     SetData,
-    Stat,
+    StreamItem,
+    StreamPayload,
     Sync,
-    Turned,
-    Welcome,
+    WatchNotification,
+    ZkFailure,
+    ZkResult,
+    ZkSuccess,
+    ZnodeStat,
 )
 
 NODES = ("n1", "n2", "n3")
-SESSION = 6 * SECOND
-STAT = Stat(1, 2, 1, 7, 0, 0, None, 1, 0, 10, 20)
+SESSION_TIMEOUT = 6 * SECOND
+STAT = ZnodeStat(1, 2, 1, 7, 0, 0, None, 1, 0, 10, 20)
 STAT_DICT = {
     **{"czxid": 1, "mzxid": 2, "pzxid": 1, "version": 7, "cversion": 0, "aversion": 0},
     **{"ephemeralOwner": None, "dataLength": 1, "numChildren": 0, "ctime": 10, "mtime": 20},
 }
 
 
-class Talk:
+class ZooKeeperClientFixture:
     """A client at n2 whose operations have 1 s and whose session 6 s.
 
-    `said` is what it has sent, with to whom, `done` what it has completed, `seen` what it has
-    observed; timers fire as `wait` lets time pass.
+    `sent` is what it has sent, with to whom, `completions` what it has completed, `observations` what it has
+    observed; timers fire as `advance` lets time pass.
     """
 
-    def __init__(self, *ops: Op, syncs: bool = False, welcome: bool = True) -> None:
-        self.client = ZooKeeperClient("n2", NODES, SECOND, SESSION, syncs=syncs)
+    def __init__(self, *ops: Op, syncs: bool = False, connected: bool = True) -> None:
+        self.client = ZkSessionClient("n2", NODES, SECOND, SESSION_TIMEOUT, sync_before_read=syncs)
         self.now: Nanos = 0
-        self.said: list[tuple[str, Any]] = []
-        self.done: list[Op] = []
-        self.seen: list[Op] = []
+        self.sent: list[tuple[str, Any]] = []
+        self.completions: list[Op] = []
+        self.observations: list[Op] = []
         self._timers: dict[str, Nanos] = {}
-        self._items = 0
+        self._item_number = 0
         for op in ops:
-            self.begin(op)
-        if welcome:
-            self.welcome()
+            self.invoke(op)
+        if connected:
+            self.accept_session()
 
-    def begin(self, op: Op) -> Talk:
-        return self._look(self.client.invoke(op, self.now))
+    def invoke(self, op: Op) -> ZooKeeperClientFixture:
+        return self._apply_effects(self.client.invoke(op, self.now))
 
-    def last(self, kind: type) -> Any:
+    def last_sent(self, kind: type) -> Any:
         """The last message of this kind."""
-        return next(m for _, m in reversed(self.said) if type(m) is kind)
+        return next(m for _, m in reversed(self.sent) if type(m) is kind)
 
     @property
-    def at(self) -> str:
+    def last_server(self) -> str:
         """To whom the last message went."""
-        return self.said[-1][0]
+        return self.sent[-1][0]
 
     @property
     def requests(self) -> list[Any]:
         """What was asked for in the last Request of each number, in order."""
-        asked = {m.seq: m.body for _, m in self.said if type(m) is Request}
-        return [asked[seq] for seq in sorted(asked)]
+        bodies = {m.seq: m.body for _, m in self.sent if type(m) is SessionRequest}
+        return [bodies[seq] for seq in sorted(bodies)]
 
-    def welcome(self, zxid: int = 1, session: str = "0x1") -> Talk:
+    def accept_session(self, zxid: int = 1, session: str = "0x1") -> ZooKeeperClientFixture:
         """The server that was asked takes the session."""
-        hello = self.last(Hello)
-        self._items = 0
-        return self.tell(Welcome(hello.attach, hello.session or session, zxid))
+        hello = self.last_sent(ConnectRequest)
+        self._item_number = 0
+        return self.deliver(ConnectResponse(hello.connection_id, hello.session or session, zxid))
 
-    def turn(self, why: str) -> Talk:
-        return self.tell(Turned(self.last(Hello).attach, why))
+    def reject_session(self, reason: str) -> ZooKeeperClientFixture:
+        return self.deliver(SessionRejected(self.last_sent(ConnectRequest).connection_id, reason))
 
-    def answer(self, position: int, result: Result, seq: int | None = None) -> Talk:
+    def reply(
+        self, position: int, result: ZkResult, seq: int | None = None
+    ) -> ZooKeeperClientFixture:
         """An answer, to the last request if none is named."""
-        return self.say(Answer(seq or self.last(Request).seq, position, result))
+        return self.deliver_item(
+            SessionReply(seq or self.last_sent(SessionRequest).seq, position, result)
+        )
 
-    def say(self, what: Notice, number: int | None = None) -> Talk:
+    def deliver_item(
+        self, notice: StreamPayload, number: int | None = None
+    ) -> ZooKeeperClientFixture:
         """The next item of the session's stream, or another."""
-        self._items = number or self._items + 1
-        return self.tell(Item("0x1", self.last(Hello).attach, self._items, what))
+        self._item_number = number or self._item_number + 1
+        return self.deliver(
+            StreamItem(
+                "0x1", self.last_sent(ConnectRequest).connection_id, self._item_number, notice
+            )
+        )
 
-    def tell(self, message: Any) -> Talk:
-        at = next(to for to, m in reversed(self.said) if type(m) is Hello)
-        return self._look(self.client.receive(at, message, self.now))
+    def deliver(self, message: Any) -> ZooKeeperClientFixture:
+        server = next(to for to, m in reversed(self.sent) if type(m) is ConnectRequest)
+        return self._apply_effects(self.client.receive(server, message, self.now))
 
-    def wait(self, ms: int) -> Talk:
+    def advance(self, ms: int) -> ZooKeeperClientFixture:
         """Let time pass."""
         end = self.now + ms * MS
         while due := [(t, name) for name, t in self._timers.items() if t <= end]:
-            self.now, name = min(due, key=lambda one: (one[0], one[1] == LIMIT))
+            self.now, name = min(due, key=lambda timer: (timer[0], timer[1] == DEADLINE_TIMER))
             del self._timers[name]
-            self._look(self.client.timer(name, self.now))
+            self._apply_effects(self.client.on_timer(name, self.now))
         self.now = end
         return self
 
-    def _look(self, effects: Iterable[Any]) -> Talk:
+    def _apply_effects(self, effects: Iterable[Any]) -> ZooKeeperClientFixture:
         for effect in effects:
             if isinstance(effect, Send):
-                self.said.append((effect.to, effect.message))
-            elif isinstance(effect, Complete):
-                self.done.append(effect.op)
-            elif isinstance(effect, Observe):
-                self.seen.append(effect.op)
+                self.sent.append((effect.to, effect.message))
+            elif isinstance(effect, CompleteOp):
+                self.completions.append(effect.op)
+            elif isinstance(effect, RecordObservation):
+                self.observations.append(effect.op)
             elif isinstance(effect, SetTimer):
                 self._timers[effect.name] = self.now + effect.delay
         return self
@@ -137,76 +147,98 @@ class Talk:
 # --- operations turned into requests, and answers into operations
 
 
-VALUE = Found([4, STAT])
+DATA_RESULT = ZkSuccess([4, STAT])
 
 
-def outcome(talk: Talk) -> tuple[Any, ...]:
-    done = talk.done[-1]
-    return done.type, done.value, done.error
+def last_outcome(client: ZooKeeperClientFixture) -> tuple[Any, ...]:
+    completion = client.completions[-1]
+    return completion.type, completion.value, completion.error
 
 
-def test_first_operation_opens_a_session_at_home_and_is_asked_there() -> None:
-    talk = Talk(invoke("read", key=3), welcome=False)
-    assert talk.said == [("n2", Hello("", 1, 6000, 0, 0, 1, ()))]
-    talk.welcome()
-    assert talk.said[1:] == [("n2", Request("0x1", 1, 1, 0, 0, GetData("/k3")))]
+def test_first_op_opens_session_at_home_server() -> None:
+    client = ZooKeeperClientFixture(invoke("read", key=3), connected=False)
+    assert client.sent == [("n2", ConnectRequest("", 1, 6000, 0, 0, 1, ()))]
+    client.accept_session()
+    assert client.sent[1:] == [("n2", SessionRequest("0x1", 1, 1, 0, 0, GetData("/k3")))]
 
 
-def test_read_of_a_znode_that_is_not_there_is_none() -> None:
-    talk = Talk(invoke("read", key=3)).answer(9, Refused("NoNode"))
-    done = talk.done[-1]
-    assert outcome(talk) == ("ok", None, UNSET)
-    assert (done.node, done.session, done.seq, done.position) == ("n2", "0x1", 1, 9)
+def test_read_of_missing_znode_returns_none() -> None:
+    client = ZooKeeperClientFixture(invoke("read", key=3)).reply(9, ZkFailure("NoNode"))
+    completion = client.completions[-1]
+    assert last_outcome(client) == ("ok", None, UNSET)
+    assert (completion.node, completion.session, completion.seq, completion.position) == (
+        "n2",
+        "0x1",
+        1,
+        9,
+    )
 
 
 def test_sync_mode_reads_after_a_sync() -> None:
-    talk = Talk(invoke("read", key=3), syncs=True).answer(9, Found()).answer(9, VALUE)
-    assert talk.requests == [Sync(), GetData("/k3")]
-    assert outcome(talk) == ("ok", 4, UNSET)
+    client = (
+        ZooKeeperClientFixture(invoke("read", key=3), syncs=True)
+        .reply(9, ZkSuccess())
+        .reply(9, DATA_RESULT)
+    )
+    assert client.requests == [Sync(), GetData("/k3")]
+    assert last_outcome(client) == ("ok", 4, UNSET)
 
 
-def test_write_creates_the_znode_where_there_is_none() -> None:
-    talk = Talk(invoke("write", 5, key=3)).answer(8, Refused("NoNode"))
-    assert talk.requests == [SetData("/k3", 5, -1), Create("/k3", 5)]
-    talk.answer(9, Found(["/k3", STAT]))
-    assert outcome(talk) == ("ok", 5, UNSET) and talk.done[-1].position == 9
+def test_write_creates_missing_znode() -> None:
+    client = ZooKeeperClientFixture(invoke("write", 5, key=3)).reply(8, ZkFailure("NoNode"))
+    assert client.requests == [SetData("/k3", 5, -1), Create("/k3", 5)]
+    client.reply(9, ZkSuccess(["/k3", STAT]))
+    assert last_outcome(client) == ("ok", 5, UNSET) and client.completions[-1].position == 9
 
 
-def test_write_that_comes_second_in_creating_sets() -> None:
-    talk = Talk(invoke("write", 5, key=3)).answer(8, Refused("NoNode"))
-    assert talk.answer(9, Refused("NodeExists")).requests[2] == SetData("/k3", 5, -1)
+def test_write_that_loses_create_race_retries_set_data() -> None:
+    client = ZooKeeperClientFixture(invoke("write", 5, key=3)).reply(8, ZkFailure("NoNode"))
+    assert client.reply(9, ZkFailure("NodeExists")).requests[2] == SetData("/k3", 5, -1)
 
 
-def test_write_names_the_write_before_it_and_a_read_none() -> None:
-    talk = Talk(invoke("write", 5, key=3), invoke("read", key=3), invoke("write", 6, key=3))
-    sent = [m for _, m in talk.said if type(m) is Request]
-    assert [(m.seq, m.prev) for m in sent] == [(1, 0), (2, 0), (3, 1)]
+def test_only_writes_reference_the_previous_write() -> None:
+    client = ZooKeeperClientFixture(
+        invoke("write", 5, key=3), invoke("read", key=3), invoke("write", 6, key=3)
+    )
+    sent = [m for _, m in client.sent if type(m) is SessionRequest]
+    assert [(m.seq, m.prev_write_seq) for m in sent] == [(1, 0), (2, 0), (3, 1)]
 
 
 def test_cas_sets_at_the_version_it_has_compared() -> None:
-    talk = Talk(invoke("cas", (4, 5), key=3)).answer(8, VALUE)
-    assert talk.requests[1] == SetData("/k3", 5, 7)
-    assert outcome(talk.answer(9, Found(STAT))) == ("ok", (4, 5), UNSET)
+    client = ZooKeeperClientFixture(invoke("cas", (4, 5), key=3)).reply(8, DATA_RESULT)
+    assert client.requests[1] == SetData("/k3", 5, 7)
+    assert last_outcome(client.reply(9, ZkSuccess(STAT))) == ("ok", (4, 5), UNSET)
 
 
-def test_plain_cas_that_reads_another_value_says_nothing_of_the_value() -> None:
-    talk = Talk(invoke("cas", (3, 5), key=3)).answer(8, VALUE)
-    assert outcome(talk)[0] == "fail" and outcome(talk)[2][0] == "busy"
-    assert talk.done[-1].observed is UNSET
+def test_mismatched_cas_without_sync_reports_no_observed_value() -> None:
+    client = ZooKeeperClientFixture(invoke("cas", (3, 5), key=3)).reply(8, DATA_RESULT)
+    assert last_outcome(client)[0] == "fail" and last_outcome(client)[2][0] == "busy"
+    assert client.completions[-1].observed is UNSET
 
 
-def test_cas_after_a_sync_tells_what_it_has_observed() -> None:
-    talk = Talk(invoke("cas", (3, 5), key=3), syncs=True).answer(8, Found()).answer(8, VALUE)
-    assert (talk.done[-1].error, talk.done[-1].observed) == ("precondition-failed", 4)
+def test_mismatched_cas_after_sync_reports_observed_value() -> None:
+    client = (
+        ZooKeeperClientFixture(invoke("cas", (3, 5), key=3), syncs=True)
+        .reply(8, ZkSuccess())
+        .reply(8, DATA_RESULT)
+    )
+    assert (client.completions[-1].error, client.completions[-1].observed) == (
+        "precondition-failed",
+        4,
+    )
 
 
-def test_cas_that_was_overtaken_fails_with_bad_version() -> None:
-    talk = Talk(invoke("cas", (4, 5), key=3)).answer(8, VALUE).answer(9, Refused("BadVersion"))
-    assert outcome(talk)[::2] == ("fail", "bad-version")
+def test_cas_that_loses_a_race_fails_with_bad_version() -> None:
+    client = (
+        ZooKeeperClientFixture(invoke("cas", (4, 5), key=3))
+        .reply(8, DATA_RESULT)
+        .reply(9, ZkFailure("BadVersion"))
+    )
+    assert last_outcome(client)[::2] == ("fail", "bad-version")
 
 
 @pytest.mark.parametrize(
-    ("f", "value", "body", "result", "told"),
+    ("f", "value", "body", "result", "expected"),
     [
         ("create", ["/a", 1, "es"], Create("/a", 1, "es"), ["/a7", STAT], ["/a7", STAT_DICT]),
         ("setData", ["/a", 1, -1], SetData("/a", 1), STAT, STAT_DICT),
@@ -220,267 +252,303 @@ def test_cas_that_was_overtaken_fails_with_bad_version() -> None:
         (
             "multi",
             [["check", "/a", 1], ["create", "/b", 2, ""]],
-            Multi((Check("/a", 1), Create("/b", 2))),
+            Multi((CheckVersion("/a", 1), Create("/b", 2))),
             [None, ["/b", STAT]],
             [None, ["/b", STAT_DICT]],
         ),
     ],
 )
-def test_native_operation_asks_for_it_and_tells_its_answer(
-    f: str, value: Any, body: Any, result: Any, told: Any
+def test_native_op_sends_its_request_and_returns_the_result(
+    f: str, value: Any, body: Any, result: Any, expected: Any
 ) -> None:
-    talk = Talk(invoke(f, value))
-    assert talk.last(Request).body == body
-    assert outcome(talk.answer(9, Found(result))) == ("ok", told, UNSET)
+    client = ZooKeeperClientFixture(invoke(f, value))
+    assert client.last_sent(SessionRequest).body == body
+    assert last_outcome(client.reply(9, ZkSuccess(result))) == ("ok", expected, UNSET)
 
 
-@pytest.mark.parametrize("name", CODES)
-def test_every_refusal_has_a_code_that_says_that_it_is_definite(name: str) -> None:
-    talk = Talk(invoke("create", ["/a", 1])).answer(9, Refused(name))
-    kind, _, error = outcome(talk)
+@pytest.mark.parametrize("name", ZK_ERROR_CODES)
+def test_server_errors_except_out_of_order_are_definite_failures(name: str) -> None:
+    client = ZooKeeperClientFixture(invoke("create", ["/a", 1])).reply(9, ZkFailure(name))
+    kind, _, error = last_outcome(client)
     code = error if isinstance(error, str) else error[0]
     if name == "OutOfOrder":  # of a write before it nobody knows, so this one may come yet
         assert (kind, error) == ("info", "connection-lost")
         return
-    assert kind == "fail" and OUTCOMES[code]
-    assert code == CODES[name] or error == ["refused", CODES[name]]
+    assert kind == "fail" and IS_DEFINITE_FAILURE[code]
+    assert code == ZK_ERROR_CODES[name] or error == ["refused", ZK_ERROR_CODES[name]]
 
 
-def test_refusal_within_a_multi_says_where() -> None:
-    talk = Talk(invoke("multi", [["check", "/a", 1], ["check", "/b", 1]]))
-    talk.answer(9, Refused("BadVersion", 1))
-    assert outcome(talk)[2] == ["bad-version", "operation 1"]
+def test_multi_error_names_the_failing_op() -> None:
+    client = ZooKeeperClientFixture(invoke("multi", [["check", "/a", 1], ["check", "/b", 1]]))
+    client.reply(9, ZkFailure("BadVersion", 1))
+    assert last_outcome(client)[2] == ["bad-version", "operation 1"]
 
 
-def test_write_too_large_for_any_message_is_refused_and_not_sent() -> None:
-    parts = [["create", f"/{n}", "x" * 1_000_000] for n in range(9)]
-    talk = Talk(invoke("multi", parts), welcome=False)
-    assert (outcome(talk)[0], outcome(talk)[2][0], talk.said) == ("fail", "too-large", [])
+def test_oversized_write_fails_without_being_sent() -> None:
+    ops = [["create", f"/{n}", "x" * 1_000_000] for n in range(9)]
+    client = ZooKeeperClientFixture(invoke("multi", ops), connected=False)
+    assert (last_outcome(client)[0], last_outcome(client)[2][0], client.sent) == (
+        "fail",
+        "too-large",
+        [],
+    )
 
 
 # --- time
 
 
-def test_write_of_which_nothing_is_heard_is_info_and_ends_its_session() -> None:
-    talk = Talk(invoke("write", 5, key=3)).wait(1000)
-    assert outcome(talk)[::2] == ("info", "timeout")
-    assert (talk.done[-1].session, talk.done[-1].seq) == ("0x1", 1)
-    assert [op.value for op in talk.seen] == ["opened", "closed"]
-    talk.begin(invoke("read", key=3))
-    assert talk.last(Hello).session == ""
+def test_write_timeout_is_info_and_ends_the_session() -> None:
+    client = ZooKeeperClientFixture(invoke("write", 5, key=3)).advance(1000)
+    assert last_outcome(client)[::2] == ("info", "timeout")
+    assert (client.completions[-1].session, client.completions[-1].seq) == ("0x1", 1)
+    assert [op.value for op in client.observations] == ["opened", "closed"]
+    client.invoke(invoke("read", key=3))
+    assert client.last_sent(ConnectRequest).session == ""
 
 
-def test_read_of_which_nothing_is_heard_fails() -> None:
-    assert outcome(Talk(invoke("read", key=3)).wait(1000))[::2] == ("fail", "timeout")
+def test_read_timeout_is_a_definite_failure() -> None:
+    assert last_outcome(ZooKeeperClientFixture(invoke("read", key=3)).advance(1000))[::2] == (
+        "fail",
+        "timeout",
+    )
 
 
-def test_write_that_no_server_took_certainly_did_not_happen() -> None:
-    talk = Talk(invoke("write", 5, key=3), welcome=False).wait(1000)
-    assert outcome(talk)[0] == "fail" and outcome(talk)[2][0] == "unavailable"
+def test_write_without_a_session_is_a_definite_failure() -> None:
+    client = ZooKeeperClientFixture(invoke("write", 5, key=3), connected=False).advance(1000)
+    assert last_outcome(client)[0] == "fail" and last_outcome(client)[2][0] == "unavailable"
 
 
-def test_operation_that_names_a_node_has_a_session_there_that_never_moves() -> None:
-    talk = Talk(invoke("read", key=3, node="n1"), welcome=False).wait(999)
-    assert {to for to, _ in talk.said} == {"n1"} and len(talk.said) > 2
-    talk.begin(invoke("read", key=3))
-    assert talk.at == "n2"
+def test_pinned_op_uses_a_session_that_never_moves() -> None:
+    client = ZooKeeperClientFixture(invoke("read", key=3, node="n1"), connected=False).advance(999)
+    assert {to for to, _ in client.sent} == {"n1"} and len(client.sent) > 2
+    client.invoke(invoke("read", key=3))
+    assert client.last_server == "n2"
 
 
-def test_each_operation_has_its_own_time() -> None:
-    talk = Talk(invoke("read", 1, key=1)).wait(200).begin(invoke("read", 2, key=2))
-    talk.wait(799)
-    assert talk.done == []
-    talk.wait(1)
-    assert [op.key for op in talk.done] == [1]
-    talk.wait(200)
-    assert [op.key for op in talk.done] == [1, 2]
+def test_each_op_has_its_own_timeout() -> None:
+    client = (
+        ZooKeeperClientFixture(invoke("read", 1, key=1))
+        .advance(200)
+        .invoke(invoke("read", 2, key=2))
+    )
+    client.advance(799)
+    assert client.completions == []
+    client.advance(1)
+    assert [op.key for op in client.completions] == [1]
+    client.advance(200)
+    assert [op.key for op in client.completions] == [1, 2]
 
 
-def test_cas_from_nothing_creates() -> None:
-    talk = Talk(invoke("cas", (None, 5), key=3)).answer(8, Refused("NoNode"))
-    assert talk.requests[1] == Create("/k3", 5)
-    talk.answer(9, Refused("NodeExists"))
-    assert outcome(talk)[::2] == ("fail", "node-exists")
+def test_cas_from_none_creates_the_znode() -> None:
+    client = ZooKeeperClientFixture(invoke("cas", (None, 5), key=3)).reply(8, ZkFailure("NoNode"))
+    assert client.requests[1] == Create("/k3", 5)
+    client.reply(9, ZkFailure("NodeExists"))
+    assert last_outcome(client)[::2] == ("fail", "node-exists")
 
 
 def test_completions_carry_the_operation_that_was_invoked() -> None:
     ops = [invoke("read", process=p, key=p) for p in (4, 5)]
-    talk = Talk(*ops).answer(9, VALUE, 1).answer(9, Refused("NoNode"), 2)
-    assert [(op.process, op.key, op.value) for op in talk.done] == [(4, 4, 4), (5, 5, None)]
-    assert all(isinstance(op, Op) for op in talk.done)
+    client = ZooKeeperClientFixture(*ops).reply(9, DATA_RESULT, 1).reply(9, ZkFailure("NoNode"), 2)
+    assert [(op.process, op.key, op.value) for op in client.completions] == [
+        (4, 4, 4),
+        (5, 5, None),
+    ]
+    assert all(isinstance(op, Op) for op in client.completions)
 
 
 # --- a session: pipelined, kept alive, moved, and lost
 
 
 READ, WRITE = invoke("read", key=3), invoke("write", 5, key=3)
-WATCHED = invoke("getData", ["/a", True])
+WATCHING_READ = invoke("getData", ["/a", True])
 
 
-def watch_lines(talk: Talk) -> list[object]:
-    return [op.value for op in talk.seen if op.f == "watch"]
+def watch_events(client: ZooKeeperClientFixture) -> list[object]:
+    return [op.value for op in client.observations if op.f == "watch"]
 
 
 # --- the stream
 
 
-def test_answers_are_taken_in_the_order_in_which_they_were_said() -> None:
-    talk = Talk(READ, READ)
-    talk.say(Answer(2, 9, Found([6, STAT])), number=2)
-    assert talk.done == []
-    talk.say(Answer(1, 8, VALUE), number=1)
-    assert [(op.value, op.position) for op in talk.done] == [(4, 8), (6, 9)]
+def test_replies_are_processed_in_stream_order() -> None:
+    client = ZooKeeperClientFixture(READ, READ)
+    client.deliver_item(SessionReply(2, 9, ZkSuccess([6, STAT])), number=2)
+    assert client.completions == []
+    client.deliver_item(SessionReply(1, 8, DATA_RESULT), number=1)
+    assert [(op.value, op.position) for op in client.completions] == [(4, 8), (6, 9)]
 
 
-def test_item_that_comes_twice_is_taken_once() -> None:
-    talk = Talk(WATCHED).answer(8, VALUE)
+def test_duplicate_stream_item_is_processed_once() -> None:
+    client = ZooKeeperClientFixture(WATCHING_READ).reply(8, DATA_RESULT)
     for _ in range(2):
-        talk.say(Event("changed", "/a", 9), number=2)
-    assert watch_lines(talk) == [["changed", "/a"]]
+        client.deliver_item(WatchNotification("changed", "/a", 9), number=2)
+    assert watch_events(client) == [["changed", "/a"]]
 
 
-def test_what_an_earlier_attach_says_late_is_not_taken() -> None:
-    talk = Talk(READ)
-    late = talk.last(Hello).attach
-    talk.wait(600)  # asked again, then elsewhere
-    assert talk.last(Hello).attach > late
-    talk.welcome()
-    assert talk.client.receive("n2", Turned(late, "expired"), talk.now) == []
+def test_late_message_from_earlier_attach_is_ignored() -> None:
+    client = ZooKeeperClientFixture(READ)
+    old_attach = client.last_sent(ConnectRequest).connection_id
+    client.advance(600)  # asked again, then elsewhere
+    assert client.last_sent(ConnectRequest).connection_id > old_attach
+    client.accept_session()
+    assert client.client.receive("n2", SessionRejected(old_attach, "expired"), client.now) == []
 
 
-def test_what_an_earlier_attach_said_too_early_is_forgotten() -> None:
-    talk = Talk(READ, READ)
-    talk.say(Answer(2, 9, Found([6, STAT])), number=2)
-    talk.turn("moved").welcome().say(Answer(1, 8, VALUE))
-    assert [op.value for op in talk.done] == [4]
+def test_buffered_item_from_earlier_attach_is_discarded() -> None:
+    client = ZooKeeperClientFixture(READ, READ)
+    client.deliver_item(SessionReply(2, 9, ZkSuccess([6, STAT])), number=2)
+    client.reject_session("moved").accept_session().deliver_item(SessionReply(1, 8, DATA_RESULT))
+    assert [op.value for op in client.completions] == [4]
 
 
 # --- what is kept over a move
 
 
-def test_unanswered_request_is_asked_again_and_then_of_the_next_server() -> None:
-    talk = Talk(WRITE).wait(249)
-    assert len([m for _, m in talk.said if type(m) is Request]) == 1
-    talk.wait(1)
-    asked = [m for _, m in talk.said if type(m) is Request]
-    assert len(asked) == 2 and asked[0] == asked[1]
-    talk.wait(250)
-    assert talk.said[-1] == ("n3", Hello("0x1", 2, 6000, 0, 1, 1, ()))
-    talk.welcome(zxid=7)
-    again = talk.last(Request)
-    assert talk.at == "n3" and (again.attach, again.seq, again.body) == (2, 1, asked[0].body)
+def test_unanswered_request_is_retried_then_sent_to_next_server() -> None:
+    client = ZooKeeperClientFixture(WRITE).advance(249)
+    assert len([m for _, m in client.sent if type(m) is SessionRequest]) == 1
+    client.advance(1)
+    requests = [m for _, m in client.sent if type(m) is SessionRequest]
+    assert len(requests) == 2 and requests[0] == requests[1]
+    client.advance(250)
+    assert client.sent[-1] == ("n3", ConnectRequest("0x1", 2, 6000, 0, 1, 1, ()))
+    client.accept_session(zxid=7)
+    resent = client.last_sent(SessionRequest)
+    assert client.last_server == "n3" and (resent.connection_id, resent.seq, resent.body) == (
+        2,
+        1,
+        requests[0].body,
+    )
 
 
-def test_session_asks_no_server_for_less_than_it_has_seen() -> None:
-    talk = Talk(READ).answer(9, VALUE).begin(WRITE).wait(600)
-    assert (talk.last(Hello).seen, talk.last(Hello).floor) == (9, 9)
+def test_reconnect_requires_at_least_last_seen_zxid() -> None:
+    client = ZooKeeperClientFixture(READ).reply(9, DATA_RESULT).invoke(WRITE).advance(600)
+    assert (
+        client.last_sent(ConnectRequest).last_seen_zxid,
+        client.last_sent(ConnectRequest).min_zxid,
+    ) == (9, 9)
 
 
 def test_session_stays_with_the_server_it_moved_to() -> None:
-    talk = Talk(WRITE).wait(600).welcome().answer(9, Found(STAT)).begin(READ)
-    assert talk.at == "n3"
+    client = (
+        ZooKeeperClientFixture(WRITE)
+        .advance(600)
+        .accept_session()
+        .reply(9, ZkSuccess(STAT))
+        .invoke(READ)
+    )
+    assert client.last_server == "n3"
 
 
-def test_watches_that_have_not_fired_go_along() -> None:
-    talk = Talk(WATCHED, invoke("exists", ["/b", True]), invoke("getChildren", ["/c", True]))
-    talk.answer(8, VALUE, 1).answer(8, Found(), 2).answer(8, Found([[], STAT]), 3)
-    talk.say(Event("changed", "/a", 9))
-    talk.begin(READ).wait(600)
-    assert talk.last(Hello).watches == (("exist", "/b"), ("child", "/c"))
-    assert talk.last(Hello).seen == 9
+def test_unfired_watches_move_with_the_session() -> None:
+    client = ZooKeeperClientFixture(
+        WATCHING_READ, invoke("exists", ["/b", True]), invoke("getChildren", ["/c", True])
+    )
+    client.reply(8, DATA_RESULT, 1).reply(8, ZkSuccess(), 2).reply(8, ZkSuccess([[], STAT]), 3)
+    client.deliver_item(WatchNotification("changed", "/a", 9))
+    client.invoke(READ).advance(600)
+    assert client.last_sent(ConnectRequest).watches == (("exist", "/b"), ("child", "/c"))
+    assert client.last_sent(ConnectRequest).last_seen_zxid == 9
 
 
-def test_watch_of_a_query_that_was_refused_is_none() -> None:
-    talk = Talk(WATCHED).answer(8, Refused("NoNode")).begin(READ).wait(600)
-    assert talk.last(Hello).watches == ()
+def test_failed_query_registers_no_watch() -> None:
+    client = (
+        ZooKeeperClientFixture(WATCHING_READ)
+        .reply(8, ZkFailure("NoNode"))
+        .invoke(READ)
+        .advance(600)
+    )
+    assert client.last_sent(ConnectRequest).watches == ()
 
 
-def test_read_before_an_open_write_is_given_up_when_the_session_moves() -> None:
-    talk = Talk(READ, WRITE, READ).wait(600)
-    lost = [(op.f, op.type, op.error) for op in talk.done]
+def test_read_before_pending_write_fails_when_session_moves() -> None:
+    client = ZooKeeperClientFixture(READ, WRITE, READ).advance(600)
+    lost = [(op.f, op.type, op.error) for op in client.completions]
     assert lost == [("read", "fail", "connection-lost")]
-    talk.welcome()
-    sent = [m.seq for to, m in talk.said if type(m) is Request and to == "n3"]
+    client.accept_session()
+    sent = [m.seq for to, m in client.sent if type(m) is SessionRequest and to == "n3"]
     assert sent == [1, 2, 3]  # the numbers have no gap
 
 
-def test_read_before_an_open_write_is_given_up_when_its_server_begins_anew() -> None:
-    talk = Talk(READ, WRITE, READ).turn("moved")
-    assert talk.at == "n2"
-    assert [(op.f, op.error) for op in talk.done] == [("read", "connection-lost")]
+def test_read_before_pending_write_fails_on_reattach_to_same_server() -> None:
+    client = ZooKeeperClientFixture(READ, WRITE, READ).reject_session("moved")
+    assert client.last_server == "n2"
+    assert [(op.f, op.error) for op in client.completions] == [("read", "connection-lost")]
 
 
 # --- servers that do not take it
 
 
-def test_server_that_is_behind_sends_the_session_on() -> None:
-    talk = Talk(READ, welcome=False).turn("behind")
-    assert talk.at == "n3"
-    assert talk.turn("behind").at == "n1"
-    before = len(talk.said)
-    talk.turn("behind")  # all were: a little later again
-    assert len(talk.said) == before
-    assert talk.wait(300).last(Hello).attach == 4
+def test_client_tries_next_server_if_server_is_behind() -> None:
+    client = ZooKeeperClientFixture(READ, connected=False).reject_session("behind")
+    assert client.last_server == "n3"
+    assert client.reject_session("behind").last_server == "n1"
+    before = len(client.sent)
+    client.reject_session("behind")  # all were: a little later again
+    assert len(client.sent) == before
+    assert client.advance(300).last_sent(ConnectRequest).connection_id == 4
 
 
-def test_server_that_has_the_session_no_longer_is_asked_for_it_again() -> None:
-    talk = Talk(READ).turn("moved")
-    assert talk.said[-1] == ("n2", Hello("0x1", 2, 6000, 0, 1, 1, ()))
+def test_client_reattaches_to_server_that_dropped_the_session() -> None:
+    client = ZooKeeperClientFixture(READ).reject_session("moved")
+    assert client.sent[-1] == ("n2", ConnectRequest("0x1", 2, 6000, 0, 1, 1, ()))
 
 
-def test_expired_session_ends_what_is_open_in_it() -> None:
-    talk = Talk(READ, WRITE).turn("expired")
-    assert [(op.f, op.type, op.error) for op in talk.done] == [
+def test_session_expiry_completes_pending_ops() -> None:
+    client = ZooKeeperClientFixture(READ, WRITE).reject_session("expired")
+    assert [(op.f, op.type, op.error) for op in client.completions] == [
         ("read", "fail", "session-expired"),
         ("write", "info", "session-expired"),
     ]
-    assert [op.value for op in talk.seen] == ["opened", "expired"]
+    assert [op.value for op in client.observations] == ["opened", "expired"]
 
 
-def test_end_of_the_session_is_heard_in_its_stream() -> None:
-    talk = Talk(READ).answer(8, VALUE).say(Over(9))
-    line = talk.seen[-1]
-    assert (line.f, line.value, line.session, line.position) == ("session", "expired", "0x1", 9)
-    talk.begin(READ)
-    assert talk.last(Hello).session == ""
+def test_session_expiry_arrives_through_the_stream() -> None:
+    client = (
+        ZooKeeperClientFixture(READ).reply(8, DATA_RESULT).deliver_item(SessionExpiredNotice(9))
+    )
+    event = client.observations[-1]
+    assert (event.f, event.value, event.session, event.position) == ("session", "expired", "0x1", 9)
+    client.invoke(READ)
+    assert client.last_sent(ConnectRequest).session == ""
 
 
-def test_write_behind_one_that_was_lost_ends_the_session() -> None:
-    talk = Talk(WRITE, WRITE).answer(9, Refused("OutOfOrder"), 1)
-    assert [(op.type, op.error) for op in talk.done] == [("info", "connection-lost")] * 2
-    assert talk.seen[-1].value == "closed"
+def test_out_of_order_write_ends_the_session() -> None:
+    client = ZooKeeperClientFixture(WRITE, WRITE).reply(9, ZkFailure("OutOfOrder"), 1)
+    assert [(op.type, op.error) for op in client.completions] == [("info", "connection-lost")] * 2
+    assert client.observations[-1].value == "closed"
 
 
-def test_closed_session_ends_what_was_asked_behind_the_close() -> None:
-    talk = Talk(invoke("close"), READ).answer(9, Found(), 1)
-    assert [(op.f, op.type) for op in talk.done] == [("close", "ok"), ("read", "fail")]
-    assert talk.seen[-1].value == "closed"
+def test_ops_pipelined_after_close_fail() -> None:
+    client = ZooKeeperClientFixture(invoke("close"), READ).reply(9, ZkSuccess(), 1)
+    assert [(op.f, op.type) for op in client.completions] == [("close", "ok"), ("read", "fail")]
+    assert client.observations[-1].value == "closed"
 
 
 # --- keeping it alive
 
 
 def test_idle_session_pings_at_a_third_of_its_timeout() -> None:
-    talk = Talk(READ).answer(8, VALUE).wait(1999)
-    assert not any(type(m) is Ping for _, m in talk.said)
-    talk.wait(251)
-    assert talk.said[-1] == ("n2", Ping("0x1", 1, 1))
+    client = ZooKeeperClientFixture(READ).reply(8, DATA_RESULT).advance(1999)
+    assert not any(type(m) is SessionPing for _, m in client.sent)
+    client.advance(251)
+    assert client.sent[-1] == ("n2", SessionPing("0x1", 1, 1))
 
 
 def test_idle_session_whose_pings_are_answered_stays() -> None:
-    talk = Talk(READ).answer(8, VALUE)
+    client = ZooKeeperClientFixture(READ).reply(8, DATA_RESULT)
     for _ in range(10):
-        talk.wait(1000).tell(Pong("0x1", 1))
-    assert {to for to, _ in talk.said} == {"n2"}
-    assert sum(type(m) is Ping for _, m in talk.said) >= 3
+        client.advance(1000).deliver(SessionPong("0x1", 1))
+    assert {to for to, _ in client.sent} == {"n2"}
+    assert sum(type(m) is SessionPing for _, m in client.sent) >= 3
 
 
-def test_client_that_wants_nothing_has_no_session_and_says_nothing() -> None:
-    talk = Talk(invoke("close")).answer(9, Found())
-    said = len(talk.said)
-    assert len(talk.wait(20_000).said) == said
+def test_idle_client_without_session_sends_nothing() -> None:
+    client = ZooKeeperClientFixture(invoke("close")).reply(9, ZkSuccess())
+    sent_count = len(client.sent)
+    assert len(client.advance(20_000).sent) == sent_count
 
 
-def test_idle_session_whose_pings_nobody_answers_moves_before_it_can_expire() -> None:
-    talk = Talk(READ).answer(8, VALUE).wait(4000)
-    assert talk.at != "n2" and type(talk.said[-1][1]) is Hello
+def test_idle_session_with_unanswered_pings_moves_before_expiry() -> None:
+    client = ZooKeeperClientFixture(READ).reply(8, DATA_RESULT).advance(4000)
+    assert client.last_server != "n2" and type(client.sent[-1][1]) is ConnectRequest

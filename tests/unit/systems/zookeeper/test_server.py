@@ -14,238 +14,259 @@ import pytest
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.state_machine import Send
 from weaklink.systems.raft.message import (
-    Append,
-    AskIndex,
-    Birth,
-    Entry,
-    Index,
-    Install,
-    position_of,
+    AppendEntries,
+    IdentityRecord,
+    InstallSnapshot,
+    RaftEntry,
+    ReadIndex,
+    ReadIndexReply,
+    make_position,
 )
-from weaklink.systems.raft.raft import ELECTION, FIRST
+from weaklink.systems.raft.raft import ELECTION_TIMER, FOUNDER
 from weaklink.systems.zookeeper.message import (
-    Answer,
-    Attach,
+    AttachSession,
+    ConnectRequest,
+    ConnectResponse,
     Create,
     Delete,
-    Event,
     Exists,
-    Expire,
-    Forward,
-    Found,
+    ExpireSession,
+    ForwardedConnect,
+    ForwardedWrite,
     GetChildren,
     GetData,
-    Heard,
-    Hello,
-    Item,
-    Joins,
     OpenSession,
-    Over,
-    Ping,
-    Pong,
-    Refused,
-    Request,
+    SessionExpiredNotice,
+    SessionPing,
+    SessionPong,
+    SessionRejected,
+    SessionReply,
+    SessionRequest,
+    SessionTxn,
     SetData,
+    StreamItem,
     Sync,
-    Turned,
-    Txn,
-    Welcome,
+    TouchSessions,
+    WatchNotification,
+    ZkFailure,
+    ZkSuccess,
 )
-from weaklink.systems.zookeeper.server import TICK, Server
-from weaklink.systems.zookeeper.state_machine import Machine
+from weaklink.systems.zookeeper.server import SESSION_TIMER, ZooKeeperServer
+from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
 
-TIMEOUT = 6000
-HELLO = Hello("", 1, TIMEOUT, 0, 0, 1, ())
-OF_SERVICE = (Forward, Joins, Heard, AskIndex)
+TIMEOUT_MS = 6000
+HELLO = ConnectRequest("", 1, TIMEOUT_MS, 0, 0, 1, ())
+LEADER_MESSAGE_TYPES = (ForwardedWrite, ForwardedConnect, TouchSessions, ReadIndex)
 
 
 def zxid(index: int) -> int:
-    return position_of(1, index)
+    return make_position(1, index)
 
 
-S, OTHER = f"0x{zxid(1):x}", f"0x{zxid(2):x}"  # the sessions that the first entries open
+# the sessions that the first entries open
+SESSION, OTHER_SESSION = (f"0x{zxid(1):x}", f"0x{zxid(2):x}")
 
 
-class Served:
-    """n1 with what it has sent to clients (`told`) and, for the service, to n2 (`led`)."""
+class FollowerFixture:
+    """n1 with what it has sent to clients (`to_clients`) and, for the service, to n2 (`to_leader`)."""
 
-    def __init__(self, *, opened: bool = True) -> None:
-        self.server = Server("n1", ("n1", "n2", "n3"), Machine(), Random(1), tick=SECOND)
+    def __init__(self, *, open_sessions: bool = True) -> None:
+        self.server = ZooKeeperServer(
+            "n1", ("n1", "n2", "n3"), ZooKeeperStateMachine(), Random(1), tick=SECOND
+        )
         self.now: Nanos = 0
-        self.told: list[tuple[str, Any]] = []
-        self.led: list[Any] = []
-        self._last = self._seq = 0
-        self._look(self.server.start((Birth(1, FIRST),), 0))
-        self.log()
-        if opened:
-            self.hear(HELLO)
-            self.log(Entry(1, "c0", 1, OpenSession(TIMEOUT, "n1")))
-            self.log(Entry(1, "c9", 1, OpenSession(TIMEOUT, "n3")))
+        self.to_clients: list[tuple[str, Any]] = []
+        self.to_leader: list[Any] = []
+        self._last_index = self._seq = 0
+        self._apply_effects(self.server.start((IdentityRecord(1, FOUNDER),), 0))
+        self.replicate()
+        if open_sessions:
+            self.receive(HELLO)
+            self.replicate(RaftEntry(1, "c0", 1, OpenSession(TIMEOUT_MS, "n1")))
+            self.replicate(RaftEntry(1, "c9", 1, OpenSession(TIMEOUT_MS, "n3")))
 
-    def log(self, *entries: Entry[Any], commits: bool = True) -> Served:
+    def replicate(self, *entries: RaftEntry[Any], commits: bool = True) -> FollowerFixture:
         """n2 sends these entries, or none, and commits them."""
-        before, self._last = self._last, self._last + len(entries)
-        commit = self._last if commits else before
-        append = Append(1, before, 1 if before else 0, entries, commit, 1)
-        return self.hear(append, "n2")
+        prev_index, self._last_index = self._last_index, self._last_index + len(entries)
+        commit = self._last_index if commits else prev_index
+        append = AppendEntries(1, prev_index, 1 if prev_index else 0, entries, commit, 1)
+        return self.receive(append, "n2")
 
-    def write(self, op: Any, session: str = OTHER, attach: int = 1) -> Served:
+    def commit_write(
+        self, op: Any, session: str = OTHER_SESSION, attach: int = 1
+    ) -> FollowerFixture:
         """n2 commits the next write of a session."""
-        last = self.server.machine.sessions[session].last
-        return self.log(Entry(1, session, last + 1, Txn(attach, last, op), 5))
+        last = self.server.machine.sessions[session].last_write_seq
+        return self.replicate(RaftEntry(1, session, last + 1, SessionTxn(attach, last, op), 5))
 
-    def hear(self, message: Any, source: str = "c0") -> Served:
-        return self._look(self.server.receive(source, message, self.now))
+    def receive(self, message: Any, source: str = "c0") -> FollowerFixture:
+        return self._apply_effects(self.server.receive(source, message, self.now))
 
-    def ask(self, body: Any, *, watch: bool = False, prev: int = 0) -> Served:
+    def request(self, body: Any, *, watch: bool = False, prev: int = 0) -> FollowerFixture:
         """The next request of the session."""
         self._seq += 1
-        return self.hear(Request(S, 1, self._seq, prev, 0, body, watch))
+        return self.receive(SessionRequest(SESSION, 1, self._seq, prev, 0, body, watch))
 
-    def tick(self, ms: int) -> Served:
+    def tick(self, ms: int) -> FollowerFixture:
         self.now += ms * MS
-        return self._look(self.server.timer(TICK, self.now))
+        return self._apply_effects(self.server.on_timer(SESSION_TIMER, self.now))
 
-    def _look(self, effects: Iterable[Any]) -> Served:
+    def _apply_effects(self, effects: Iterable[Any]) -> FollowerFixture:
         for effect in effects:
             if isinstance(effect, Send) and effect.to.startswith("c"):
-                self.told.append((effect.to, effect.message))
-            elif isinstance(effect, Send) and isinstance(effect.message, OF_SERVICE):
-                self.led.append(effect.message)
+                self.to_clients.append((effect.to, effect.message))
+            elif isinstance(effect, Send) and isinstance(effect.message, LEADER_MESSAGE_TYPES):
+                self.to_leader.append(effect.message)
         return self
 
     @property
     def stream(self) -> list[Any]:
         """What was said in the session's stream, in order, without repetitions."""
-        items = {m.number: m.what for _, m in self.told if type(m) is Item}
+        items = {m.stream_seq: m.payload for _, m in self.to_clients if type(m) is StreamItem}
         return [items[number] for number in sorted(items)]
 
 
-def answers(served: Served) -> list[tuple[int, int]]:
+def reply_positions(follower: FollowerFixture) -> list[tuple[int, int]]:
     """(number, index) of each answer."""
-    return [(a.seq, a.zxid & 0xFFFFFFFF) for a in served.stream if isinstance(a, Answer)]
+    return [(a.seq, a.zxid & 0xFFFFFFFF) for a in follower.stream if isinstance(a, SessionReply)]
 
 
 # --- sessions
 
 
-def test_session_is_welcome_when_its_opening_is_committed() -> None:
-    served = Served(opened=False).hear(HELLO)
-    assert (served.told, served.led) == ([], [Joins("c0", "", 1, TIMEOUT)])
-    opening = Entry(1, "c0", 1, OpenSession(TIMEOUT, "n1"))
-    assert served.log(opening, commits=False).told == []
-    assert served.log().told == [("c0", Welcome(1, S, zxid(1)))]
+def test_session_is_accepted_once_its_creation_commits() -> None:
+    follower = FollowerFixture(open_sessions=False).receive(HELLO)
+    assert (follower.to_clients, follower.to_leader) == (
+        [],
+        [ForwardedConnect("c0", "", 1, TIMEOUT_MS)],
+    )
+    opening = RaftEntry(1, "c0", 1, OpenSession(TIMEOUT_MS, "n1"))
+    assert follower.replicate(opening, commits=False).to_clients == []
+    assert follower.replicate().to_clients == [("c0", ConnectResponse(1, SESSION, zxid(1)))]
 
 
-def test_client_that_asks_again_is_told_again_and_opens_one_session() -> None:
-    served = Served().hear(HELLO)
-    assert served.told == [("c0", Welcome(1, S, zxid(1)))] * 2
-    assert len(served.led) == 1
+def test_retried_connect_gets_same_reply_and_opens_one_session() -> None:
+    follower = FollowerFixture().receive(HELLO)
+    assert follower.to_clients == [("c0", ConnectResponse(1, SESSION, zxid(1)))] * 2
+    assert len(follower.to_leader) == 1
 
 
-def test_session_that_has_seen_more_than_this_server_is_turned_away() -> None:
-    served = Served().hear(Hello(S, 2, TIMEOUT, zxid(3), zxid(3), 1, ()), "c1")
-    assert served.told[-1] == ("c1", Turned(2, "behind"))
+def test_server_rejects_session_that_has_seen_a_newer_zxid() -> None:
+    follower = FollowerFixture().receive(
+        ConnectRequest(SESSION, 2, TIMEOUT_MS, zxid(3), zxid(3), 1, ()), "c1"
+    )
+    assert follower.to_clients[-1] == ("c1", SessionRejected(2, "behind"))
 
 
-def test_session_that_is_over_is_told_so() -> None:
-    served = Served().hear(Hello("0x7", 2, TIMEOUT, 0, 0, 1, ()), "c1")
-    assert served.told[-1] == ("c1", Turned(2, "expired"))
+def test_connect_with_expired_session_is_rejected() -> None:
+    follower = FollowerFixture().receive(ConnectRequest("0x7", 2, TIMEOUT_MS, 0, 0, 1, ()), "c1")
+    assert follower.to_clients[-1] == ("c1", SessionRejected(2, "expired"))
 
 
-def test_server_that_the_session_has_left_serves_it_no_more() -> None:
-    served = Served().log(Entry(1, S, 0, Attach(2, "n3")))
-    before = len(served.stream)
-    assert served.ask(GetData("/")).told[-1] == ("c0", Turned(1, "moved"))
-    assert len(served.stream) == before
+def test_server_stops_serving_session_that_moved_away() -> None:
+    follower = FollowerFixture().replicate(RaftEntry(1, SESSION, 0, AttachSession(2, "n3")))
+    before = len(follower.stream)
+    assert follower.request(GetData("/")).to_clients[-1] == ("c0", SessionRejected(1, "moved"))
+    assert len(follower.stream) == before
 
 
-def test_write_of_a_session_that_moved_here_is_answered_though_it_was_done_before() -> None:
-    served = Served().log(Entry(1, S, 0, Attach(2, "n3")))
-    served.write(Create("/a"), S, attach=2)
-    served.hear(Hello(S, 3, TIMEOUT, zxid(1), zxid(1), 1, ()))
-    served.log(Entry(1, S, 0, Attach(3, "n1")))
-    assert served.told[-1] == ("c0", Welcome(3, S, zxid(5)))
-    served.hear(Request(S, 3, 1, 0, 0, Create("/a")))
-    assert served.stream == [
-        Answer(1, zxid(4), served.server.machine.sessions[S].answered[0].result)
+def test_write_applied_before_session_moved_gets_its_original_result() -> None:
+    follower = FollowerFixture().replicate(RaftEntry(1, SESSION, 0, AttachSession(2, "n3")))
+    follower.commit_write(Create("/a"), SESSION, attach=2)
+    follower.receive(ConnectRequest(SESSION, 3, TIMEOUT_MS, zxid(1), zxid(1), 1, ()))
+    follower.replicate(RaftEntry(1, SESSION, 0, AttachSession(3, "n1")))
+    assert follower.to_clients[-1] == ("c0", ConnectResponse(3, SESSION, zxid(5)))
+    follower.receive(SessionRequest(SESSION, 3, 1, 0, 0, Create("/a")))
+    assert follower.stream == [
+        SessionReply(1, zxid(4), follower.server.machine.sessions[SESSION].recent_writes[0].result)
     ]
 
 
-def test_end_of_a_session_is_told_with_what_its_ephemerals_fired() -> None:
-    served = Served().write(Create("/a")).ask(GetData("/a"), watch=True)
-    served.log(Entry(1, S, 0, Expire()))
-    assert served.stream[-1] == Over(zxid(4))
-    assert served.write(SetData("/a", 1)).stream[-1] == Over(zxid(4))  # its watches are gone
+def test_session_expiry_is_streamed_and_removes_its_watches() -> None:
+    follower = FollowerFixture().commit_write(Create("/a")).request(GetData("/a"), watch=True)
+    follower.replicate(RaftEntry(1, SESSION, 0, ExpireSession()))
+    assert follower.stream[-1] == SessionExpiredNotice(zxid(4))
+    # its watches are gone
+    assert follower.commit_write(SetData("/a", 1)).stream[-1] == SessionExpiredNotice(zxid(4))
 
 
-def test_server_tells_the_leader_whom_it_has_heard_since_its_last_look() -> None:
-    served = Served().tick(1000).log()
-    assert served.led[-1] == Heard((S,))
-    count = len(served.led)
-    assert len(served.tick(1000).led) == count
-    served.log().hear(Ping(S, 1, 0)).tick(1000)
-    assert served.led[count:] == [Heard((S,))]
+def test_server_reports_sessions_active_since_last_tick_to_leader() -> None:
+    follower = FollowerFixture().tick(1000).replicate()
+    assert follower.to_leader[-1] == TouchSessions((SESSION,))
+    count = len(follower.to_leader)
+    assert len(follower.tick(1000).to_leader) == count
+    follower.replicate().receive(SessionPing(SESSION, 1, 0)).tick(1000)
+    assert follower.to_leader[count:] == [TouchSessions((SESSION,))]
 
 
-def test_server_that_hears_no_leader_answers_no_ping_and_in_the_end_nothing() -> None:
-    served = Served().hear(Ping(S, 1, 0))
-    assert served.told[-1] == ("c0", Pong(S, 1))
-    served.now = 2 * SECOND
-    count = len(served.told)
-    assert len(served.hear(Ping(S, 1, 0)).told) == count
-    assert len(served.ask(GetData("/")).told) == count + 1  # old, as promised
-    served.now = TIMEOUT * MS + 1
-    assert len(served.ask(GetData("/")).told) == count + 1  # its client has expired meanwhile
+def test_server_without_leader_ignores_pings_and_eventually_reads() -> None:
+    follower = FollowerFixture().receive(SessionPing(SESSION, 1, 0))
+    assert follower.to_clients[-1] == ("c0", SessionPong(SESSION, 1))
+    follower.now = 2 * SECOND
+    count = len(follower.to_clients)
+    assert len(follower.receive(SessionPing(SESSION, 1, 0)).to_clients) == count
+    assert len(follower.request(GetData("/")).to_clients) == count + 1  # old, as promised
+    follower.now = TIMEOUT_MS * MS + 1
+    # its client has expired meanwhile
+    assert len(follower.request(GetData("/")).to_clients) == count + 1
 
 
 # --- the order of a session's requests
 
 
-def test_read_is_answered_at_once_from_the_state_as_it_is() -> None:
-    served = Served().write(Create("/a", 1)).ask(GetData("/a"))
-    [answer] = served.stream
-    assert (answer.seq, answer.zxid, answer.result.value[0]) == (1, zxid(3), 1)
+def test_read_is_served_immediately_from_local_state() -> None:
+    follower = FollowerFixture().commit_write(Create("/a", 1)).request(GetData("/a"))
+    [reply] = follower.stream
+    assert (reply.seq, reply.zxid, reply.result.value[0]) == (1, zxid(3), 1)
 
 
-def test_read_behind_a_write_waits_for_it_and_sees_it() -> None:
-    served = Served().ask(Create("/a", 1)).ask(GetData("/a"))
-    assert served.led[-1] == Forward(S, 1, 1, 0, Create("/a", 1)) and served.stream == []
-    served.write(Create("/b"))
-    assert served.stream == []
-    served.write(Create("/a", 1), S)
-    assert answers(served) == [(1, 4), (2, 4)] and served.stream[1].result.value[0] == 1
+def test_read_after_a_write_waits_for_it_and_sees_it() -> None:
+    follower = FollowerFixture().request(Create("/a", 1)).request(GetData("/a"))
+    assert (
+        follower.to_leader[-1] == ForwardedWrite(SESSION, 1, 1, 0, Create("/a", 1))
+        and follower.stream == []
+    )
+    follower.commit_write(Create("/b"))
+    assert follower.stream == []
+    follower.commit_write(Create("/a", 1), SESSION)
+    assert reply_positions(follower) == [(1, 4), (2, 4)] and follower.stream[1].result.value[0] == 1
 
 
 def test_read_before_a_write_does_not_wait() -> None:
-    assert answers(Served().ask(Exists("/a")).ask(Create("/a"))) == [(1, 2)]
+    assert reply_positions(FollowerFixture().request(Exists("/a")).request(Create("/a"))) == [
+        (1, 2)
+    ]
 
 
-def test_writes_go_on_to_the_leader_without_waiting_for_one_another() -> None:
-    served = Served().ask(Create("/a")).ask(Create("/b"), prev=1)
-    assert [m.seq for m in served.led if type(m) is Forward] == [1, 2]
+def test_writes_are_pipelined_to_the_leader() -> None:
+    follower = FollowerFixture().request(Create("/a")).request(Create("/b"), prev=1)
+    assert [m.seq for m in follower.to_leader if type(m) is ForwardedWrite] == [1, 2]
 
 
-def test_sync_is_answered_when_what_the_leader_had_committed_is_applied_here() -> None:
-    served = Served().ask(Sync()).ask(GetData("/a"))
-    [asked] = [m for m in served.led if type(m) is AskIndex]
-    served.hear(Index(asked.token, zxid(3)), "n2")
-    assert served.stream == []
-    served.write(Create("/a", 1))
-    assert answers(served) == [(1, 3), (2, 3)] and isinstance(served.stream[1].result, Found)
+def test_sync_completes_once_leader_commit_index_is_applied_locally() -> None:
+    follower = FollowerFixture().request(Sync()).request(GetData("/a"))
+    [index_request] = [m for m in follower.to_leader if type(m) is ReadIndex]
+    follower.receive(ReadIndexReply(index_request.token, zxid(3)), "n2")
+    assert follower.stream == []
+    follower.commit_write(Create("/a", 1))
+    assert reply_positions(follower) == [(1, 3), (2, 3)] and isinstance(
+        follower.stream[1].result, ZkSuccess
+    )
 
 
-def test_refused_write_is_answered_with_the_place_in_the_log_where_it_was() -> None:
-    served = Served().ask(Delete("/a")).write(Delete("/a"), S)
-    assert served.stream == [Answer(1, zxid(3), Refused("NoNode"))]
+def test_reply_to_rejected_write_carries_its_zxid() -> None:
+    follower = FollowerFixture().request(Delete("/a")).commit_write(Delete("/a"), SESSION)
+    assert follower.stream == [SessionReply(1, zxid(3), ZkFailure("NoNode"))]
 
 
-def test_what_the_client_has_not_got_is_said_again_when_it_asks_again() -> None:
-    served = Served().ask(GetData("/"))
-    item = served.told[-1]
-    assert served.hear(Request(S, 1, 1, 0, 0, GetData("/"))).told[-1] == item
-    served.hear(Ping(S, 1, 1))
-    assert type(served.told[-1][1]) is Pong
+def test_unacknowledged_reply_is_resent_on_retry() -> None:
+    follower = FollowerFixture().request(GetData("/"))
+    item = follower.to_clients[-1]
+    assert (
+        follower.receive(SessionRequest(SESSION, 1, 1, 0, 0, GetData("/"))).to_clients[-1] == item
+    )
+    follower.receive(SessionPing(SESSION, 1, 1))
+    assert type(follower.to_clients[-1][1]) is SessionPong
 
 
 # --- watches
@@ -262,178 +283,211 @@ def test_what_the_client_has_not_got_is_said_again_when_it_asks_again() -> None:
         (GetData("/a"), Delete("/a"), ("deleted", "/a")),
     ],
 )
-def test_watch_fires_once_with_the_change_that_it_is_for(
+def test_watch_fires_once_on_matching_change(
     query: Any, write: Any, event: tuple[str, str]
 ) -> None:
-    served = Served().write(Create("/a", 1)).ask(query, watch=True).write(write)
-    assert served.stream[1:] == [Event(*event, zxid(4))]
-    served.write(Create("/z")).write(SetData("/z", 1))
-    assert len(served.stream) == 2
+    follower = (
+        FollowerFixture()
+        .commit_write(Create("/a", 1))
+        .request(query, watch=True)
+        .commit_write(write)
+    )
+    assert follower.stream[1:] == [WatchNotification(*event, zxid(4))]
+    follower.commit_write(Create("/z")).commit_write(SetData("/z", 1))
+    assert len(follower.stream) == 2
 
 
-def test_event_is_said_before_any_answer_from_the_new_state() -> None:
-    served = Served().write(Create("/a", 1)).ask(GetData("/a"), watch=True)
-    served.ask(SetData("/a", 2)).ask(GetData("/a"))
-    served.log(Entry(1, S, 2, Txn(1, 0, SetData("/a", 2))))
-    kinds = [type(said).__name__ for said in served.stream]
+def test_watch_event_precedes_replies_from_the_new_state() -> None:
+    follower = FollowerFixture().commit_write(Create("/a", 1)).request(GetData("/a"), watch=True)
+    follower.request(SetData("/a", 2)).request(GetData("/a"))
+    follower.replicate(RaftEntry(1, SESSION, 2, SessionTxn(1, 0, SetData("/a", 2))))
+    kinds = [type(item).__name__ for item in follower.stream]
     assert kinds == ["Answer", "Event", "Answer", "Answer"]
 
 
-def test_query_that_is_refused_or_sets_none_leaves_no_watch() -> None:
-    served = Served().ask(GetData("/a"), watch=True).ask(Exists("/a"))
-    assert len(served.write(Create("/a")).stream) == 2
+def test_failed_or_non_watching_query_leaves_no_watch() -> None:
+    follower = FollowerFixture().request(GetData("/a"), watch=True).request(Exists("/a"))
+    assert len(follower.commit_write(Create("/a")).stream) == 2
 
 
-def test_watch_that_comes_along_is_set_again_or_fires_late_before_all_else() -> None:
-    served = Served().write(Create("/a", 1)).write(Create("/b", 1)).write(SetData("/a", 2))
+def test_watches_are_restored_or_fired_first_on_reconnect() -> None:
+    follower = (
+        FollowerFixture()
+        .commit_write(Create("/a", 1))
+        .commit_write(Create("/b", 1))
+        .commit_write(SetData("/a", 2))
+    )
     watches = (("data", "/a"), ("data", "/b"), ("exist", "/c"), ("child", "/x"))
-    served.hear(Hello(S, 2, TIMEOUT, zxid(4), zxid(4), 1, watches))
-    served.log(Entry(1, S, 0, Attach(2, "n1")))
-    late = zxid(6)
-    assert served.stream == [Event("changed", "/a", late), Event("deleted", "/x", late)]
-    assert served.told[-3][1] == Welcome(2, S, late)
-    served.write(SetData("/b", 2)).write(Create("/c"))
-    assert [e.path for e in served.stream[2:]] == ["/b", "/c"]
+    follower.receive(ConnectRequest(SESSION, 2, TIMEOUT_MS, zxid(4), zxid(4), 1, watches))
+    follower.replicate(RaftEntry(1, SESSION, 0, AttachSession(2, "n1")))
+    attach_zxid = zxid(6)
+    assert follower.stream == [
+        WatchNotification("changed", "/a", attach_zxid),
+        WatchNotification("deleted", "/x", attach_zxid),
+    ]
+    assert follower.to_clients[-3][1] == ConnectResponse(2, SESSION, attach_zxid)
+    follower.commit_write(SetData("/b", 2)).commit_write(Create("/c"))
+    assert [e.path for e in follower.stream[2:]] == ["/b", "/c"]
 
 
-def test_deletion_is_told_once_to_a_session_that_moves_with_two_watches_of_it() -> None:
-    served = Served().write(Create("/a", 1)).write(Delete("/a"))
-    served.hear(Hello(S, 2, TIMEOUT, zxid(3), zxid(3), 1, (("data", "/a"), ("child", "/a"))))
-    served.log(Entry(1, S, 0, Attach(2, "n1")))
-    assert served.stream == [Event("deleted", "/a", zxid(5))]
-    served.write(Create("/a")).write(Delete("/a"))
-    assert len(served.stream) == 1
+def test_missed_deletion_fires_once_for_two_watches_on_reconnect() -> None:
+    follower = FollowerFixture().commit_write(Create("/a", 1)).commit_write(Delete("/a"))
+    follower.receive(
+        ConnectRequest(
+            SESSION, 2, TIMEOUT_MS, zxid(3), zxid(3), 1, (("data", "/a"), ("child", "/a"))
+        )
+    )
+    follower.replicate(RaftEntry(1, SESSION, 0, AttachSession(2, "n1")))
+    assert follower.stream == [WatchNotification("deleted", "/a", zxid(5))]
+    follower.commit_write(Create("/a")).commit_write(Delete("/a"))
+    assert len(follower.stream) == 1
 
 
 # --- another leader, and a snapshot
 
 
-def test_what_is_open_is_sent_to_the_next_leader() -> None:
-    served = Served().ask(Create("/a")).ask(GetData("/a")).ask(Sync())
-    served.hear(Hello("", 1, TIMEOUT, 0, 0, 1, ()), "c1")
-    before = len(served.led)
-    append = Append(2, 2, 1, (), 2, 1)
-    served.hear(append, "n3")
-    sent = served.led[before:]
-    assert Joins("c1", "", 1, TIMEOUT) in sent and Forward(S, 1, 1, 0, Create("/a")) in sent
-    assert [type(m) for m in sent if type(m) is AskIndex] == [AskIndex]
+def test_pending_requests_are_resent_to_new_leader() -> None:
+    follower = FollowerFixture().request(Create("/a")).request(GetData("/a")).request(Sync())
+    follower.receive(ConnectRequest("", 1, TIMEOUT_MS, 0, 0, 1, ()), "c1")
+    before = len(follower.to_leader)
+    append = AppendEntries(2, 2, 1, (), 2, 1)
+    follower.receive(append, "n3")
+    sent = follower.to_leader[before:]
+    assert (
+        ForwardedConnect("c1", "", 1, TIMEOUT_MS) in sent
+        and ForwardedWrite(SESSION, 1, 1, 0, Create("/a")) in sent
+    )
+    assert [type(m) for m in sent if type(m) is ReadIndex] == [ReadIndex]
 
 
-def test_index_given_before_the_leader_changed_is_not_taken() -> None:
-    served = Served().ask(Sync())
-    [asked] = [m for m in served.led if type(m) is AskIndex]
-    served.hear(Append(2, 2, 1, (), 2, 1), "n3").hear(Index(asked.token, zxid(2)), "n2")
-    assert served.stream == []
+def test_read_index_from_previous_leader_is_ignored() -> None:
+    follower = FollowerFixture().request(Sync())
+    [index_request] = [m for m in follower.to_leader if type(m) is ReadIndex]
+    follower.receive(AppendEntries(2, 2, 1, (), 2, 1), "n3").receive(
+        ReadIndexReply(index_request.token, zxid(2)), "n2"
+    )
+    assert follower.stream == []
 
 
-def test_write_is_done_once_though_two_leaders_put_it_into_the_log() -> None:
-    served = Served().ask(Create("/q-", None, "s"))
-    twice = Entry(1, S, 1, Txn(1, 0, Create("/q-", None, "s")))
-    served.log(twice).log(twice)
-    [answer] = served.stream
-    assert answer.result.value[0] == "/q-0000000000"
-    assert sorted(served.server.machine.znodes.nodes) == ["/", "/q-0000000000"]
+def test_write_logged_twice_is_applied_once() -> None:
+    follower = FollowerFixture().request(Create("/q-", None, "s"))
+    entry = RaftEntry(1, SESSION, 1, SessionTxn(1, 0, Create("/q-", None, "s")))
+    follower.replicate(entry).replicate(entry)
+    [reply] = follower.stream
+    assert reply.result.value[0] == "/q-0000000000"
+    assert sorted(follower.server.machine.tree.znodes) == ["/", "/q-0000000000"]
 
 
-def test_sessions_come_again_when_a_snapshot_has_replaced_the_state() -> None:
-    other = Served().write(Create("/a")).write(Create("/b"))
-    parts = tuple(other.server.machine.save())
-    served = Served().ask(GetData("/"), watch=True)
-    members = served.server.raft.members
-    for place, part in enumerate(parts):
-        served.hear(Install(1, 4, 1, place, len(parts), part, 1, members), "n2")
-    assert served.server.applied == 4 and "/b" in served.server.machine.znodes.nodes
-    assert served.told[-1] == ("c0", Turned(1, "moved"))
-    served.hear(Hello(S, 2, TIMEOUT, zxid(2), zxid(2), 2, (("child", "/"),)))
-    assert served.led[-1] == Joins("c0", S, 2, TIMEOUT)
+def test_sessions_reattach_after_snapshot_is_installed() -> None:
+    source = FollowerFixture().commit_write(Create("/a")).commit_write(Create("/b"))
+    chunks = tuple(source.server.machine.snapshot())
+    follower = FollowerFixture().request(GetData("/"), watch=True)
+    members = follower.server.raft.config
+    for i, chunk in enumerate(chunks):
+        follower.receive(InstallSnapshot(1, 4, 1, i, len(chunks), chunk, 1, members), "n2")
+    assert follower.server.last_applied == 4 and "/b" in follower.server.machine.tree.znodes
+    assert follower.to_clients[-1] == ("c0", SessionRejected(1, "moved"))
+    follower.receive(ConnectRequest(SESSION, 2, TIMEOUT_MS, zxid(2), zxid(2), 2, (("child", "/"),)))
+    assert follower.to_leader[-1] == ForwardedConnect("c0", SESSION, 2, TIMEOUT_MS)
 
 
-def test_session_that_expired_while_it_was_coming_is_told_so() -> None:
-    served = Served().hear(Hello(OTHER, 5, TIMEOUT, 0, 0, 1, ()), "c9")
-    served.log(Entry(1, OTHER, 0, Expire()), Entry(1, OTHER, 0, Attach(5, "n1")))
-    assert served.told[-1] == ("c9", Turned(5, "expired"))
+def test_session_that_expires_while_attaching_is_rejected() -> None:
+    follower = FollowerFixture().receive(
+        ConnectRequest(OTHER_SESSION, 5, TIMEOUT_MS, 0, 0, 1, ()), "c9"
+    )
+    follower.replicate(
+        RaftEntry(1, OTHER_SESSION, 0, ExpireSession()),
+        RaftEntry(1, OTHER_SESSION, 0, AttachSession(5, "n1")),
+    )
+    assert follower.to_clients[-1] == ("c9", SessionRejected(5, "expired"))
 
 
-def test_server_that_does_not_lead_ends_no_session_and_deletes_no_ephemeral() -> None:
-    served = Served().write(Create("/e", 1, "e"), S)
-    before = served.server.machine.digest
-    served.tick(TIMEOUT + 1).tick(TIMEOUT + 1)
-    assert served.server.machine.digest == before and served.server.applied == 3
+def test_follower_expires_no_session_and_deletes_no_ephemeral() -> None:
+    follower = FollowerFixture().commit_write(Create("/e", 1, "e"), SESSION)
+    before = follower.server.machine.digest
+    follower.tick(TIMEOUT_MS + 1).tick(TIMEOUT_MS + 1)
+    assert follower.server.machine.digest == before and follower.server.last_applied == 3
 
 
-def test_session_whose_client_is_silent_for_long_is_let_go() -> None:
-    served = Served()
-    served.tick(2 * TIMEOUT + 1)
-    assert served.server.here == {}
+def test_server_detaches_session_of_long_silent_client() -> None:
+    follower = FollowerFixture()
+    follower.tick(2 * TIMEOUT_MS + 1)
+    assert follower.server.connections == {}
 
 
 # --- a server that leads
 
 
-def leader() -> Server:
+def make_leader() -> ZooKeeperServer:
     """n1 alone, which leads since 1 s."""
-    server = Server("n1", ("n1",), Machine(), Random(1), tick=SECOND)
+    server = ZooKeeperServer("n1", ("n1",), ZooKeeperStateMachine(), Random(1), tick=SECOND)
     server.start((), 0)
-    server.timer(ELECTION, SECOND)
-    assert server.raft.is_leader
+    server.on_timer(ELECTION_TIMER, SECOND)
+    assert server.raft.is_active_leader
     return server
 
 
-def sent(effects: Iterable[Any]) -> list[Any]:
+def sent_messages(effects: Iterable[Any]) -> list[Any]:
     return [effect.message for effect in effects if isinstance(effect, Send)]
 
 
-def test_server_that_is_a_majority_alone_answers_in_the_same_moment() -> None:
-    server = Server("n1", ("n1",), Machine(), Random(1), tick=SECOND)
+def test_single_server_replies_as_soon_as_it_is_elected() -> None:
+    server = ZooKeeperServer("n1", ("n1",), ZooKeeperStateMachine(), Random(1), tick=SECOND)
     server.start((), 0)
     server.receive("c0", HELLO, 0)
-    told = sent(server.timer(ELECTION, SECOND))
-    assert [type(m) for m in told] == [Welcome] and server.applied == server.raft.commit
+    messages = sent_messages(server.on_timer(ELECTION_TIMER, SECOND))
+    assert [type(m) for m in messages] == [
+        ConnectResponse
+    ] and server.last_applied == server.raft.commit_index
 
 
-def test_leader_puts_the_sessions_and_writes_of_other_servers_into_the_log() -> None:
-    server = leader()
-    server.receive("n2", Joins("c0", "", 1, TIMEOUT), SECOND)
+def test_leader_logs_sessions_and_writes_forwarded_by_followers() -> None:
+    server = make_leader()
+    server.receive("n2", ForwardedConnect("c0", "", 1, TIMEOUT_MS), SECOND)
     [session] = server.machine.sessions
     for _ in range(2):
-        server.receive("n2", Forward(session, 1, 1, 0, Create("/a", 1, "e")), SECOND)
-    assert server.machine.znodes.nodes["/a"].owner == session
+        server.receive("n2", ForwardedWrite(session, 1, 1, 0, Create("/a", 1, "e")), SECOND)
+    assert server.machine.tree.znodes["/a"].ephemeral_owner == session
     assert [line["type"] for line in server.dump().log] == ["noop", "createSession", "create"]
-    assert server.here == {}  # it is at n2
+    assert server.connections == {}  # it is at n2
 
 
-def test_leader_ends_the_session_of_which_no_server_has_heard() -> None:
-    server = leader()
+def test_leader_expires_session_that_no_server_reports() -> None:
+    server = make_leader()
     for client in ("c0", "c1"):
-        server.receive("n2", Joins(client, "", 1, TIMEOUT), SECOND)
-    mine, other = server.machine.sessions
+        server.receive("n2", ForwardedConnect(client, "", 1, TIMEOUT_MS), SECOND)
+    active, silent = server.machine.sessions
     now = SECOND
     while now < SECOND + 7 * SECOND:
         now += SECOND
-        server.receive("n2", Heard((mine,)), now)
-        server.timer(TICK, now)
-    assert list(server.machine.sessions) == [mine]
+        server.receive("n2", TouchSessions((active,)), now)
+        server.on_timer(SESSION_TIMER, now)
+    assert list(server.machine.sessions) == [active]
     last = server.dump().log[-1]
-    assert (last["type"], last["value"], last["expired"]) == ("closeSession", other, True)
+    assert (last["type"], last["value"], last["expired"]) == ("closeSession", silent, True)
 
 
-def test_leader_that_has_stood_still_ends_no_session_for_that() -> None:
-    server = leader()
-    server.receive("n2", Joins("c0", "", 1, TIMEOUT), SECOND)
-    server.timer(TICK, 60 * SECOND)
+def test_leader_pause_expires_no_session() -> None:
+    server = make_leader()
+    server.receive("n2", ForwardedConnect("c0", "", 1, TIMEOUT_MS), SECOND)
+    server.on_timer(SESSION_TIMER, 60 * SECOND)
     assert len(server.machine.sessions) == 1
 
 
-def test_sync_at_a_leader_alone_is_answered_at_once() -> None:
-    server = leader()
-    [welcome] = sent(server.receive("c0", HELLO, SECOND))
-    [item] = sent(server.receive("c0", Request(welcome.session, 1, 1, 0, 0, Sync()), SECOND))
-    assert item.what == Answer(1, server.position, Found())
+def test_sync_on_single_server_completes_immediately() -> None:
+    server = make_leader()
+    [welcome] = sent_messages(server.receive("c0", HELLO, SECOND))
+    [item] = sent_messages(
+        server.receive("c0", SessionRequest(welcome.session, 1, 1, 0, 0, Sync()), SECOND)
+    )
+    assert item.payload == SessionReply(1, server.applied_position, ZkSuccess())
 
 
-def test_server_that_does_not_lead_drops_what_is_passed_to_it() -> None:
-    served = Served()
-    before = len(served.led)
-    served.hear(Forward(S, 1, 1, 0, Create("/a")), "n3").hear(Joins("c5", "", 1, 500), "n3")
-    served.hear(Heard((S,)), "n3")
-    assert len(served.led) == before and served.told[1:] == []
+def test_follower_drops_messages_meant_for_leader() -> None:
+    follower = FollowerFixture()
+    before = len(follower.to_leader)
+    follower.receive(ForwardedWrite(SESSION, 1, 1, 0, Create("/a")), "n3").receive(
+        ForwardedConnect("c5", "", 1, 500), "n3"
+    )
+    follower.receive(TouchSessions((SESSION,)), "n3")
+    assert len(follower.to_leader) == before and follower.to_clients[1:] == []

@@ -9,15 +9,15 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.driver import SystemSpec
-from weaklink.harness.contracts.nemesis import Cut, Mend
+from weaklink.harness.contracts.nemesis import DropLinks, HealLinks
 from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.history.op import Op, fail, info, invoke, ok, seen
+from weaklink.harness.history.op import Op, fail, info, invoke, observation, ok
 from weaklink.harness.runner import components
-from weaklink.harness.shell.command_set import CONNECT, GIVEN_UP, Request, Touch
-from weaklink.harness.testing.scenario import Act, Do, Rest, tell
-from weaklink.systems.zookeeper.shell import Shell
+from weaklink.harness.shell.command_set import CONNECT, SESSION_ABANDONED, AccessSet, ShellRequest
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
+from weaklink.systems.zookeeper.shell import ZooKeeperCommandSet
 
-SHELL = Shell()
+SHELL = ZooKeeperCommandSet()
 STAT = {
     "czxid": 1 << 32 | 5,
     "mzxid": 1 << 32 | 7,
@@ -34,27 +34,27 @@ STAT = {
 
 
 @pytest.mark.parametrize(
-    ("words", "request_"),
+    ("command", "expected"),
     [
-        ("ls /", Request("getChildren", "/")),
-        ("get /a", Request("getData", "/a")),
-        ("set /a x", Request("setData", ["/a", "x", -1])),
-        ("set /a x 3", Request("setData", ["/a", "x", 3])),
-        ("create /a", Request("create", ["/a", None, ""])),
-        ("create -s -e /a x", Request("create", ["/a", "x", "es"])),
-        ("create -es /a", Request("create", ["/a", None, "es"])),
-        ("delete /a", Request("delete", ["/a", -1])),
-        ("delete /a 2", Request("delete", ["/a", 2])),
-        ("stat /a", Request("exists", "/a")),
-        ("exists /a", Request("exists", "/a")),
-        ("watch /a", Request("exists", ["/a", True])),
-        ("watch /a data", Request("getData", ["/a", True])),
-        ("watch / children", Request("getChildren", ["/", True])),
-        ("sync", Request("sync")),
-        ("close", Request("close")),
+        ("ls /", ShellRequest("getChildren", "/")),
+        ("get /a", ShellRequest("getData", "/a")),
+        ("set /a x", ShellRequest("setData", ["/a", "x", -1])),
+        ("set /a x 3", ShellRequest("setData", ["/a", "x", 3])),
+        ("create /a", ShellRequest("create", ["/a", None, ""])),
+        ("create -s -e /a x", ShellRequest("create", ["/a", "x", "es"])),
+        ("create -es /a", ShellRequest("create", ["/a", None, "es"])),
+        ("delete /a", ShellRequest("delete", ["/a", -1])),
+        ("delete /a 2", ShellRequest("delete", ["/a", 2])),
+        ("stat /a", ShellRequest("exists", "/a")),
+        ("exists /a", ShellRequest("exists", "/a")),
+        ("watch /a", ShellRequest("exists", ["/a", True])),
+        ("watch /a data", ShellRequest("getData", ["/a", True])),
+        ("watch / children", ShellRequest("getChildren", ["/", True])),
+        ("sync", ShellRequest("sync")),
+        ("close", ShellRequest("close")),
         (
             "multi create /a 1; set /b 2 ; check /c 3; delete /d",
-            Request(
+            ShellRequest(
                 "multi",
                 [
                     ["create", "/a", "1", ""],
@@ -66,12 +66,12 @@ STAT = {
         ),
     ],
 )
-def test_command_is_an_operation(words: str, request_: Request) -> None:
-    assert SHELL.parse(words.split()) == request_
+def test_command_is_parsed_into_a_request(command: str, expected: ShellRequest) -> None:
+    assert SHELL.parse(command.split()) == expected
 
 
 @pytest.mark.parametrize(
-    ("words", "error"),
+    ("command", "error"),
     [
         ("get", "get: expected get PATH"),
         ("get a", "get: 'a' is no path: did you mean '/a'?"),
@@ -91,42 +91,48 @@ def test_command_is_an_operation(words: str, request_: Request) -> None:
         ("multi check", "check: expected check PATH [VERSION]"),
     ],
 )
-def test_mistake_is_one_line(words: str, error: str) -> None:
-    with pytest.raises(UserError) as caught:
-        SHELL.parse(words.split())
-    assert str(caught.value) == error
+def test_invalid_command_gives_one_line_error(command: str, error: str) -> None:
+    with pytest.raises(UserError) as raised:
+        SHELL.parse(command.split())
+    assert str(raised.value) == error
 
 
-def answer(f: str, value: Any, result: Any) -> str:
-    asked = invoke(f, value)
-    return SHELL.answer(asked, ok(asked, result, node="n2"))
+def format_ok_response(f: str, value: Any, result: Any) -> str:
+    invocation = invoke(f, value)
+    return SHELL.format_response(invocation, ok(invocation, result, node="n2"))
 
 
-def test_answers_are_words() -> None:
-    assert answer("getData", "/a", ["x y", STAT]) == "x y   (version 1, written at zxid 1:7)"
-    assert answer("getData", "/a", [None, STAT]).startswith("(no data)   ")
-    assert answer("getData", "/a", ["", STAT]).startswith("''   ")
-    assert answer("getChildren", "/", [["a", "b"], STAT]) == "a b"
-    assert answer("getChildren", "/", [[], STAT]) == "(no children)"
-    assert answer("exists", "/a", None) == "there is no such znode"
-    assert answer("create", ["/a", None, ""], ["/a", STAT]) == "created /a"
-    assert answer("create", ["/a", None, "e"], ["/a", {**STAT, "ephemeralOwner": "0x1"}]) == (
-        "created /a, which goes with session 0x1"
+def test_ok_responses_are_formatted() -> None:
+    assert (
+        format_ok_response("getData", "/a", ["x y", STAT])
+        == "x y   (version 1, written at zxid 1:7)"
     )
-    assert answer("exists", ["/a", True], None) == (
+    assert format_ok_response("getData", "/a", [None, STAT]).startswith("(no data)   ")
+    assert format_ok_response("getData", "/a", ["", STAT]).startswith("''   ")
+    assert format_ok_response("getChildren", "/", [["a", "b"], STAT]) == "a b"
+    assert format_ok_response("getChildren", "/", [[], STAT]) == "(no children)"
+    assert format_ok_response("exists", "/a", None) == "there is no such znode"
+    assert format_ok_response("create", ["/a", None, ""], ["/a", STAT]) == "created /a"
+    assert format_ok_response(
+        "create", ["/a", None, "e"], ["/a", {**STAT, "ephemeralOwner": "0x1"}]
+    ) == ("created /a, which goes with session 0x1")
+    assert format_ok_response("exists", ["/a", True], None) == (
         "watching /a, which is not there: one event, at n2"
     )
 
 
-def test_refusals_and_silence_are_words() -> None:
-    asked = invoke("setData", ["/a", "x", 0])
-    assert SHELL.answer(asked, fail(asked, "bad-version")) == "the version is not 0 (bad-version)"
-    assert "nobody knows" in SHELL.answer(asked, info(asked, "timeout"))
-    assert SHELL.answer(asked, fail(asked, "timeout")) == "no answer in time"
+def test_errors_and_timeouts_are_formatted() -> None:
+    invocation = invoke("setData", ["/a", "x", 0])
+    assert (
+        SHELL.format_response(invocation, fail(invocation, "bad-version"))
+        == "the version is not 0 (bad-version)"
+    )
+    assert "nobody knows" in SHELL.format_response(invocation, info(invocation, "timeout"))
+    assert SHELL.format_response(invocation, fail(invocation, "timeout")) == "no answer in time"
 
 
 @pytest.mark.parametrize(
-    ("words", "error", "said"),
+    ("command", "error", "expected"),
     [
         ("set /nope x", "no-node", "there is no /nope (no-node)"),
         ("get /nope", "no-node", "there is no /nope (no-node)"),
@@ -147,136 +153,146 @@ def test_refusals_and_silence_are_words() -> None:
         ),
     ],
 )
-def test_refusal_names_what_was_asked_for(words: str, error: Any, said: str) -> None:
-    request = SHELL.parse(words.split())
-    asked = invoke(request.f, request.value)
-    assert SHELL.answer(asked, fail(asked, error)) == said
+def test_error_message_names_the_requested_path_or_version(
+    command: str, error: Any, expected: str
+) -> None:
+    request = SHELL.parse(command.split())
+    invocation = invoke(request.f, request.value)
+    assert SHELL.format_response(invocation, fail(invocation, error)) == expected
 
 
-def test_session_that_only_its_client_has_left_is_not_called_closed() -> None:
-    shell = Shell()
+def test_abandoned_session_is_not_described_as_closed() -> None:
+    shell = ZooKeeperCommandSet()
     shell.prepare(components.build_system(SystemSpec("zookeeper", 3, {"session_timeout": "3s"})))
-    left = seen("session", GIVEN_UP, session="0x1", node="n1", position=1)
-    assert shell.event(left) == (
+    abandoned = observation("session", SESSION_ABANDONED, session="0x1", node="n1", position=1)
+    assert shell.format_event(abandoned) == (
         "session 0x1 was given up by your client; the servers keep it, and its ephemeral znodes, "
         "until its timeout (3 s)"
     )
-    closed = seen("session", "closed", session="0x1", node="n1", position=1)
-    assert shell.event(closed) == "session 0x1 is closed"
+    closed = observation("session", "closed", session="0x1", node="n1", position=1)
+    assert shell.format_event(closed) == "session 0x1 is closed"
 
 
-def test_event_says_what_changed_and_who_told() -> None:
-    line = seen("watch", ["changed", "/a"], session="0x1", node="n3", position=1 << 32 | 9)
-    assert SHELL.event(line) == "watch: the data of /a was changed (zxid 1:9, told by n3)"
-    moved = seen("session", "moved", session="0x1", node="n2", position=1)
-    assert SHELL.event(moved) == "session 0x1 moved to n2"
+def test_event_message_names_the_change_and_the_server() -> None:
+    event = observation("watch", ["changed", "/a"], session="0x1", node="n3", position=1 << 32 | 9)
+    assert SHELL.format_event(event) == "watch: the data of /a was changed (zxid 1:9, told by n3)"
+    moved = observation("session", "moved", session="0x1", node="n2", position=1)
+    assert SHELL.format_event(moved) == "session 0x1 moved to n2"
 
 
-def touched(f: str, value: Any, result: Any = None) -> Touch:
-    asked = invoke(f, value)
-    return SHELL.touched(asked, ok(asked, result))
+def accessed_paths(f: str, value: Any, result: Any = None) -> AccessSet:
+    invocation = invoke(f, value)
+    return SHELL.access_set(invocation, ok(invocation, result))
 
 
-def test_reads_and_writes_meet_in_the_same_words() -> None:
-    assert touched("getData", "/a/b").reads == touched("setData", ["/a/b", "x", -1]).writes
-    made = touched("create", ["/a/b-", None, "s"], ["/a/b-0000000001", STAT]).writes
-    assert made == ("/a/b-0000000001", *touched("getChildren", "/a").reads)
-    assert touched("exists", ["/a", True]).reads == ("/a",)
-    several = [["check", "/c", 1], ["create", "/a", 1, ""], ["setData", "/b", 1, -1]]
-    assert touched("multi", several, [None, ["/a", STAT], STAT]).writes == (
+def test_read_and_write_sets_use_matching_keys() -> None:
+    assert (
+        accessed_paths("getData", "/a/b").reads
+        == accessed_paths("setData", ["/a/b", "x", -1]).writes
+    )
+    written = accessed_paths("create", ["/a/b-", None, "s"], ["/a/b-0000000001", STAT]).writes
+    assert written == ("/a/b-0000000001", *accessed_paths("getChildren", "/a").reads)
+    assert accessed_paths("exists", ["/a", True]).reads == ("/a",)
+    ops = [["check", "/c", 1], ["create", "/a", 1, ""], ["setData", "/b", 1, -1]]
+    assert accessed_paths("multi", ops, [None, ["/a", STAT], STAT]).writes == (
         "/a",
-        *touched("getChildren", "/").reads,
+        *accessed_paths("getChildren", "/").reads,
         "/b",
     )
-    refused = invoke("setData", ["/a", "x", 0])
-    assert SHELL.touched(refused, fail(refused, "bad-version")) == Touch()
+    rejected = invoke("setData", ["/a", "x", 0])
+    assert SHELL.access_set(rejected, fail(rejected, "bad-version")) == AccessSet()
 
 
-def story_in_simulator(story: Any) -> list[Op]:
+def run_scenario(scenario: Any) -> list[Op]:
     """Three clients that two threads share each, at n1, n2 and n3."""
     spec = SystemSpec("zookeeper", 3, SHELL.options)
     system = SHELL.prepare(components.build_system(spec))
-    return tell(SimDriver(), story, system=system, concurrency=6, pipeline=2).ops
+    return tell(SimDriver(), scenario, system=system, concurrency=6, pipeline=2).ops
 
 
-CUT = Cut("cut", (("n1", "n2"), ("n2", "n1"), ("n1", "n3"), ("n3", "n1")))
+ISOLATE_N1 = DropLinks("cut", (("n1", "n2"), ("n2", "n1"), ("n1", "n3"), ("n3", "n1")))
 
 
-def test_client_stays_at_a_node_that_is_cut_off_and_reads_the_old_value_until_it_syncs() -> None:
-    said: list[Any] = []
+def test_client_stays_on_partitioned_node_and_reads_stale_until_sync() -> None:
+    completions: list[Any] = []
 
-    def story() -> Any:
-        yield Rest(2 * SECOND)
-        yield Do("create", ["/x", "old"])
-        yield Act((CUT,))
+    def scenario() -> Any:
+        yield WaitFor(2 * SECOND)
+        yield RunOp("create", ["/x", "old"])
+        yield InjectActions((ISOLATE_N1,))
         new = ["/x", "new", -1]
-        yield [Do("exists", "/"), Do("exists", "/"), Do("setData", new)]
-        said.append((yield Do("getData", "/x")))
-        said.append((yield Do("sync")))
-        yield Act((Mend("cut"),))
-        said.append((yield Do("sync")))
-        said.append((yield Do("getData", "/x")))
+        yield [RunOp("exists", "/"), RunOp("exists", "/"), RunOp("setData", new)]
+        completions.append((yield RunOp("getData", "/x")))
+        completions.append((yield RunOp("sync")))
+        yield InjectActions((HealLinks("cut"),))
+        completions.append((yield RunOp("sync")))
+        completions.append((yield RunOp("getData", "/x")))
 
-    ops = story_in_simulator(story)
+    ops = run_scenario(scenario)
     assert [op for op in ops if op.f == "setData"][-1].type == "ok"
-    stale, silent, synced, fresh = said
+    stale, timed_out, synced, fresh = completions
     assert (stale.node, stale.value[0]) == ("n1", "old")
-    assert (silent.type, silent.error) == ("fail", "timeout")
+    assert (timed_out.type, timed_out.error) == ("fail", "timeout")
     assert (synced.type, synced.node) == ("ok", "n1")
     assert (fresh.node, fresh.value[0]) == ("n1", "new")
     assert fresh.session == stale.session
 
 
-def test_client_goes_where_it_is_told_with_its_session() -> None:
-    said: list[Any] = []
+def test_connect_moves_session_to_the_given_node() -> None:
+    completions: list[Any] = []
 
-    def story() -> Any:
-        yield Rest(2 * SECOND)
-        said.append((yield Do("create", ["/x", "old"])))
-        said.append((yield Do(CONNECT, "n3")))
-        said.append((yield Do("getData", "/x")))
+    def scenario() -> Any:
+        yield WaitFor(2 * SECOND)
+        completions.append((yield RunOp("create", ["/x", "old"])))
+        completions.append((yield RunOp(CONNECT, "n3")))
+        completions.append((yield RunOp("getData", "/x")))
 
-    story_in_simulator(story)
-    made, gone, found = said
-    assert [op.node for op in said] == ["n1", "n3", "n3"]
-    assert made.session == gone.session == found.session
-    assert found.value[0] == "old"
-
-
-def test_client_gives_up_the_session_of_a_write_in_doubt_and_closes_the_one_it_is_told_to() -> None:
-    def story() -> Any:
-        yield Rest(2 * SECOND)
-        yield Do("create", ["/x", None, "e"])
-        yield Act((CUT,))
-        yield Do("setData", ["/x", "new", -1])
-        yield Act((Mend("cut"),))
-        yield Do("close")
-
-    ops = story_in_simulator(story)
-    assert [op.value for op in ops if op.f == "session"] == ["opened", GIVEN_UP, "opened", "closed"]
+    run_scenario(scenario)
+    create, connect, read = completions
+    assert [op.node for op in completions] == ["n1", "n3", "n3"]
+    assert create.session == connect.session == read.session
+    assert read.value[0] == "old"
 
 
-def test_node_that_is_behind_does_not_get_the_session_back() -> None:
-    said: list[Any] = []
+def test_indeterminate_write_abandons_session_and_close_closes_the_next() -> None:
+    def scenario() -> Any:
+        yield WaitFor(2 * SECOND)
+        yield RunOp("create", ["/x", None, "e"])
+        yield InjectActions((ISOLATE_N1,))
+        yield RunOp("setData", ["/x", "new", -1])
+        yield InjectActions((HealLinks("cut"),))
+        yield RunOp("close")
 
-    def story() -> Any:
-        yield Rest(2 * SECOND)
-        yield Do(CONNECT, "n2")
-        yield Act((CUT,))
-        yield Do("create", ["/x", "new"])
-        said.append((yield Do(CONNECT, "n1")))
-        said.append((yield Do("getData", "/x")))
-
-    story_in_simulator(story)
-    gone, found = said
-    assert gone.node != "n1"
-    assert found.value[0] == "new"
+    ops = run_scenario(scenario)
+    assert [op.value for op in ops if op.f == "session"] == [
+        "opened",
+        SESSION_ABANDONED,
+        "opened",
+        "closed",
+    ]
 
 
-def test_planted_bug_stays_in_clients_for_people() -> None:
+def test_session_does_not_move_to_lagging_node() -> None:
+    completions: list[Any] = []
+
+    def scenario() -> Any:
+        yield WaitFor(2 * SECOND)
+        yield RunOp(CONNECT, "n2")
+        yield InjectActions((ISOLATE_N1,))
+        yield RunOp("create", ["/x", "new"])
+        completions.append((yield RunOp(CONNECT, "n1")))
+        completions.append((yield RunOp("getData", "/x")))
+
+    run_scenario(scenario)
+    connect, read = completions
+    assert connect.node != "n1"
+    assert read.value[0] == "new"
+
+
+def test_shell_client_keeps_the_seeded_bug() -> None:
     for name in ("read-passes-own-write", "session-moves-back", "sync-local"):
         system: Any = components.build_system(SystemSpec("zookeeper", 3, {"bug": name}))
-        plain = system.client_type
+        buggy_client = system.client_type
         prepared: Any = SHELL.prepare(system)
-        assert issubclass(prepared.client_type, plain)
-        assert issubclass(prepared.client_type.link_type, plain.link_type)
+        assert issubclass(prepared.client_type, buggy_client)
+        assert issubclass(prepared.client_type.link_type, buggy_client.link_type)

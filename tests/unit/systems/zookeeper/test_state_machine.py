@@ -9,176 +9,197 @@ import pytest
 from msgspec import json
 
 from tests.support.seeds import Seeds
-from weaklink.systems.raft.message import Entry
+from weaklink.systems.raft.message import RaftEntry
+from weaklink.systems.zookeeper.data_tree import ZNODE_OVERHEAD_BYTES, DataTree, split_path
 from weaklink.systems.zookeeper.message import (
-    Attach,
-    Check,
+    AttachSession,
+    CheckVersion,
     Close,
     Create,
     Delete,
-    Expire,
-    Found,
+    ExpireSession,
     Multi,
     OpenSession,
-    Refused,
+    SessionTxn,
     SetData,
-    Txn,
-    session_id,
+    ZkFailure,
+    ZkSuccess,
+    format_session_id,
 )
-from weaklink.systems.zookeeper.state_machine import KEPT, SLICE_SESSIONS, Answered, Machine
-from weaklink.systems.zookeeper.znodes import FRAME, Znodes, split
+from weaklink.systems.zookeeper.state_machine import (
+    MAX_CACHED_RESULTS,
+    MAX_SESSIONS_PER_CHUNK,
+    AppliedWrite,
+    ZooKeeperStateMachine,
+)
 
-EXPIRED, MOVED = Refused("SessionExpired"), Refused("SessionMoved")
-LOST = Refused("OutOfOrder")
+EXPIRED, MOVED = ZkFailure("SessionExpired"), ZkFailure("SessionMoved")
+OUT_OF_ORDER = ZkFailure("OutOfOrder")
 
 
-class Log:
+class StateMachineFixture:
     """A machine, and what is put into its log, at zxids 1, 2, ...; session 0x1 is open."""
 
-    def __init__(self, machine: Machine | None = None) -> None:
-        self.machine = machine or Machine()
+    def __init__(self, machine: ZooKeeperStateMachine | None = None) -> None:
+        self.machine = machine or ZooKeeperStateMachine()
         self.zxid = 0
-        self.put("c0", 1, OpenSession(6000, "n1"))
+        self.apply("c0", 1, OpenSession(6000, "n1"))
 
-    def put(self, client: str, seq: int, command: Any) -> Answered:
+    def apply(self, client: str, seq: int, command: Any) -> AppliedWrite:
         self.zxid += 1
-        entry = Entry(1, client, seq, command, 10 * self.zxid)
-        self.last = entry, self.zxid, self.machine.apply(entry, self.zxid)
-        return self.last[2]
+        entry = RaftEntry(1, client, seq, command, 10 * self.zxid)
+        self.last_applied = entry, self.zxid, self.machine.apply(entry, self.zxid)
+        return self.last_applied[2]
 
     def txn(self, seq: int, op: Any, *, prev: int | None = None, attach: int = 1) -> Any:
         """A write of session 0x1; its result."""
-        before = self.machine.sessions.get("0x1")
+        session = self.machine.sessions.get("0x1")
         if prev is None:
-            prev = before.last if before else 0
-        return self.put("0x1", seq, Txn(attach, prev, op)).result
+            prev = session.last_write_seq if session else 0
+        return self.apply("0x1", seq, SessionTxn(attach, prev, op)).result
 
     @property
-    def line(self) -> dict[str, Any]:
+    def last_dump_entry(self) -> dict[str, Any]:
         """The last entry as a dump shows it."""
-        return self.machine.describe(*self.last)
+        return self.machine.describe_entry(*self.last_applied)
 
 
 def test_session_is_named_after_the_entry_that_opened_it() -> None:
-    log = Log()
-    assert log.put("c1", 1, OpenSession(500, "n2")).result == Found("0x2")
-    assert log.machine.sessions["0x2"].timeout_ms == 500
-    assert log.line["type"] == "createSession"
+    fixture = StateMachineFixture()
+    assert fixture.apply("c1", 1, OpenSession(500, "n2")).result == ZkSuccess("0x2")
+    assert fixture.machine.sessions["0x2"].timeout_ms == 500
+    assert fixture.last_dump_entry["type"] == "createSession"
 
 
-def test_time_of_a_znode_is_the_entrys() -> None:
-    log = Log()
-    assert log.txn(1, Create("/a")).value[1].ctime == 20
+def test_znode_time_comes_from_the_log_entry() -> None:
+    fixture = StateMachineFixture()
+    assert fixture.txn(1, Create("/a")).value[1].ctime == 20
 
 
-def test_write_that_is_in_the_log_twice_is_done_once_and_answered_alike() -> None:
-    log = Log()
-    first = log.put("0x1", 1, Txn(1, 0, Create("/q-", None, "s")))
-    again = log.put("0x1", 1, Txn(1, 0, Create("/q-", None, "s")))
-    assert again == first and len(log.machine.znodes.nodes) == 2
-    assert log.line["error"] == "duplicate"
+def test_write_logged_twice_is_applied_once_with_the_same_result() -> None:
+    fixture = StateMachineFixture()
+    first = fixture.apply("0x1", 1, SessionTxn(1, 0, Create("/q-", None, "s")))
+    duplicate = fixture.apply("0x1", 1, SessionTxn(1, 0, Create("/q-", None, "s")))
+    assert duplicate == first and len(fixture.machine.tree.znodes) == 2
+    assert fixture.last_dump_entry["error"] == "duplicate"
 
 
-def test_write_whose_answer_is_forgotten_is_not_done_again() -> None:
-    log = Log()
-    for seq in range(1, KEPT + 2):
-        log.txn(seq, Create(f"/{seq}"))
-    assert log.txn(1, Create("/1")) == LOST
+def test_write_whose_result_was_evicted_is_not_reapplied() -> None:
+    fixture = StateMachineFixture()
+    for seq in range(1, MAX_CACHED_RESULTS + 2):
+        fixture.txn(seq, Create(f"/{seq}"))
+    assert fixture.txn(1, Create("/1")) == OUT_OF_ORDER
 
 
-def test_write_behind_one_that_was_lost_is_refused_and_all_later_ones_are() -> None:
-    log = Log()
-    log.txn(1, Create("/a"))
-    assert log.txn(3, Create("/c"), prev=2) == LOST
-    assert log.txn(4, Create("/d"), prev=3) == LOST
-    assert log.txn(2, Create("/b"), prev=1) == Found(["/b", log.machine.znodes.nodes["/b"].stat(0)])
+def test_all_writes_after_a_missing_write_are_rejected() -> None:
+    fixture = StateMachineFixture()
+    fixture.txn(1, Create("/a"))
+    assert fixture.txn(3, Create("/c"), prev=2) == OUT_OF_ORDER
+    assert fixture.txn(4, Create("/d"), prev=3) == OUT_OF_ORDER
+    assert fixture.txn(2, Create("/b"), prev=1) == ZkSuccess(
+        ["/b", fixture.machine.tree.znodes["/b"].stat(0)]
+    )
 
 
-def test_write_that_the_tree_refuses_counts_as_the_one_before() -> None:
-    log = Log()
-    assert log.txn(1, SetData("/a", 1)) == Refused("NoNode")
-    assert isinstance(log.txn(2, Create("/a"), prev=1), Found)
+def test_rejected_write_still_advances_session_sequence() -> None:
+    fixture = StateMachineFixture()
+    assert fixture.txn(1, SetData("/a", 1)) == ZkFailure("NoNode")
+    assert isinstance(fixture.txn(2, Create("/a"), prev=1), ZkSuccess)
 
 
 def test_server_that_the_session_has_left_is_fenced() -> None:
-    log = Log()
-    log.put("0x1", 0, Attach(2, "n2"))
-    assert log.txn(1, Create("/a"), attach=1) == MOVED
-    assert isinstance(log.txn(1, Create("/a"), attach=2), Found)
+    fixture = StateMachineFixture()
+    fixture.apply("0x1", 0, AttachSession(2, "n2"))
+    assert fixture.txn(1, Create("/a"), attach=1) == MOVED
+    assert isinstance(fixture.txn(1, Create("/a"), attach=2), ZkSuccess)
 
 
-def test_earlier_try_to_connect_that_comes_late_moves_nothing() -> None:
-    log = Log()
-    log.put("0x1", 0, Attach(3, "n3"))
-    assert log.put("0x1", 0, Attach(2, "n2")).result == MOVED
-    assert log.put("0x1", 0, Attach(3, "n3")).result == Found("0x1")  # the same, twice
-    assert log.machine.sessions["0x1"].server == "n3"
+def test_late_attach_does_not_move_the_session() -> None:
+    fixture = StateMachineFixture()
+    fixture.apply("0x1", 0, AttachSession(3, "n3"))
+    assert fixture.apply("0x1", 0, AttachSession(2, "n2")).result == MOVED
+    # the same, twice
+    assert fixture.apply("0x1", 0, AttachSession(3, "n3")).result == ZkSuccess("0x1")
+    assert fixture.machine.sessions["0x1"].server == "n3"
 
 
-@pytest.mark.parametrize(("end", "was_expired"), [(Expire(), True), (Txn(1, 1, Close()), False)])
-def test_ephemerals_go_in_the_entry_that_ends_their_session(end: Any, was_expired: bool) -> None:
-    log = Log()
-    log.txn(1, Create("/e", 1, "e"))
-    log.put("0x1", 2, end)
-    assert log.machine.ended == "0x1" and log.machine.sessions == {}
-    assert log.machine.changes == [("deleted", "/e"), ("child", "/")]
-    assert (log.line["type"], log.line["expired"]) == ("closeSession", was_expired)
+@pytest.mark.parametrize(
+    ("end", "was_expired"), [(ExpireSession(), True), (SessionTxn(1, 1, Close()), False)]
+)
+def test_ephemerals_are_deleted_by_entry_that_ends_their_session(
+    end: Any, was_expired: bool
+) -> None:
+    fixture = StateMachineFixture()
+    fixture.txn(1, Create("/e", 1, "e"))
+    fixture.apply("0x1", 2, end)
+    assert fixture.machine.ended_session == "0x1" and fixture.machine.sessions == {}
+    assert fixture.machine.changes == [("deleted", "/e"), ("child", "/")]
+    assert (fixture.last_dump_entry["type"], fixture.last_dump_entry["expired"]) == (
+        "closeSession",
+        was_expired,
+    )
 
 
-def test_session_that_is_over_writes_and_moves_no_more() -> None:
-    log = Log()
-    log.put("0x1", 0, Expire())
-    assert log.txn(1, Create("/a")) == EXPIRED
-    assert log.put("0x1", 0, Attach(2, "n2")).result == EXPIRED
-    assert log.put("0x1", 0, Expire()).result == EXPIRED
-    assert list(log.machine.znodes.nodes) == ["/"]
+def test_expired_session_cannot_write_or_move() -> None:
+    fixture = StateMachineFixture()
+    fixture.apply("0x1", 0, ExpireSession())
+    assert fixture.txn(1, Create("/a")) == EXPIRED
+    assert fixture.apply("0x1", 0, AttachSession(2, "n2")).result == EXPIRED
+    assert fixture.apply("0x1", 0, ExpireSession()).result == EXPIRED
+    assert list(fixture.machine.tree.znodes) == ["/"]
 
 
-def saved_and_loaded(machine: Machine) -> Machine:
-    parts = list(machine.save())
-    other = Machine()
-    other.load(parts)
-    return other
+def snapshot_round_trip(machine: ZooKeeperStateMachine) -> ZooKeeperStateMachine:
+    chunks = list(machine.snapshot())
+    restored = ZooKeeperStateMachine()
+    restored.restore(chunks)
+    return restored
 
 
-def test_snapshot_holds_tree_sessions_owners_and_answers() -> None:
-    log = Log()
-    log.txn(1, Create("/a", [1, "x"]))
-    log.txn(2, Create("/a/e", None, "e"))
-    other = saved_and_loaded(log.machine)
-    assert (other.digest, other.state()) == (log.machine.digest, log.machine.state())
-    assert other.znodes.size == log.machine.znodes.size
-    log.machine = other
-    assert log.txn(2, Create("/a/e", None, "e"), prev=1).value[0] == "/a/e"  # as before
-    log.put("0x1", 0, Expire())
-    assert sorted(other.znodes.nodes) == ["/", "/a"]
+def test_snapshot_holds_tree_sessions_owners_and_results() -> None:
+    fixture = StateMachineFixture()
+    fixture.txn(1, Create("/a", [1, "x"]))
+    fixture.txn(2, Create("/a/e", None, "e"))
+    restored = snapshot_round_trip(fixture.machine)
+    assert (restored.digest, restored.dump_state()) == (
+        fixture.machine.digest,
+        fixture.machine.dump_state(),
+    )
+    assert restored.tree.size_bytes == fixture.machine.tree.size_bytes
+    fixture.machine = restored
+    assert fixture.txn(2, Create("/a/e", None, "e"), prev=1).value[0] == "/a/e"  # as before
+    fixture.apply("0x1", 0, ExpireSession())
+    assert sorted(restored.tree.znodes) == ["/", "/a"]
 
 
-def test_snapshot_of_many_sessions_is_cut_into_parts() -> None:
-    log = Log()
-    for client in range(2, 2 * SLICE_SESSIONS + 2):
-        name = log.put(f"c{client}", 1, OpenSession(6000, "n1")).result.value
-        assert log.put(name, 1, Txn(1, 0, Create(f"/{name}", 1, "e"))).result.value
-    parts = list(log.machine.save())
-    assert len(parts) > 6
-    other = saved_and_loaded(log.machine)
-    assert (other.digest, other.state()) == (log.machine.digest, log.machine.state())
-    assert list(other.sessions) == list(log.machine.sessions)
-    assert other.znodes.ephemerals == log.machine.znodes.ephemerals
+def test_snapshot_of_many_sessions_is_split_into_chunks() -> None:
+    fixture = StateMachineFixture()
+    for client in range(2, 2 * MAX_SESSIONS_PER_CHUNK + 2):
+        name = fixture.apply(f"c{client}", 1, OpenSession(6000, "n1")).result.value
+        assert fixture.apply(name, 1, SessionTxn(1, 0, Create(f"/{name}", 1, "e"))).result.value
+    chunks = list(fixture.machine.snapshot())
+    assert len(chunks) > 6
+    restored = snapshot_round_trip(fixture.machine)
+    assert (restored.digest, restored.dump_state()) == (
+        fixture.machine.digest,
+        fixture.machine.dump_state(),
+    )
+    assert list(restored.sessions) == list(fixture.machine.sessions)
+    assert restored.tree.ephemerals == fixture.machine.tree.ephemerals
 
 
-def test_snapshot_is_of_when_it_was_begun_whatever_is_done_meanwhile() -> None:
-    log = Log()
+def test_snapshot_is_unaffected_by_concurrent_writes() -> None:
+    fixture = StateMachineFixture()
     for seq in range(1, 20):
-        log.txn(seq, Create(f"/{seq}"))
-    digest, parts = log.machine.digest, log.machine.save()
-    first = next(parts)
-    log.txn(20, Delete("/3"))
-    log.txn(21, SetData("/4", 1))
-    log.put("0x1", 0, Expire())
-    other = Machine()
-    other.load([first, *parts])
-    assert other.digest == digest != log.machine.digest
+        fixture.txn(seq, Create(f"/{seq}"))
+    digest, chunks = fixture.machine.digest, fixture.machine.snapshot()
+    first = next(chunks)
+    fixture.txn(20, Delete("/3"))
+    fixture.txn(21, SetData("/4", 1))
+    fixture.apply("0x1", 0, ExpireSession())
+    restored = ZooKeeperStateMachine()
+    restored.restore([first, *chunks])
+    assert restored.digest == digest != fixture.machine.digest
 
 
 # --- random requests
@@ -187,95 +208,106 @@ def test_snapshot_is_of_when_it_was_begun_whatever_is_done_meanwhile() -> None:
 PATHS = ("/a", "/b", "/a/x", "/a/y", "/b/x", "/a/x/q", "/", "/a//", "/c")
 
 
-def one(rng: Random) -> Any:
-    path, dice = rng.choice(PATHS), rng.random()
-    if dice < 0.45:
+def random_op(rng: Random) -> Any:
+    path, roll = rng.choice(PATHS), rng.random()
+    if roll < 0.45:
         data = rng.choice([None, "v" * rng.randrange(40), [1, 2]])
         return Create(path, data, rng.choice(["", "", "e", "s", "es"]))
-    if dice < 0.65:
+    if roll < 0.65:
         return SetData(path, "w" * rng.randrange(60), rng.choice([-1, -1, 0, 1]))
-    if dice < 0.9:
+    if roll < 0.9:
         return Delete(path, rng.choice([-1, -1, -1, 0]))
-    return Check(path, rng.choice([-1, 0]))
+    return CheckVersion(path, rng.choice([-1, 0]))
 
 
-def write(rng: Random) -> Any:
+def random_write(rng: Random) -> Any:
     if rng.random() < 0.5:
-        return one(rng)
-    return Multi(tuple(one(rng) for _ in range(rng.randrange(6))))
+        return random_op(rng)
+    return Multi(tuple(random_op(rng) for _ in range(rng.randrange(6))))
 
 
-def check_sums(tree: Znodes) -> None:
+def assert_tree_consistent(tree: DataTree) -> None:
     """Size, digest, children and owners are what the znodes say."""
     children: dict[str, set[str]] = {}
     owned: dict[str, set[str]] = {}
     size = digest = 0
-    for path, znode in tree.nodes.items():
-        size += len(path) + znode.length + FRAME
-        digest ^= znode.mark
+    for path, znode in tree.znodes.items():
+        size += len(path) + znode.data_length + ZNODE_OVERHEAD_BYTES
+        digest ^= znode.digest
         if path != "/":
-            parent, name = split(path)
+            parent, name = split_path(path)
             children.setdefault(parent, set()).add(name)
-            assert tree.nodes[parent].owner is None
-        if znode.owner is not None:
-            owned.setdefault(znode.owner, set()).add(path)
-    assert (tree.size, tree.digest) == (size, digest) and size <= tree.limit
+            assert tree.znodes[parent].ephemeral_owner is None
+        if znode.ephemeral_owner is not None:
+            owned.setdefault(znode.ephemeral_owner, set()).add(path)
+    assert (tree.size_bytes, tree.digest) == (size, digest) and size <= tree.max_bytes
     assert {p: set(names) for p, names in tree.children.items() if names} == children
     assert {o: set(paths) for o, paths in tree.ephemerals.items() if paths} == owned
 
 
-def test_tree_adds_up_and_what_is_refused_changes_nothing(seeds: Seeds) -> None:
+def test_tree_stays_consistent_and_rejected_writes_change_nothing(seeds: Seeds) -> None:
     for seed in seeds(30):
         rng = Random(seed)
-        tree = Znodes(rng.choice([900, 1_500, 1_000_000]))
+        tree = DataTree(rng.choice([900, 1_500, 1_000_000]))
         for zxid in range(1, 60):
-            before = dict(tree.nodes)
+            before = dict(tree.znodes)
             if rng.random() < 0.05:
-                tree.delete_all(rng.choice("st"), zxid)
-            elif isinstance(tree.write(write(rng), zxid, 10 * zxid, rng.choice("st")), Refused):
-                assert (tree.nodes, tree.changes) == (before, [])
-            check_sums(tree)
+                tree.delete_ephemerals(rng.choice("st"), zxid)
+            elif isinstance(
+                tree.apply_write(random_write(rng), zxid, 10 * zxid, rng.choice("st")), ZkFailure
+            ):
+                assert (tree.znodes, tree.changes) == (before, [])
+            assert_tree_consistent(tree)
 
 
-class Requests:
+class RandomEntryGenerator:
     """Entries of a log: sessions that come, go and move, and writes in and out of their order."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self._last: dict[str, int] = {}  # by session: its last write
+        self._last_seq: dict[str, int] = {}  # by session: its last write
 
-    def entry(self, zxid: int) -> Entry[Any]:
-        rng, dice = self._rng, self._rng.random()
-        if dice < 0.1 or not self._last:
-            self._last[session_id(zxid)] = 0
-            return Entry(1, f"c{zxid}", 1, OpenSession(100, "n1"), zxid)
-        name = rng.choice(list(self._last))
-        if dice < 0.13:
-            return Entry(1, name, 0, Expire(), zxid)
-        if dice < 0.23:
-            return Entry(1, name, 0, Attach(rng.randrange(5), "n2"), zxid)
-        last = self._last[name]
+    def next_entry(self, zxid: int) -> RaftEntry[Any]:
+        rng, roll = self._rng, self._rng.random()
+        if roll < 0.1 or not self._last_seq:
+            self._last_seq[format_session_id(zxid)] = 0
+            return RaftEntry(1, f"c{zxid}", 1, OpenSession(100, "n1"), zxid)
+        session = rng.choice(list(self._last_seq))
+        if roll < 0.13:
+            return RaftEntry(1, session, 0, ExpireSession(), zxid)
+        if roll < 0.23:
+            return RaftEntry(1, session, 0, AttachSession(rng.randrange(5), "n2"), zxid)
+        last = self._last_seq[session]
         seq = last + 1 if rng.random() < 0.8 else rng.randrange(1, last + 3)
         prev = last if rng.random() < 0.9 else rng.randrange(last + 2)
         if seq > last and prev == last:
-            self._last[name] = seq
-        what = Close() if rng.random() < 0.03 else write(rng)
-        return Entry(1, name, seq, Txn(rng.choice([9, 9, 9, 3]), prev, what), zxid)
+            self._last_seq[session] = seq
+        op = Close() if rng.random() < 0.03 else random_write(rng)
+        return RaftEntry(1, session, seq, SessionTxn(rng.choice([9, 9, 9, 3]), prev, op), zxid)
 
 
-def test_machine_that_is_saved_and_loaded_all_the_time_does_the_same(seeds: Seeds) -> None:
+def test_repeated_snapshot_round_trips_do_not_change_behavior(seeds: Seeds) -> None:
     for seed in seeds(15):
         rng = Random(seed)
-        requests = Requests(rng)
-        plain = Machine(rng.choice([2_000, 1_000_000]))
-        other = Machine(plain.znodes.limit)
+        generator = RandomEntryGenerator(rng)
+        reference = ZooKeeperStateMachine(rng.choice([2_000, 1_000_000]))
+        restored = ZooKeeperStateMachine(reference.tree.max_bytes)
         for zxid in range(1, 150):
-            entry = requests.entry(zxid)
-            answers = [json.encode(m.apply(entry, zxid)) for m in (plain, other)]
-            assert answers[0] == answers[1]
-            assert (plain.changes, plain.ended) == (other.changes, other.ended)
-            assert (plain.digest, plain.state()) == (other.digest, other.state())
+            entry = generator.next_entry(zxid)
+            results = [json.encode(m.apply(entry, zxid)) for m in (reference, restored)]
+            assert results[0] == results[1]
+            assert (reference.changes, reference.ended_session) == (
+                restored.changes,
+                restored.ended_session,
+            )
+            assert (reference.digest, reference.dump_state()) == (
+                restored.digest,
+                restored.dump_state(),
+            )
             if rng.random() < 0.1:
-                parts, other = list(other.save()), Machine(plain.znodes.limit)
-                other.load(parts)
-                check_sums(other.znodes)
+                chunks, restored = (
+                    list(restored.snapshot()),
+                    ZooKeeperStateMachine(reference.tree.max_bytes),
+                )
+                restored.restore(chunks)
+                assert_tree_consistent(restored.tree)

@@ -25,37 +25,49 @@ import sys
 import time
 import types
 
-_BASIC = ("threading", "queue", "selectors", "socket", "subprocess", "tempfile", "random", "uuid")
-_early = [name for name in _BASIC if name in sys.modules]  # by ctypes, or a .pth file
+_DEPENDENT_MODULES = (
+    "threading",
+    "queue",
+    "selectors",
+    "socket",
+    "subprocess",
+    "tempfile",
+    "random",
+    "uuid",
+)
+# by ctypes, or a .pth file
+_already_imported = [name for name in _DEPENDENT_MODULES if name in sys.modules]
 
 from weaklink_guest import channel, clock, threads, sockets, files, polling, disks  # noqa: E402, F401, I001
 from weaklink_guest import libc_hooks, processes, semaphores, import_hooks  # noqa: E402, F401
 
-_OURS = {name for name in sys.modules if name.startswith(__name__)}
+_GUEST_MODULES = {name for name in sys.modules if name.startswith(__name__)}
 
 
-class Builtin(functools.partial[object]):
+class BuiltinFunction(functools.partial[object]):
     """A function that does not become a method in a class, as those in C do not."""
 
-    def __get__(self, *_: object) -> "Builtin":
+    def __get__(self, *_: object) -> "BuiltinFunction":
         return self
 
 
 faulthandler.register(signal.SIGSYS, sys.__stderr__ or 2, all_threads=False, chain=True)
 for _module in (builtins, io, os, time, select, signal, _socket, _thread):
     for _name, _value in vars(_module).items():
-        if getattr(_value, "__module__", "") in _OURS and isinstance(_value, types.FunctionType):
-            setattr(_module, _name, Builtin(_value))
+        if getattr(_value, "__module__", "") in _GUEST_MODULES and isinstance(
+            _value, types.FunctionType
+        ):
+            setattr(_module, _name, BuiltinFunction(_value))
 
-for _name in _early:  # they hold what was replaced since
+for _name in _already_imported:  # they hold what was replaced since
     importlib.reload(sys.modules[_name])
 
 
-def begin() -> None:
+def join_simulation() -> None:
     """Come into the world, and be what it says."""
-    clock.begin(channel.begin())
-    files.begin()
-    threads.begin()
-    disks.begin()
-    libc_hooks.begin()
-    processes.begin()
+    clock.initialize(channel.initialize())
+    files.enter_namespaces()
+    threads.initialize()
+    disks.initialize()
+    libc_hooks.initialize()
+    processes.initialize()

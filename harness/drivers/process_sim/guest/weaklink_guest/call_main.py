@@ -7,12 +7,12 @@ import pickle
 import sys
 
 if __name__ == "__main__":
-    file, module, name, given = sys.argv[1:]
+    file, module, name, pickled_args = sys.argv[1:]
     sys.argv[:] = [file]
     module = "__mp_main__" if module == "__main__" else module  # what it does as a script, it did
     loader = importlib.machinery.SourceFileLoader(module, file)  # A script may lack the .py suffix.
     spec = importlib.util.spec_from_file_location(module, file, loader=loader)
     assert spec is not None
-    found = sys.modules[module] = importlib.util.module_from_spec(spec)
-    loader.exec_module(found)
-    getattr(found, name)(*pickle.loads(bytes.fromhex(given)))
+    loaded = sys.modules[module] = importlib.util.module_from_spec(spec)
+    loader.exec_module(loaded)
+    getattr(loaded, name)(*pickle.loads(bytes.fromhex(pickled_args)))

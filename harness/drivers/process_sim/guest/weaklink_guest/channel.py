@@ -17,7 +17,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, NoReturn, TypedDict
 
-    class Settings(TypedDict, total=False):
+    class GuestSettings(TypedDict, total=False):
         """What the simulator sends a process in its first turn (see guest_acceptor.py)."""
 
         host: str
@@ -34,47 +34,48 @@ if TYPE_CHECKING:
         is_held: bool
 
 
-VARIABLE = "WEAKLINK_WORLD"  # "DOOR:NUMBER": the door's path, and this process's number
-SMALL, LARGE = 4096, 1 << 18  # bytes that are read first, and then
-FIRST = 900  # of the descriptors that lines take, out of a program's way
+SIMULATOR_ENV_VAR = "WEAKLINK_WORLD"  # "DOOR:NUMBER": the door's path, and this process's number
+FIRST_READ_SIZE, READ_SIZE = 4096, 1 << 18  # bytes that are read first, and then
+FIRST_CHANNEL_FD = 900  # of the descriptors that lines take, out of a program's way
 
 _read, _write, _exit, _close, _dup2 = os.read, os.write, os._exit, os.close, os.dup2
 _Socket, _UNIX, _STREAM = _socket.socket, _socket.AF_UNIX, _socket.SOCK_STREAM
-OURS = 1  # as the protocol, without which a process may have no sockets (see confined.py)
+# as the protocol, without which a process may have no sockets (see confined.py)
+ALLOWED_PROTOCOL = 1
 
-door, process = "", 0
+socket_path, sim_pid = "", 0
 outbox: list[tuple[object, ...]] = []  # what goes with the next frame
-me: "Settings" = {}  # what the world says of this process: host, seed, names of others, ...
+settings: "GuestSettings" = {}  # what the world says of this process: host, seed, names of others, ...
 fd = -1
 
 
-def come_in(number: int) -> None:
+def connect(new_pid: int) -> None:
     """Connect as this process; a child that was forked leaves its parent's line."""
-    global fd, process
-    process = number
-    line = _Socket(_UNIX, _STREAM, OURS)
-    line.connect(door)
+    global fd, sim_pid
+    sim_pid = new_pid
+    sock = _Socket(_UNIX, _STREAM, ALLOWED_PROTOCOL)
+    sock.connect(socket_path)
     if fd >= 0:
         _close(fd)
-    fd = _dup2(line.fileno(), FIRST + number % 100, inheritable=False)
-    line.close()
-    _write(fd, number.to_bytes(4, "little"))
+    fd = _dup2(sock.fileno(), FIRST_CHANNEL_FD + new_pid % 100, inheritable=False)
+    sock.close()
+    _write(fd, new_pid.to_bytes(4, "little"))
 
 
-def read(fd: int) -> "Any":
+def read_frame(fd: int) -> "Any":
     """The next frame, after which nothing comes unasked."""
     data = b""
     while len(data) < 4 or len(data) < 4 + int.from_bytes(data[:4], "little"):
-        part = _read(fd, LARGE if data else SMALL)
-        if not part:
+        chunk = _read(fd, READ_SIZE if data else FIRST_READ_SIZE)
+        if not chunk:
             _exit(0)  # the world has ended
-        data += part
+        data += chunk
     return marshal.loads(data[4:])
 
 
-def write(fd: int, what: "Any") -> None:
+def write_frame(fd: int, message: "Any") -> None:
     """Send a frame."""
-    frame = marshal.dumps(what, 4)
+    frame = marshal.dumps(message, 4)
     frame = len(frame).to_bytes(4, "little") + frame
     while frame:
         try:
@@ -83,49 +84,49 @@ def write(fd: int, what: "Any") -> None:
             _exit(0)  # the world has ended
 
 
-def say(kind: str, until: "int | None" = None) -> None:
+def send(kind: str, until: "int | None" = None) -> None:
     """Send what is in the outbox, and why."""
-    said = outbox[:]
-    del outbox[: len(said)]  # what is collected meanwhile may close its sockets
-    write(fd, (kind, until, said))
+    messages = outbox[:]
+    del outbox[: len(messages)]  # what is collected meanwhile may close its sockets
+    write_frame(fd, (kind, until, messages))
 
 
-def hear() -> "tuple[int, list[Any]]":
+def receive() -> "tuple[int, list[Any]]":
     """Stand still until the next turn, or answer: `(now, items)`."""
-    frame: tuple[int, list[Any]] = read(fd)
+    frame: tuple[int, list[Any]] = read_frame(fd)
     return frame
 
 
-def ask(*question: object) -> "Any":
+def request(*message: object) -> "Any":
     """The world's answer to a question."""
-    outbox.append(question)
-    say("ask")
-    return hear()[1][0]
+    outbox.append(message)
+    send("ask")
+    return receive()[1][0]
 
 
-def choose(what: str, below: int) -> int:
+def choose(label: str, bound: int) -> int:
     """A number of the world's schedule, of which 0 is the ordinary thing."""
-    choice: int = ask("choose", what, below) if me["is_scheduled"] else 0
+    choice: int = request("choose", label, bound) if settings["is_scheduled"] else 0
     return choice
 
 
-def note(sentence: str) -> None:
+def add_note(text: str) -> None:
     """Have the run's reader told."""
-    outbox.append(("note", sentence))
+    outbox.append(("note", text))
 
 
-def doomed(point: str) -> "NoReturn":
+def await_kill(kill_point: str) -> "NoReturn":
     """The process has come to the point at which it is to be killed: the world does so."""
-    outbox.append(("doomed", point))  # behind all that was sent before
+    outbox.append(("doomed", kill_point))  # behind all that was sent before
     while True:
-        say("wait")
-        hear()
+        send("wait")
+        receive()
 
 
-def begin() -> int:
+def initialize() -> int:
     """Come in, and wait for the first turn, which brings the settings. Returns the time."""
-    global door, me
-    door, _, number = os.environ[VARIABLE].rpartition(":")
-    come_in(int(number))
-    now, [me] = hear()
+    global socket_path, settings
+    socket_path, _, pid_text = os.environ[SIMULATOR_ENV_VAR].rpartition(":")
+    connect(int(pid_text))
+    now, [settings] = receive()
     return now

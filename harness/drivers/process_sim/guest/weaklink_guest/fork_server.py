@@ -25,7 +25,7 @@ import site
 from importlib import _bootstrap, machinery
 
 import weaklink_guest
-from weaklink_guest import Builtin, channel, clock, files, import_hooks, processes, threads
+from weaklink_guest import BuiltinFunction, channel, clock, files, import_hooks, processes, threads
 from weaklink_guest.patching import patch
 
 TYPE_CHECKING = False
@@ -36,273 +36,293 @@ if TYPE_CHECKING:
 
     from _typeshed import FileDescriptorOrPath
 
-APPEND = os.O_WRONLY | os.O_APPEND | os.O_CREAT
-ROUNDS = 3  # of leaving out what is particular, before nothing is imported
-TELLS_THE_SYSTEM = ("platform", "sysconfig", "ctypes", "ctypes.util")  # by os.uname, not the host
+APPEND_FLAGS = os.O_WRONLY | os.O_APPEND | os.O_CREAT
+MAX_IMPORT_ROUNDS = 3  # of leaving out what is particular, before nothing is imported
+UNAME_SAFE_MODULES = ("platform", "sysconfig", "ctypes", "ctypes.util")  # by os.uname, not the host
 
 
-def _anew(process: "ModuleType") -> None:
+def _reset_original_dir(process: "ModuleType") -> None:
     """What multiprocessing notes of its process. The key is one that all may have."""
     patch(process, ORIGINAL_DIR=os.getcwd())
 
 
 # Particular modules that nearly everybody needs, and what makes them right in a new process.
-MENDED: "dict[str, Callable[[ModuleType], None]]" = {
-    "multiprocessing.process": _anew,
-    "billiard.process": _anew,
+POST_FORK_FIXES: "dict[str, Callable[[ModuleType], None]]" = {
+    "multiprocessing.process": _reset_original_dir,
+    "billiard.process": _reset_original_dir,
     "platform": lambda platform: patch(platform, _uname_cache=None),
 }
 
 
-class Stop(BaseException):
+class PreloadAborted(BaseException):
     """An import cannot go on without a world, or without the program."""
 
 
-class Watch:
-    """Imports modules, and finds out which are `particular`, and what each `needs`."""
+class ImportMonitor:
+    """Imports modules, and finds out which are `process_specific`, and what each `dependencies`."""
 
-    def __init__(self, variables: list[str]) -> None:
-        self.particular: set[str] = set()
-        self.needs: dict[str, set[str]] = {}
+    def __init__(self, withheld_variables: list[str]) -> None:
+        self.process_specific: set[str] = set()
+        self.dependencies: dict[str, set[str]] = {}
         self.has_compiled = False
-        self._variables = variables
-        self._stack: list[str] = []
-        self._undo: list[tuple[object, str, object]] = []
-        self._looks = ctypes.c_int64.in_dll(clock.floor, "weaklink_looks")
-        self._state: tuple[object, ...] = ()
+        self._withheld_variables = withheld_variables
+        self._import_stack: list[str] = []
+        self._patches: list[tuple[object, str, object]] = []
+        self._access_count = ctypes.c_int64.in_dll(clock.shim, "weaklink_looks")
+        self._last_snapshot: tuple[object, ...] = ()
 
-    def run(self, statements: list[str]) -> bool:
+    def run_imports(self, statements: list[str]) -> bool:
         """Carry out these imports. Whether they would do the same in any process."""
-        self._begin()
+        self._install_hooks()
         try:
             for statement in statements:
-                exec(statement, {"before_main": _before_main})
+                exec(statement, {"before_main": _import_before_main})
         except BaseException:  # which the program is to meet itself, if it does
-            self.particular |= {"", *(self.needs.keys() - sys.modules.keys())}
-        self._settle()
-        for owner, name, before in self._undo:
-            setattr(owner, name, before)
-        return not self.particular
+            self.process_specific |= {"", *(self.dependencies.keys() - sys.modules.keys())}
+        self._attribute_side_effects()
+        for owner, name, original in self._patches:
+            setattr(owner, name, original)
+        return not self.process_specific
 
-    def others(self) -> list[str]:
+    def shareable_modules(self) -> list[str]:
         """The modules that are not particular and need none that is, in their order."""
-        out = set(self.particular)
-        while more := {name for name, needs in self.needs.items() if needs & out} - out:
-            out |= more
-        return [name for name in self.needs if name not in out and name in sys.modules]
+        excluded = set(self.process_specific)
+        while (
+            dependents := {
+                name for name, dependencies in self.dependencies.items() if dependencies & excluded
+            }
+            - excluded
+        ):
+            excluded |= dependents
+        return [name for name in self.dependencies if name not in excluded and name in sys.modules]
 
-    def _begin(self) -> None:
-        def is_theirs(environment: object, name: "str | bytes") -> bool:
-            return os.fsdecode(name) in self._variables
+    def _install_hooks(self) -> None:
+        def is_withheld(environment: object, name: "str | bytes") -> bool:
+            return os.fsdecode(name) in self._withheld_variables
 
         def is_relative(path: "FileDescriptorOrPath", *_: object, **__: object) -> bool:
             return not isinstance(path, int) and not os.path.isabs(path)
 
-        def tells_the_host() -> bool:
-            return sys._getframe(2).f_globals["__name__"] not in TELLS_THE_SYSTEM
+        def reveals_hostname() -> bool:
+            return sys._getframe(2).f_globals["__name__"] not in UNAME_SAFE_MODULES
 
         for name in ("getcwd", "getcwdb", "getpid", "getppid"):
-            self._watch(os, name)
+            self._count_calls(os, name)
         for owner, name in ((builtins, "open"), (os, "open"), (os, "stat"), (os, "lstat")):
-            self._watch(owner, name, is_relative)
-        self._watch(os, "uname", tells_the_host)
-        self._watch(platform, "node")
-        self._watch(os._Environ, "__getitem__", is_theirs)
-        self._watch(os._Environ, "__iter__")
+            self._count_calls(owner, name, is_relative)
+        self._count_calls(os, "uname", reveals_hostname)
+        self._count_calls(platform, "node")
+        self._count_calls(os._Environ, "__getitem__", is_withheld)
+        self._count_calls(os._Environ, "__iter__")
         for name in ("__getitem__", "__iter__", "__len__", "__contains__"):
-            self._watch(Arguments, name)
-        self._watch(Nobody, "__missing__")
-        self._watch(machinery.SourceFileLoader, "set_data", self._compiled)
-        self._replace(channel, "say", _stop)
-        self._replace(builtins, "__import__", self._importing(builtins.__import__))
+            self._count_calls(_PlaceholderArgv, name)
+        self._count_calls(_PlaceholderSettings, "__missing__")
+        self._count_calls(machinery.SourceFileLoader, "set_data", self._on_compile)
+        self._patch(channel, "say", _abort_preload)
+        self._patch(builtins, "__import__", self._wrap_import(builtins.__import__))
         load = _bootstrap._load_unlocked  # type: ignore[attr-defined]
-        self._replace(_bootstrap, "_load_unlocked", self._loading(load))
-        self._names = ctypes.create_string_buffer(os.fsencode(f"={'='.join(self._variables)}="))
-        ctypes.c_void_p.in_dll(clock.floor, "weaklink_watched").value = ctypes.addressof(
-            self._names
+        self._patch(_bootstrap, "_load_unlocked", self._wrap_load(load))
+        self._variables_buffer = ctypes.create_string_buffer(
+            os.fsencode(f"={'='.join(self._withheld_variables)}=")
         )
-        self._state = self._traces()
+        ctypes.c_void_p.in_dll(clock.shim, "weaklink_watched").value = ctypes.addressof(
+            self._variables_buffer
+        )
+        self._last_snapshot = self._snapshot()
 
-    def _compiled(self, *_: object, **__: object) -> None:
+    def _on_compile(self, *_: object, **__: object) -> None:
         self.has_compiled = True
 
-    def _replace(self, owner: object, name: str, new: object) -> None:
-        self._undo.append((owner, name, getattr(owner, name)))
-        setattr(owner, name, new)
+    def _patch(self, owner: object, name: str, replacement: object) -> None:
+        self._patches.append((owner, name, getattr(owner, name)))
+        setattr(owner, name, replacement)
 
-    def _watch(
-        self, owner: object, name: str, counts: "Callable[..., object]" = lambda *_, **__: True
+    def _count_calls(
+        self,
+        owner: object,
+        name: str,
+        should_count: "Callable[..., object]" = lambda *_, **__: True,
     ) -> None:
         """Who calls this has looked at its process."""
         function = getattr(owner, name)
 
-        def watched(*args: object, **kwargs: object) -> object:
-            self._looks.value += bool(counts(*args, **kwargs))
+        def wrapper(*args: object, **kwargs: object) -> object:
+            self._access_count.value += bool(should_count(*args, **kwargs))
             return function(*args, **kwargs)
 
-        self._replace(owner, name, watched if isinstance(owner, type) else Builtin(watched))
-        for those in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
-            if function in those:  # which shutil asks when it is imported
-                those.add(getattr(owner, name))
+        self._patch(owner, name, wrapper if isinstance(owner, type) else BuiltinFunction(wrapper))
+        for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
+            if function in supported:  # which shutil asks when it is imported
+                supported.add(getattr(owner, name))
 
-    def _importing(self, do: "Callable[..., ModuleType]") -> "Callable[..., ModuleType]":
-        def importing(
+    def _wrap_import(self, real_import: "Callable[..., ModuleType]") -> "Callable[..., ModuleType]":
+        def tracked_import(
             name: str,
             globals: object = None,
             locals: object = None,
             fromlist: "Sequence[str] | None" = (),
             level: int = 0,
         ) -> "ModuleType":
-            module = do(name, globals, locals, fromlist, level)
-            if self._stack:
-                whole = getattr(module, "__name__", name) if fromlist else name
-                self.needs[self._stack[-1]] |= {whole, *(f"{whole}.{n}" for n in fromlist or ())}
+            module = real_import(name, globals, locals, fromlist, level)
+            if self._import_stack:
+                full_name = getattr(module, "__name__", name) if fromlist else name
+                self.dependencies[self._import_stack[-1]] |= {
+                    full_name,
+                    *(f"{full_name}.{n}" for n in fromlist or ()),
+                }
             return module
 
-        return importing
+        return tracked_import
 
-    def _loading(
-        self, do: "Callable[[machinery.ModuleSpec], ModuleType]"
+    def _wrap_load(
+        self, real_load: "Callable[[machinery.ModuleSpec], ModuleType]"
     ) -> "Callable[[machinery.ModuleSpec], ModuleType]":
-        def loading(spec: "machinery.ModuleSpec") -> "ModuleType":
-            places = [spec.origin] if spec.has_location else spec.submodule_search_locations or ()
-            if not all(place and import_hooks.is_installed(place) for place in places):
-                raise Stop
-            self._settle()
-            if self._stack:
-                self.needs[self._stack[-1]].add(spec.name)
-            self.needs.setdefault(spec.name, {spec.name.rpartition(".")[0]} - {""})
-            self._stack.append(spec.name)
+        def tracked_load(spec: "machinery.ModuleSpec") -> "ModuleType":
+            locations = (
+                [spec.origin] if spec.has_location else spec.submodule_search_locations or ()
+            )
+            if not all(location and import_hooks.is_installed(location) for location in locations):
+                raise PreloadAborted
+            self._attribute_side_effects()
+            if self._import_stack:
+                self.dependencies[self._import_stack[-1]].add(spec.name)
+            self.dependencies.setdefault(spec.name, {spec.name.rpartition(".")[0]} - {""})
+            self._import_stack.append(spec.name)
             try:
-                return do(spec)
+                return real_load(spec)
             finally:
-                self._settle()
-                self._stack.pop()
+                self._attribute_side_effects()
+                self._import_stack.pop()
 
-        return loading
+        return tracked_load
 
-    def _settle(self) -> None:
+    def _attribute_side_effects(self) -> None:
         """What has changed since the last time was done by the module that is being imported."""
-        threads.new_turn(clock.now())  # or many modules would be taken for one loop that spins
-        before, self._state = self._state, self._traces()
-        name = self._stack[-1] if self._stack else ""
-        is_ours = "".join(self._stack).startswith("weaklink.")  # of which each world has one
-        if self._state != before and name not in MENDED and not is_ours:
-            self.particular.add(name)
+        threads.begin_turn(clock.now())  # or many modules would be taken for one loop that spins
+        before, self._last_snapshot = self._last_snapshot, self._snapshot()
+        name = self._import_stack[-1] if self._import_stack else ""
+        # of which each world has one
+        is_weaklink = "".join(self._import_stack).startswith("weaklink.")
+        if self._last_snapshot != before and name not in POST_FORK_FIXES and not is_weaklink:
+            self.process_specific.add(name)
 
-    def _traces(self) -> tuple[object, ...]:
+    def _snapshot(self) -> tuple[object, ...]:
         return (
-            self._looks.value,
-            clock.system.getstate(),
+            self._access_count.value,
+            clock.system_rng.getstate(),
             random.getstate(),
             clock.now(),
             len(channel.outbox),
-            len(threads.threads),
+            len(threads.all_threads),
             os.environ._data.copy(),  # type: ignore[attr-defined]
             os.fstat(1).st_size,
-            *(len(os.listdir(f"/proc/self/{what}")) for what in ("fd", "task")),
+            *(len(os.listdir(f"/proc/self/{entry}")) for entry in ("fd", "task")),
         )
 
 
-class Arguments(list[str]):
+class _PlaceholderArgv(list[str]):
     """sys.argv, before anybody knows it."""
 
 
-class Nobody(dict[str, object]):
+class _PlaceholderSettings(dict[str, object]):
     """What the world says of a process, before there is one."""
 
     def __missing__(self, name: str) -> str:
         return ""
 
 
-def _stop(*_: object) -> "NoReturn":
-    raise Stop
+def _abort_preload(*_: object) -> "NoReturn":
+    raise PreloadAborted
 
 
-def _before_main(name: str) -> None:
+def _import_before_main(name: str) -> None:
     """Import what `python -m NAME` imports before it runs anything."""
     spec = importlib.util.find_spec(name)
     if spec is None:
-        raise Stop
+        raise PreloadAborted
     if spec.submodule_search_locations is not None:
         importlib.import_module(name)
 
 
-def _import(statements: list[str], variables: list[str]) -> tuple[list[str], bool]:
+def _preload_modules(
+    statements: list[str], withheld_variables: list[str]
+) -> tuple[list[str], bool]:
     """Import as much of it as can be. A child tries. If all was well, it goes on as the template.
     Else it says what is worth trying next. Returns the names of the modules, and whether it had
     to compile some."""
-    for _ in range(ROUNDS):
-        ours, theirs = files._pipe()
-        if not (child := clock.floor.fork()):
-            watch = Watch(variables)
-            if watch.run(statements):
-                channel._close(ours)
-                channel._close(theirs)
-                return list(watch.needs), watch.has_compiled
-            channel._write(theirs, "\n".join(watch.others()).encode() + b"\n")
+    for _ in range(MAX_IMPORT_ROUNDS):
+        read_fd, write_fd = files._pipe()
+        if not (child := clock.shim.fork()):
+            monitor = ImportMonitor(withheld_variables)
+            if monitor.run_imports(statements):
+                channel._close(read_fd)
+                channel._close(write_fd)
+                return list(monitor.dependencies), monitor.has_compiled
+            channel._write(write_fd, "\n".join(monitor.shareable_modules()).encode() + b"\n")
             channel._exit(0)
-        channel._close(theirs)
-        with files._open_real(ours) as told:
-            said = told.read()
+        channel._close(write_fd)
+        with files._real_open(read_fd) as pipe:
+            shareable = pipe.read()
         processes._waitpid(child, 0)
-        if not said:
+        if not shareable:
             channel._exit(0)
-        statements = [f"__import__({name!r})" for name in said.split()]
+        statements = [f"__import__({name!r})" for name in shareable.split()]
     return [], False
 
 
-def _serve() -> "Any":
+def _serve_forks() -> "Any":
     """Returns in each fork, with what it is to be."""
-    wall, statements, variables = channel.read(0)
-    patch(channel, me=Nobody(wall=wall, seed="template", is_scheduled=False))
-    sys.argv = Arguments([""])
-    clock.begin(0)
+    wall, statements, withheld_variables = channel.read_frame(0)
+    patch(channel, me=_PlaceholderSettings(wall=wall, seed="template", is_scheduled=False))
+    sys.argv = _PlaceholderArgv([""])
+    clock.initialize(0)
     os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())  # else sysconfig asks for $HOME
-    channel.write(0, _import(statements, variables))
-    ctypes.c_void_p.in_dll(clock.floor, "weaklink_watched").value = None
+    channel.write_frame(0, _preload_modules(statements, withheld_variables))
+    ctypes.c_void_p.in_dll(clock.shim, "weaklink_watched").value = None
     gc.freeze()  # else each fork copies all that the collector looks at
-    size = clock.floor.weaklink_serve()
-    return marshal.loads((ctypes.c_char * size).in_dll(clock.floor, "weaklink_order").raw)
+    size = clock.shim.weaklink_serve()
+    return marshal.loads((ctypes.c_char * size).in_dll(clock.shim, "weaklink_order").raw)
 
 
-def _become(
-    how: str, what: str, arguments: list[str], environment: dict[str, str], folder: str, log: str
+def _set_up_child(
+    mode: str, target: str, argv: list[str], environment: dict[str, str], cwd: str, log: str
 ) -> None:
     """Take the surroundings that a new process would have."""
-    for fd, (path, mode) in enumerate([(os.devnull, os.O_RDWR), *[(log, APPEND)] * 2]):
-        opened = os.open(path, mode)
-        channel._dup2(opened, fd)
-        channel._close(opened)
-    os.chdir(folder)
+    for fd, (path, flags) in enumerate([(os.devnull, os.O_RDWR), *[(log, APPEND_FLAGS)] * 2]):
+        new_fd = os.open(path, flags)
+        channel._dup2(new_fd, fd)
+        channel._close(new_fd)
+    os.chdir(cwd)
     for name in os.environ.keys() - {"LC_CTYPE"}:  # which Python sets, where there is no locale
         del os.environ[name]
     os.environ.update(environment)
-    sys.argv[:] = arguments
-    sys.argv = list(arguments)
-    named = map(os.path.abspath, environment["PYTHONPATH"].split(os.pathsep))
-    sys.path[:] = dict.fromkeys([*named, *sys.path])
+    sys.argv[:] = argv
+    sys.argv = list(argv)
+    python_path = map(os.path.abspath, environment["PYTHONPATH"].split(os.pathsep))
+    sys.path[:] = dict.fromkeys([*python_path, *sys.path])
     if not getattr(sys.flags, "safe_path", False):
-        beside = {"-c": "", "-m": os.getcwd()}
-        sys.path.insert(0, beside[how] if how else os.path.dirname(os.path.realpath(what)))
-    weaklink_guest.begin()
-    for name in MENDED.keys() & sys.modules.keys():
-        MENDED[name](sys.modules[name])
+        path_by_mode = {"-c": "", "-m": os.getcwd()}
+        sys.path.insert(
+            0, path_by_mode[mode] if mode else os.path.dirname(os.path.realpath(target))
+        )
+    weaklink_guest.join_simulation()
+    for name in POST_FORK_FIXES.keys() & sys.modules.keys():
+        POST_FORK_FIXES[name](sys.modules[name])
 
 
-def _run(how: str, what: str) -> None:
+def _run_main(mode: str, target: str) -> None:
     """As `python -m WHAT`, `python -c WHAT` or `python WHAT` would."""
     main = sys.modules["__main__"] = type(sys)("__main__")
     patch(main, __builtins__=builtins)
     if sys.version_info < (3, 14):
         main.__annotations__ = {}
     try:
-        if how == "-m":
-            runpy._run_module_as_main(what)  # type: ignore[attr-defined]
-        elif how == "-c":
-            exec(compile(what, "<string>", "exec", dont_inherit=True), vars(main))
+        if mode == "-m":
+            runpy._run_module_as_main(target)  # type: ignore[attr-defined]
+        elif mode == "-c":
+            exec(compile(target, "<string>", "exec", dont_inherit=True), vars(main))
         else:
-            file = os.path.join(os.getcwd(), what)
+            file = os.path.join(os.getcwd(), target)
             loader = machinery.SourceFileLoader("__main__", file)
             patch(main, __file__=file, __cached__=None, __loader__=loader)
             exec(compile(loader.get_data(file), file, "exec", dont_inherit=True), vars(main))
@@ -316,7 +336,7 @@ def _run(how: str, what: str) -> None:
 
 
 if __name__ == "__main__":
-    _itself = sys.modules["__main__"]  # which must not be forgotten while it runs
-    _order = _serve()
-    _become(*_order)
-    _run(*_order[:2])
+    _server_module = sys.modules["__main__"]  # which must not be forgotten while it runs
+    _launch_args = _serve_forks()
+    _set_up_child(*_launch_args)
+    _run_main(*_launch_args[:2])

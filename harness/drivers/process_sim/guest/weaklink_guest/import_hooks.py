@@ -19,9 +19,10 @@ if TYPE_CHECKING:
     P = ParamSpec("P")
     T = TypeVar("T")
 
-_OURS = os.path.abspath(__file__).rpartition("/harness/")[0]  # the folder of weaklink
-HIDDEN = {"uvloop", "_billiard"}  # as if they were not installed: who uses them can do without
-SUSPECT = {  # and what can be used instead
+_WEAKLINK_DIR = os.path.abspath(__file__).rpartition("/harness/")[0]  # the folder of weaklink
+# as if they were not installed: who uses them can do without
+HIDDEN_MODULES = {"uvloop", "_billiard"}
+NATIVE_SOCKET_MODULES = {  # and what can be used instead
     "grpc": "grpclib",
     "MySQLdb": "PyMySQL",
     "pycurl": "httpx or requests",
@@ -31,111 +32,116 @@ SUSPECT = {  # and what can be used instead
 }
 
 
-def _changed_uuid(uuid: "ModuleType") -> None:
+def _patch_uuid(uuid: "ModuleType") -> None:
     """C code would ask the machine."""
     patch(uuid, _generate_time_safe=None, _UuidCreate=None, getnode=lambda: 0x02_00_00_00_00_01)
 
 
-def _changed_pdb(pdb: "ModuleType") -> None:
-    patch(pdb, set_trace=_stop_here)
+def _patch_pdb(pdb: "ModuleType") -> None:
+    patch(pdb, set_trace=_breakpoint_hook)
 
 
-def _changed_forkserver(module: "ModuleType") -> None:
+def _patch_forkserver(module: "ModuleType") -> None:
     """The server is sent descriptors by a socket; to spawn does the same work."""
     from multiprocessing import popen_spawn_posix
 
     patch(module, Popen=popen_spawn_posix.Popen)
 
 
-CHANGED: "dict[str, Callable[[ModuleType], None]]" = {
-    "multiprocessing.popen_forkserver": _changed_forkserver,
-    "pdb": _changed_pdb,
-    "ssl": tls.change,
-    "uuid": _changed_uuid,
+MODULE_PATCHES: "dict[str, Callable[[ModuleType], None]]" = {
+    "multiprocessing.popen_forkserver": _patch_forkserver,
+    "pdb": _patch_pdb,
+    "ssl": tls.patch_ssl,
+    "uuid": _patch_uuid,
 }
 
 
-class Finder:
+class PatchingFinder:
     """Finds these modules before anybody else does."""
 
     @staticmethod
     def find_spec(
         name: str, path: "Sequence[str] | None" = None, target: "ModuleType | None" = None
     ) -> "machinery.ModuleSpec | None":
-        if name in HIDDEN:
-            what = f"No module named {name!r} (it is hidden in a simulated world)"
-            raise ModuleNotFoundError(what, name=name)
-        if name in SUSPECT and machinery.PathFinder.find_spec(name):
-            channel.ask("suspect", name, SUSPECT[name])
-        if name not in CHANGED:
+        if name in HIDDEN_MODULES:
+            message = f"No module named {name!r} (it is hidden in a simulated world)"
+            raise ModuleNotFoundError(message, name=name)
+        if name in NATIVE_SOCKET_MODULES and machinery.PathFinder.find_spec(name):
+            channel.request("suspect", name, NATIVE_SOCKET_MODULES[name])
+        if name not in MODULE_PATCHES:
             return None
         spec = machinery.PathFinder.find_spec(name, path, target)
         if spec is None or spec.loader is None:
             return None
-        run = spec.loader.exec_module
+        real_exec = spec.loader.exec_module
 
         def exec_module(module: "ModuleType") -> None:
-            run(module)
-            CHANGED[name](module)
+            real_exec(module)
+            MODULE_PATCHES[name](module)
 
         patch(spec.loader, exec_module=exec_module)
         return spec
 
 
-def unwatched(debug: "Callable[P, T]") -> "Callable[P, T]":
+def without_preemption(function: "Callable[P, T]") -> "Callable[P, T]":
     """Who debugs takes locks, too, which must not change the run."""
 
-    def wrapped(*args: "P.args", **kwargs: "P.kwargs") -> "T":
-        threads.unwatched += 1
+    def wrapper(*args: "P.args", **kwargs: "P.kwargs") -> "T":
+        threads.preemption_disabled += 1
         try:
-            return debug(*args, **kwargs)
+            return function(*args, **kwargs)
         finally:
-            threads.unwatched -= 1
+            threads.preemption_disabled -= 1
 
-    return wrapped
+    return wrapper
 
 
-@unwatched
-def _stop_here(*_: object, **__: object) -> None:
+@without_preemption
+def _breakpoint_hook(*_: object, **__: object) -> None:
     """breakpoint()."""
     from weaklink_guest import debugging  # which takes time to import
 
-    if debugger := debugging.debugger():
+    if debugger := debugging.get_debugger():
         debugger.set_trace(sys._getframe(2))
 
 
-@unwatched
-def _look() -> None:
+@without_preemption
+def _on_debug_request() -> None:
     """The world wants somebody to look at the program."""
     from weaklink_guest import debugging
 
-    if debugger := debugging.debugger():
-        debugger.look()
+    if debugger := debugging.get_debugger():
+        debugger.inspect_threads()
 
 
-_cache, _INSTALLED = _loading.cache_from_source, (os.path.dirname(os.__file__), _OURS)
+_real_cache_from_source, _INSTALLED_PREFIXES = (
+    _loading.cache_from_source,
+    (os.path.dirname(os.__file__), _WEAKLINK_DIR),
+)
 
 
 def is_installed(path: str) -> bool:
     """Whether a module is of Python, of a package or ours, and none of the program's own."""
-    return path.startswith(_INSTALLED) or "-packages/" in path
+    return path.startswith(_INSTALLED_PREFIXES) or "-packages/" in path
 
 
-def _cache_of_installed(path: str, *args: "Any", **kwargs: "Any") -> str:
+def _cache_from_source(path: str, *args: "Any", **kwargs: "Any") -> str:
     """Where the compiled module is. The program's own are compiled each time: whether that was done
     before would decide where its objects are in memory, and the order of sets with it."""
     if is_installed(path):
-        return _cache(path, *args, **kwargs)
+        return _real_cache_from_source(path, *args, **kwargs)
     raise NotImplementedError  # which the import system takes for "nowhere"
 
 
-def _names(path: str, _listdir: "Callable[[str], list[str]]" = posix.listdir) -> list[str]:
+def _list_for_import(
+    path: str, _listdir: "Callable[[str], list[str]]" = posix.listdir
+) -> list[str]:
     """What the import system sees of a folder."""
     return sorted(name for name in _listdir(path) if name != "__pycache__")
 
 
-patch(_loading, cache_from_source=_cache_of_installed)
-patch(posix, listdir=_names)
-sys.meta_path.insert(0, Finder)
-sys.breakpointhook = _stop_here
-sockets.items["debug"] = _look
+patch(_loading, cache_from_source=_cache_from_source)
+patch(posix, listdir=_list_for_import)
+sys.meta_path.insert(0, PatchingFinder)
+sys.breakpointhook = _breakpoint_hook
+sockets.event_handlers["debug"] = _on_debug_request

@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
     from _typeshed import FileDescriptorLike
 
-ALWAYS = ERR | HUP | real.POLLNVAL  # are told unasked
-ONCE, EDGE = real.EPOLLONESHOT, real.EPOLLET
+ALWAYS_REPORTED = ERR | HUP | real.POLLNVAL  # are told unasked
+ONESHOT, EDGE_TRIGGERED = real.EPOLLONESHOT, real.EPOLLET
 
 
-def _number(what: "FileDescriptorLike") -> int:
-    fd = what if isinstance(what, int) else what.fileno()
+def _to_fd(file: "FileDescriptorLike") -> int:
+    fd = file if isinstance(file, int) else file.fileno()
     if fd < 0:
         raise ValueError(f"file descriptor cannot be a negative integer ({fd})")
     return fd
@@ -36,100 +36,107 @@ def _is_open(fd: int) -> bool:
 class Poll:
     """select.poll."""
 
-    unit = 1000  # of a timeout, in a second
+    timeout_units_per_s = 1000  # of a timeout, in a second
 
     def __init__(self, *_: object, **__: object) -> None:
-        self._wanted: dict[int, int] = {}  # masks, by descriptor
+        self._masks: dict[int, int] = {}  # masks, by descriptor
         self.closed = False
 
     def register(self, fd: "FileDescriptorLike", eventmask: int = IN | OUT | real.POLLPRI) -> None:
-        self._wanted[_number(fd)] = eventmask
+        self._masks[_to_fd(fd)] = eventmask
 
     def modify(self, fd: "FileDescriptorLike", eventmask: int) -> None:
-        if _number(fd) not in self._wanted:
+        if _to_fd(fd) not in self._masks:
             raise FileNotFoundError(2, "No such file or directory")
-        self._wanted[_number(fd)] = eventmask
+        self._masks[_to_fd(fd)] = eventmask
 
     def unregister(self, fd: "FileDescriptorLike") -> None:
-        del self._wanted[_number(fd)]
+        del self._masks[_to_fd(fd)]
 
-    def _ready(self) -> list[tuple[int, int]]:
+    def _ready_events(self) -> list[tuple[int, int]]:
         """What can be done now: pairs of a descriptor and its bits."""
-        state, wanted = files.state, self._wanted.items()
-        return [(fd, bits) for fd, mask in wanted if (bits := state(fd) & (mask | ALWAYS))]
+        poll_fd, masks = files.poll_fd, self._masks.items()
+        return [
+            (fd, bits) for fd, mask in masks if (bits := poll_fd(fd) & (mask | ALWAYS_REPORTED))
+        ]
 
     def poll(self, timeout: "float | None" = None, maxevents: int = -1) -> list[tuple[int, int]]:
         if timeout is None or timeout < 0:
-            return threads.wait(self._ready)
+            return threads.wait(self._ready_events)
         if timeout > 0:
-            return threads.wait(self._ready, clock.after(timeout / self.unit))
-        found = self._ready()
-        return self._ready() if not found and threads.spin() else found
+            return threads.wait(
+                self._ready_events, clock.deadline_after(timeout / self.timeout_units_per_s)
+            )
+        events = self._ready_events()
+        return self._ready_events() if not events and threads.record_spin() else events
 
 
 class Epoll(Poll):
     """select.epoll. It forgets what is closed, and may tell of changes alone, or once."""
 
-    unit = 1
+    timeout_units_per_s = 1
 
     def __init__(self, *_: object, **__: object) -> None:
         super().__init__()
-        self._lives: dict[int, int | None] = {}  # by descriptor, which of its lives is meant
-        self._closings = 0  # of all descriptors, when it last looked
-        self._told: dict[int, tuple[int, int]] = {}  # by descriptor, of what
+        self._generations: dict[int, int | None] = {}  # by descriptor, which of its lives is meant
+        self._seen_close_count = 0  # of all descriptors, when it last looked
+        self._last_reported: dict[int, tuple[int, int]] = {}  # by descriptor, of what
 
     def _forget_closed(self) -> None:
-        if self._closings == sockets.closings:
+        if self._seen_close_count == sockets.close_count:
             return
-        self._closings = sockets.closings
-        for fd, life in list(self._lives.items()):
-            if sockets.closed.get(fd) != life:
-                del self._lives[fd], self._wanted[fd]
+        self._seen_close_count = sockets.close_count
+        for fd, generation in list(self._generations.items()):
+            if sockets.close_generations.get(fd) != generation:
+                del self._generations[fd], self._masks[fd]
 
     def register(self, fd: "FileDescriptorLike", eventmask: int = IN | OUT | real.POLLPRI) -> None:
         self._forget_closed()
-        if _number(fd) in self._wanted:
+        if _to_fd(fd) in self._masks:
             raise FileExistsError(17, "File exists")
-        if not _is_open(_number(fd)):
+        if not _is_open(_to_fd(fd)):
             raise OSError(9, "Bad file descriptor")
         super().register(fd, eventmask)
-        self._lives[_number(fd)] = sockets.closed.get(_number(fd))
-        self._told.pop(_number(fd), None)
+        self._generations[_to_fd(fd)] = sockets.close_generations.get(_to_fd(fd))
+        self._last_reported.pop(_to_fd(fd), None)
 
     def modify(self, fd: "FileDescriptorLike", eventmask: int) -> None:
         self._forget_closed()
         super().modify(fd, eventmask)
-        self._told.pop(_number(fd), None)
+        self._last_reported.pop(_to_fd(fd), None)
 
     def unregister(self, fd: "FileDescriptorLike") -> None:
         self._forget_closed()
-        if _number(fd) not in self._wanted:
+        if _to_fd(fd) not in self._masks:
             raise FileNotFoundError(2, "No such file or directory")
         super().unregister(fd)
-        del self._lives[_number(fd)]
+        del self._generations[_to_fd(fd)]
 
-    def _news(self, fd: int, bits: int) -> tuple[int, int]:
+    def _edge_state(self, fd: int, bits: int) -> tuple[int, int]:
         state = sockets.by_fd.get(fd)
-        return bits, state.news if state else 0
+        return bits, state.event_count if state else 0
 
-    def _ready(self) -> list[tuple[int, int]]:
+    def _ready_events(self) -> list[tuple[int, int]]:
         self._forget_closed()
-        found = Poll._ready(self)
-        return found and [
+        events = Poll._ready_events(self)
+        return events and [
             (fd, bits)
-            for fd, bits in found
-            if self._wanted[fd] & ~(ONCE | EDGE)
-            and not (self._wanted[fd] & EDGE and self._told.get(fd) == self._news(fd, bits))
+            for fd, bits in events
+            if self._masks[fd] & ~(ONESHOT | EDGE_TRIGGERED)
+            and not (
+                self._masks[fd] & EDGE_TRIGGERED
+                and self._last_reported.get(fd) == self._edge_state(fd, bits)
+            )
         ]
 
     def poll(self, timeout: "float | None" = None, maxevents: int = -1) -> list[tuple[int, int]]:
-        found = super().poll(timeout)
-        for fd, bits in found:
-            if self._wanted[fd] & ONCE:
-                self._wanted[fd] = 0
-            elif self._wanted[fd] & EDGE:
-                self._told[fd] = self._news(fd, bits)
-        return found
+        events = super().poll(timeout)
+        for fd, bits in events:
+            if self._masks[fd] & ONESHOT:
+                self._masks[fd] = 0
+            elif self._masks[fd] & EDGE_TRIGGERED:
+                self._last_reported[fd] = self._edge_state(fd, bits)
+        return events
 
     def close(self) -> None:
         self.closed = True
@@ -152,19 +159,19 @@ def select(
 ) -> "tuple[list[Any], list[Any], list[Any]]":
     """select.select."""
 
-    if not all(_is_open(_number(one)) for one in (*readers, *writers)):
+    if not all(_is_open(_to_fd(file)) for file in (*readers, *writers)):
         raise OSError(9, "Bad file descriptor")
 
     def ready() -> "tuple[list[Any], list[Any]]":
         return (
-            [one for one in readers if files.state(_number(one)) & (IN | HUP | ERR)],
-            [one for one in writers if files.state(_number(one)) & (OUT | ERR)],
+            [file for file in readers if files.poll_fd(_to_fd(file)) & (IN | HUP | ERR)],
+            [file for file in writers if files.poll_fd(_to_fd(file)) & (OUT | ERR)],
         )
 
     if timeout != 0:
-        threads.wait(lambda: any(ready()), clock.after(timeout))
+        threads.wait(lambda: any(ready()), clock.deadline_after(timeout))
     elif not any(ready()):
-        threads.spin()
+        threads.record_spin()
     return (*ready(), [])
 
 

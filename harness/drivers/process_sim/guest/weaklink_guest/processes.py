@@ -29,190 +29,201 @@ if TYPE_CHECKING:
 _fork, _waitpid, _kill, _killpg, _exit = os.fork, os.waitpid, os.kill, os.killpg, os._exit
 _execve, _spawn, _waitid = os.execve, os.posix_spawn, os.waitid
 _fork_exec = _posixsubprocess.fork_exec
-PIDFD_OPEN = 434  # the number of that call, which conda's Python lacks
-INHERITED, PRELOADED = "WEAKLINK_SOCKETS", "LD_PRELOAD"
-INSIDE = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+SYS_PIDFD_OPEN = 434  # the number of that call, which conda's Python lacks
+INHERITED_SOCKETS_VAR, PRELOAD_VAR = "WEAKLINK_SOCKETS", "LD_PRELOAD"
+GUEST_DIR = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
-SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # of words, to a shell
-ASKED = ("uname", "file", "ldconfig", "gcc", "ld", "objdump")  # by Python's own modules
-ANSWER, PIPE_SIZE = 1 << 20, 1031  # bytes that these may say at once, and F_SETPIPE_SZ
-PATIENCE_MS = 30_000  # for one of these to end
-OURS = (channel.VARIABLE, INHERITED, PRELOADED)  # variables that children who are real do not get
+SHELL_SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # of words, to a shell
+STDLIB_HELPERS = ("uname", "file", "ldconfig", "gcc", "ld", "objdump")  # by Python's own modules
+# bytes that these may say at once, and F_SETPIPE_SZ
+HELPER_PIPE_BYTES, F_SETPIPE_SZ = (1 << 20, 1031)
+HELPER_TIMEOUT_MS = 30_000  # for one of these to end
+# variables that children who are real do not get
+SIMULATOR_VARS = (channel.SIMULATOR_ENV_VAR, INHERITED_SOCKETS_VAR, PRELOAD_VAR)
 
-_environment: dict[str, str] = {}  # these, as they were given
-_children: dict[int, int] = {}  # real numbers, by those of the world
+_simulator_env: dict[str, str] = {}  # these, as they were given
+_real_pids: dict[int, int] = {}  # real numbers, by those of the world
 _real_children: dict[int, tuple[str, int]] = {}  # by number, the program and its pidfd
-_ended: list[int] = []
+_zombies: list[int] = []
 # The threads that are in `fork`, and the number of the child once it has one.
 _forking: "dict[threads.Thread, int | None]" = {}
-parent = 0
+parent_pid = 0
 
 
-def begin() -> None:
+def initialize() -> None:
     """Take over what was left to this process by who has started it."""
-    global parent
-    _environment.update({name: os.environ.pop(name) for name in OURS if name in os.environ})
-    if os.environ.pop(
-        "WEAKLINK_HOME", None
-    ):  # what it writes there is its own, as on a new machine
+    global parent_pid
+    _simulator_env.update(
+        {name: os.environ.pop(name) for name in SIMULATOR_VARS if name in os.environ}
+    )
+    # what it writes there is its own, as on a new machine
+    if os.environ.pop("WEAKLINK_HOME", None):
         if site.ENABLE_USER_SITE:
             os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())
         os.environ["HOME"] = os.environ["TMPDIR"]
-    parent = channel.me["parent"]
-    files.is_shared = parent != 0
-    if parent:
-        files.take_over_standard()
-    for state in ast.literal_eval(_environment.pop(INHERITED, "[]")):
-        sockets.thaw(*state)
+    parent_pid = channel.settings["parent"]
+    files.has_shared_pipes = parent_pid != 0
+    if parent_pid:
+        files.wrap_std_streams()
+    for state in ast.literal_eval(_simulator_env.pop(INHERITED_SOCKETS_VAR, "[]")):
+        sockets.restore_inherited(*state)
 
 
 def fork() -> int:
     """os.fork. The child waits for its first turn."""
-    me = threads.current
-    _forking[me] = None
+    thread = threads.current
+    _forking[thread] = None
     try:
-        child = _fork()
+        real_pid = _fork()
     finally:
-        number = _forking.pop(me, None)
-        if number:
-            threads.unwatched -= 1
-    if not child:
+        sim_pid = _forking.pop(thread, None)
+        if sim_pid:
+            threads.preemption_disabled -= 1
+    if not real_pid:
         return 0
-    assert number is not None  # `_announce` has run.
-    _children[number] = child
-    channel.outbox.append(("started", number, child))
-    return number
+    assert sim_pid is not None  # `_announce` has run.
+    _real_pids[sim_pid] = real_pid
+    channel.outbox.append(("started", sim_pid, real_pid))
+    return sim_pid
 
 
-def _announce() -> None:
+def _before_fork() -> None:
     """Just before a fork. Others' hooks have run by now, since they may wait for a lock. From here
     on no thread is held: the world expects the child at the end of this turn."""
     if threads.current not in _forking:
         return
-    number = _forking[threads.current] = channel.ask("fork")
-    threads.unwatched += 1
-    files.is_shared = True
-    channel.outbox += [("hold port", number, *place) for place in sockets.bound]
-    channel.outbox += [("hold end", number, end) for end in sockets.ends]
+    sim_pid = _forking[threads.current] = channel.request("fork")
+    threads.preemption_disabled += 1
+    files.has_shared_pipes = True
+    channel.outbox += [("hold port", sim_pid, *port_key) for port_key in sockets.bound]
+    channel.outbox += [("hold end", sim_pid, endpoint_id) for endpoint_id in sockets.endpoints]
 
 
-def _begin() -> None:
+def _after_fork_in_child() -> None:
     """In a child, which has its parent's memory and one thread. Others' hooks run after this, since
     they may start threads."""
-    global parent
-    if not (number := _forking.get(threads.current)):
+    global parent_pid
+    if not (sim_pid := _forking.get(threads.current)):
         return
     _forking.clear()
-    threads.unwatched -= 1
-    parent = channel.process
+    threads.preemption_disabled -= 1
+    parent_pid = channel.sim_pid
     channel.outbox.clear()
-    channel.come_in(number)
-    _children.clear()
-    _ended.clear()
-    libc_hooks.doom(0)
+    channel.connect(sim_pid)
+    _real_pids.clear()
+    _zombies.clear()
+    libc_hooks.arm_kill_point(0)
     threads.main = threads.current
-    threads.threads[:] = [threads.current]
-    now, [settings] = channel.hear()
-    channel.me.update(settings)
-    clock.move(now)
-    clock.seed(settings["seed"])
+    threads.all_threads[:] = [threads.current]
+    now, [settings] = channel.receive()
+    channel.settings.update(settings)
+    clock.advance_to(now)
+    clock.reseed(settings["seed"])
 
 
-def _runs_python(words: list[bytes], paths: list[bytes], depth: int = 2) -> bool:
+def _runs_python(argv: list[bytes], paths: list[bytes], depth: int = 2) -> bool:
     """Whether a command runs Python: by itself, as a script that names it, or by way of a shell or
     its kind that is told to start such a one."""
     path = next((path for path in paths if os.path.isfile(path)), b"")
     if os.path.basename(path).startswith(b"python"):
         return True
-    lines = words[1:] if os.path.basename(path) in LAUNCHERS else _script(path)
-    told = dict.fromkeys(b" ".join(lines).translate(SEPARATORS).split())
-    if any(os.path.basename(word).startswith(b"python") for word in told):
+    lines = argv[1:] if os.path.basename(path) in LAUNCHERS else _script_commands(path)
+    tokens = dict.fromkeys(b" ".join(lines).translate(SHELL_SEPARATORS).split())
+    if any(os.path.basename(token).startswith(b"python") for token in tokens):
         return True
-    folders = [b"", *map(os.fsencode, os.get_exec_path())] if depth else []
-    places = ([os.path.join(folder, word) for folder in folders] for word in told)
-    return any(_runs_python([], paths, depth - 1) for paths in places if paths)
+    directories = [b"", *map(os.fsencode, os.get_exec_path())] if depth else []
+    candidates = ([os.path.join(directory, token) for directory in directories] for token in tokens)
+    return any(_runs_python([], paths, depth - 1) for paths in candidates if paths)
 
 
-def _script(path: bytes) -> list[bytes]:
+def _script_commands(path: bytes) -> list[bytes]:
     """The lines by which a script may start something: its first, and the commands of a shell."""
     try:
         with open(path, "rb") as script:
             first, *rest = script.read(1 << 16).split(b"\n")
     except OSError:
         return []
-    head = [first[2:]] if first.startswith(b"#!") else []
-    if not (path.endswith(b".sh") or (head and first.rstrip().endswith(b"sh"))):
-        return head
-    return head + [one for one in (first, *rest) if not one.strip().startswith(b"#")]
+    shebang = [first[2:]] if first.startswith(b"#!") else []
+    if not (path.endswith(b".sh") or (shebang and first.rstrip().endswith(b"sh"))):
+        return shebang
+    return shebang + [line for line in (first, *rest) if not line.strip().startswith(b"#")]
 
 
-def _started_real(pid: int, path: "StrOrBytesPath", pipe_in: int = -1, pipe_out: int = -1) -> None:
+def _register_real_child(
+    pid: int, path: "StrOrBytesPath", pipe_in: int = -1, pipe_out: int = -1
+) -> None:
     """Take note of a child that is not simulated. Time goes on once it has ended, or rests. One
     that Python asks ends before anything else happens, so that its speed cannot change the run."""
-    over = clock.floor.syscall(PIDFD_OPEN, pid, 0)
-    program, _ = _real_children[pid] = os.path.basename(os.fsdecode(path)), over
-    files.direct.add(over)
-    if program in ASKED and pipe_in < 0:
+    pidfd = clock.shim.syscall(SYS_PIDFD_OPEN, pid, 0)
+    program, _ = _real_children[pid] = os.path.basename(os.fsdecode(path)), pidfd
+    files.real_child_fds.add(pidfd)
+    if program in STDLIB_HELPERS and pipe_in < 0:
         with suppress(OSError):  # there is no such pipe
-            fcntl.fcntl(pipe_out, PIPE_SIZE, ANSWER)
-        files.state(over, PATIENCE_MS)
+            fcntl.fcntl(pipe_out, F_SETPIPE_SZ, HELPER_PIPE_BYTES)
+        files.poll_fd(pidfd, HELPER_TIMEOUT_MS)
     else:
-        channel.note(f"its child {program} is not simulated")
-        files.state(over)
+        channel.add_note(f"its child {program} is not simulated")
+        files.poll_fd(pidfd)
 
 
-def _check_options(words: list[bytes]) -> None:
+def _check_python_options(argv: list[bytes]) -> None:
     """Raises OSError for options by which Python would not find what simulates it."""
-    for word in words[1:] if b"python" in os.path.basename(words[0]) else ():
-        if word[:1] != b"-" or word[1:2] in (b"c", b"m", b"-"):
+    for arg in argv[1:] if b"python" in os.path.basename(argv[0]) else ():
+        if arg[:1] != b"-" or arg[1:2] in (b"c", b"m", b"-"):
             return
-        if set(word[1:]) & set(b"IES"):
-            what = f"python {word.decode()} cannot be simulated: leave out -I, -E and -S"
-            raise OSError(errno.ENOTSUP, what)
+        if set(arg[1:]) & set(b"IES"):
+            message = f"python {arg.decode()} cannot be simulated: leave out -I, -E and -S"
+            raise OSError(errno.ENOTSUP, message)
 
 
-def _forked_exec(*arguments: "Any") -> int:
+def _simulated_fork_exec(*arguments: "Any") -> int:
     """_posixsubprocess.fork_exec: a child that runs Python joins the world."""
     args = list(arguments)
-    files.direct.add(args[12])  # subprocess waits here for the exec, which is real
-    words = [os.fsencode(word) for word in args[0]]
-    if not _runs_python(words, [os.fsencode(path) for path in args[1]]):
-        files.direct.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
-        child = _fork_exec(*args)
-        _started_real(child, words[0], args[7], args[8])
-        return child
-    _check_options(words)
-    number: int = channel.ask("fork")
-    files.is_shared = True
-    held = {fd: sockets.by_fd[fd] for fd in args[3] if fd in sockets.by_fd}
-    for it in held.values():
-        channel.outbox += [("hold port", number, *it.place())] if it.is_bound else []
-        channel.outbox += [("hold end", number, it.end)] if it.end is not None else []
-    given = args[5]
-    environment = dict(os.environb) if given is None else dict(it.split(b"=", 1) for it in given)
-    environment = _with_ours(environment, number, held)
+    files.real_child_fds.add(args[12])  # subprocess waits here for the exec, which is real
+    argv = [os.fsencode(arg) for arg in args[0]]
+    if not _runs_python(argv, [os.fsencode(path) for path in args[1]]):
+        files.real_child_fds.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
+        real_pid = _fork_exec(*args)
+        _register_real_child(real_pid, argv[0], args[7], args[8])
+        return real_pid
+    _check_python_options(argv)
+    sim_pid: int = channel.request("fork")
+    files.has_shared_pipes = True
+    inherited = {fd: sockets.by_fd[fd] for fd in args[3] if fd in sockets.by_fd}
+    for item in inherited.values():
+        channel.outbox += [("hold port", sim_pid, *item.port_key())] if item.is_bound else []
+        channel.outbox += (
+            [("hold end", sim_pid, item.endpoint_id)] if item.endpoint_id is not None else []
+        )
+    env_list = args[5]
+    environment = (
+        dict(os.environb) if env_list is None else dict(item.split(b"=", 1) for item in env_list)
+    )
+    environment = _add_simulator_env(environment, sim_pid, inherited)
     args[5] = [name + b"=" + text for name, text in environment.items()]
-    child = _fork_exec(*args)
-    _children[number] = child
-    channel.outbox.append(("started", number, child))
-    return number
+    real_pid = _fork_exec(*args)
+    _real_pids[sim_pid] = real_pid
+    channel.outbox.append(("started", sim_pid, real_pid))
+    return sim_pid
 
 
-def _with_ours(
-    environment: dict[bytes, bytes], number: int, held: "dict[int, sockets.State]"
+def _add_simulator_env(
+    environment: dict[bytes, bytes], sim_pid: int, inherited: "dict[int, sockets.State]"
 ) -> dict[bytes, bytes]:
     """The environment for a Python that comes in as this process, with these sockets."""
     path = environment.get(b"PYTHONPATH", b"").split(b":")
-    inside = os.fsencode(INSIDE)
-    ours = {
-        **_environment,
-        channel.VARIABLE: f"{channel.door}:{number}",
-        INHERITED: repr([(fd, *state.frozen()) for fd, state in held.items()]),
+    guest_dir = os.fsencode(GUEST_DIR)
+    simulator_env = {
+        **_simulator_env,
+        channel.SIMULATOR_ENV_VAR: f"{channel.socket_path}:{sim_pid}",
+        INHERITED_SOCKETS_VAR: repr([(fd, *state.to_tuple()) for fd, state in inherited.items()]),
     }
     return {
         **environment,
-        **{os.fsencode(name): os.fsencode(text) for name, text in ours.items()},
-        b"PYTHONPATH": b":".join(filter(None, [inside, *(it for it in path if it != inside)])),
+        **{os.fsencode(name): os.fsencode(text) for name, text in simulator_env.items()},
+        b"PYTHONPATH": b":".join(
+            filter(None, [guest_dir, *(entry for entry in path if entry != guest_dir)])
+        ),
     }
 
 
@@ -221,65 +232,65 @@ def execve(
 ) -> "NoReturn":
     """os.execve. Python comes in anew, as the same process; anything else is a child of this one
     instead, which does nothing more."""
-    words = [os.fsencode(word) for word in argv]
+    args = [os.fsencode(arg) for arg in argv]
     if not os.access(path, os.X_OK):
-        _execve(path, words, env)  # which says what is wrong
-    if not _runs_python(words, [os.fsencode(path)]):
-        child = _spawn(path, words, env)
-        _started_real(child, path)
+        _execve(path, args, env)  # which says what is wrong
+    if not _runs_python(args, [os.fsencode(path)]):
+        child = _spawn(path, args, env)
+        _register_real_child(child, path)
         status = waitpid(child, 0)[1]
         _exit_process(os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status))
-    _check_options(words)
-    held = {}
+    _check_python_options(args)
+    inherited = {}
     for fd in list(sockets.by_fd):
         if os.get_inheritable(fd):
-            held[fd] = sockets.by_fd[fd]
+            inherited[fd] = sockets.by_fd[fd]
         else:
             sockets.close(fd)
     encoded = {os.fsencode(name): os.fsencode(text) for name, text in env.items()}
-    channel.say("exec")
-    _execve(path, words, _with_ours(encoded, channel.process, held))
+    channel.send("exec")
+    _execve(path, args, _add_simulator_env(encoded, channel.sim_pid, inherited))
 
 
-def _end_real(pid: int, status: int) -> None:
+def _on_real_child_exit(pid: int, status: int) -> None:
     """A child that was not simulated has ended, maybe because it tried to open a socket."""
-    program, over = _real_children.pop(pid)
-    files.close(over)
+    program, pidfd = _real_children.pop(pid)
+    files.close(pidfd)
     if os.WTERMSIG(status) == signal.SIGSYS or os.WEXITSTATUS(status) == 128 + signal.SIGSYS:
         channel.outbox.append(("outside", program))
 
 
-def _await_real(pid: int, options: int) -> None:
+def _await_real_child(pid: int, options: int) -> None:
     """Let others go on until a child that is not simulated has ended."""
-    over = _real_children[pid][1]
-    if not files.state(over) and not options & os.WNOHANG:
-        threads.wait(lambda: files.state(over))
+    pidfd = _real_children[pid][1]
+    if not files.poll_fd(pidfd) and not options & os.WNOHANG:
+        threads.wait(lambda: files.poll_fd(pidfd))
 
 
 def waitpid(pid: int, options: int) -> tuple[int, int]:
     """os.waitpid."""
     if pid in _real_children:
-        _await_real(pid, options)
+        _await_real_child(pid, options)
         result = _waitpid(pid, options)
         if result[0]:
-            _end_real(*result)
+            _on_real_child_exit(*result)
         return result
-    if not _children or (pid > 0 and pid not in _children):
+    if not _real_pids or (pid > 0 and pid not in _real_pids):
         raise ChildProcessError(10, "No child processes")
 
-    def found() -> list[int]:
-        return [number for number in _ended if pid <= 0 or number == pid]
+    def matching_zombies() -> list[int]:
+        return [sim_pid for sim_pid in _zombies if pid <= 0 or sim_pid == pid]
 
     if not options & os.WNOHANG:
-        threads.wait(found)
-    if not found():
+        threads.wait(matching_zombies)
+    if not matching_zombies():
         return 0, 0
-    number = found()[0]
-    _ended.remove(number)
-    status = _waitpid(_children.pop(number), 0)[1]
+    sim_pid = matching_zombies()[0]
+    _zombies.remove(sim_pid)
+    status = _waitpid(_real_pids.pop(sim_pid), 0)[1]
     if os.WTERMSIG(status) == signal.SIGSYS:
         channel.outbox.append(("outside",))
-    return number, status
+    return sim_pid, status
 
 
 def _wait4(pid: int, options: int) -> "tuple[int, int, resource.struct_rusage]":
@@ -290,48 +301,48 @@ def _wait4(pid: int, options: int) -> "tuple[int, int, resource.struct_rusage]":
 def waitid(kind: int, pid: int, options: int) -> "os.waitid_result | None":
     """os.waitid, of one child."""
     if kind == os.P_PID and pid in _real_children:
-        _await_real(pid, options)
-    if kind != os.P_PID or pid not in _children:
+        _await_real_child(pid, options)
+    if kind != os.P_PID or pid not in _real_pids:
         return _waitid(kind, pid, options)
     if not options & os.WNOHANG:
-        threads.wait(lambda: pid in _ended)
-    if pid not in _ended:
+        threads.wait(lambda: pid in _zombies)
+    if pid not in _zombies:
         return None
-    found = _waitid(kind, _children[pid], options)
+    result = _waitid(kind, _real_pids[pid], options)
     if not options & os.WNOWAIT:
-        _ended.remove(pid)
-        del _children[pid]
-    return found
+        _zombies.remove(pid)
+        del _real_pids[pid]
+    return result
 
 
-def _child_ended(number: int) -> None:
-    _ended.append(number)
+def _on_child_exit(sim_pid: int) -> None:
+    _zombies.append(sim_pid)
     if signal.getsignal(signal.SIGCHLD) not in (signal.SIG_DFL, signal.SIG_IGN, None):
-        threads.signals.append(signal.SIGCHLD)
+        threads.pending_signals.append(signal.SIGCHLD)
 
 
-def kill(pid: int, number: int) -> None:
+def kill(pid: int, signum: int) -> None:
     """os.kill, of this host's processes. Numbers here are not the machine's, where others have
     them."""
-    if pid in (channel.process, 0):
-        if number:
-            signals.send(number)
+    if pid in (channel.sim_pid, 0):
+        if signum:
+            signals.raise_signal(signum)
     elif pid in _real_children:
-        _kill(pid, number)
+        _kill(pid, signum)
     elif pid < 0:
-        killpg(-pid, number)
-    elif not channel.ask("kill", pid, int(number)):
+        killpg(-pid, signum)
+    elif not channel.request("kill", pid, int(signum)):
         raise ProcessLookupError(3, "No such process")
 
 
-def killpg(group: int, number: int) -> None:
+def killpg(group: int, signum: int) -> None:
     """os.killpg. Each process leads a group, of those that it has started."""
     if group in _real_children:
         try:
-            _killpg(group, number)
+            _killpg(group, signum)
         except ProcessLookupError:  # it leads none
-            _kill(group, number)
-    elif not channel.ask("kill", group or channel.process, int(number), True):
+            _kill(group, signum)
+    elif not channel.request("kill", group or channel.sim_pid, int(signum), True):
         raise ProcessLookupError(3, "No such process")
 
 
@@ -343,34 +354,35 @@ def _system(command: "StrOrBytesPath") -> int:
     return -code if code < 0 else code << 8
 
 
-def _leave() -> None:
+def _notify_exit() -> None:
     """Tell the simulator that the process exits. Pending output is still delivered."""
-    threads.unwatched += 1
-    channel.say("end")
-    libc_hooks.leave()
+    threads.preemption_disabled += 1
+    channel.send("end")
+    libc_hooks.uninstall()
 
 
 def _exit_process(status: int) -> "NoReturn":
     """os._exit."""
-    _leave()
+    _notify_exit()
     _exit(status)
 
 
-sockets.items["child"] = _child_ended
-os.register_at_fork(before=_announce, after_in_child=_begin)  # the first are nearest to the fork
+sockets.event_handlers["child"] = _on_child_exit
+# the first are nearest to the fork
+os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
 os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, _exit_process
 
 os.wait, os.wait3, os.wait4 = lambda: waitpid(-1, 0), lambda options: _wait4(-1, options), _wait4
 os.waitid, os.system = waitid, _system
 patch(os, execve=execve)
 os.execv = lambda path, words: execve(path, words, os.environ)
-os.getpid, os.getppid = lambda: channel.process, lambda: parent
-os.getpgrp, os.getpgid = os.getpid, lambda pid: pid or channel.process
+os.getpid, os.getppid = lambda: channel.sim_pid, lambda: parent_pid
+os.getpgrp, os.getpgid = os.getpid, lambda pid: pid or channel.sim_pid
 os.getsid = os.getpgid
 vars(os).pop("pidfd_open", None)  # asyncio then waits for children by a thread
 del os.posix_spawn, os.posix_spawnp  # and subprocess uses fork_exec
-_posixsubprocess.fork_exec = _forked_exec
-atexit.register(_leave)
+_posixsubprocess.fork_exec = _simulated_fork_exec
+atexit.register(_notify_exit)
 
 # What differs from machine to machine, and from minute to minute, is not shown.
 os.cpu_count = lambda: 4
@@ -379,4 +391,6 @@ os.times = lambda: os.times_result((0.0, 0.0, 0.0, 0.0, time.monotonic()))
 resource.getrusage = lambda who: resource.struct_rusage((0.0, 0.0, 50_000, *[0] * 13))
 os.getloadavg = lambda: (0.0, 0.0, 0.0)
 _machine = os.uname().machine
-os.uname = lambda: os.uname_result(("Linux", channel.me.get("host", ""), "6.0", "#1", _machine))
+os.uname = lambda: os.uname_result(
+    ("Linux", channel.settings.get("host", ""), "6.0", "#1", _machine)
+)

@@ -11,10 +11,10 @@ import termios
 from weaklink_guest import clock, files, sockets, threads
 from weaklink_guest.patching import patch
 
-RECURSIVE = 0
+RECURSIVE_MUTEX = 0
 
 
-def _path(name: str) -> str:
+def _fifo_path(name: str) -> str:
     import tempfile
 
     return os.path.join(tempfile.gettempdir(), "semaphore" + name.replace("/", "-"))
@@ -28,59 +28,59 @@ class SemLock:
     _owner: "int | None"
 
     def __init__(self, kind: int, value: int, maxvalue: int, name: str, unlink: bool) -> None:
-        os.mkfifo(_path(name))
-        self._open(kind, maxvalue, name)
+        os.mkfifo(_fifo_path(name))
+        self._open_fifo(kind, maxvalue, name)
         if value:
             os.write(self.handle, bytes(value))
         if unlink:
             sem_unlink(name)
             self.name = None
 
-    def _open(self, kind: int, maxvalue: int, name: str) -> None:
+    def _open_fifo(self, kind: int, maxvalue: int, name: str) -> None:
         self.kind, self.maxvalue, self.name = kind, maxvalue, name
-        self._held, self._owner = 0, None  # by this process
-        self.handle = os.open(_path(name), os.O_RDWR | os.O_NONBLOCK)
-        files.pipes.add(self.handle)
+        self._hold_count, self._owner = 0, None  # by this process
+        self.handle = os.open(_fifo_path(name), os.O_RDWR | os.O_NONBLOCK)
+        files.pipe_fds.add(self.handle)
 
     @classmethod
     def _rebuild(cls, handle: int, kind: int, maxvalue: int, name: str) -> "SemLock":
         lock = cls.__new__(cls)
-        lock._open(kind, maxvalue, name)
+        lock._open_fifo(kind, maxvalue, name)
         return lock
 
     def __del__(self) -> None:
         if hasattr(self, "handle"):
             os.close(self.handle)
 
-    def _can_enter(self) -> int:
-        return files.state(self.handle) & sockets.IN
+    def _can_acquire(self) -> int:
+        return files.poll_fd(self.handle) & sockets.IN
 
     def acquire(self, block: bool = True, timeout: "float | None" = None) -> bool:
-        if self.kind == RECURSIVE and self._is_mine():
-            self._held += 1
+        if self.kind == RECURSIVE_MUTEX and self._is_mine():
+            self._hold_count += 1
             return True
-        until = clock.after(timeout)
+        deadline = clock.deadline_after(timeout)
         while True:
             try:
                 os.read(self.handle, 1)
                 break
             except BlockingIOError:
-                if not block or not threads.wait(self._can_enter, until):
+                if not block or not threads.wait(self._can_acquire, deadline):
                     return False
-        self._held += 1
+        self._hold_count += 1
         self._owner = threads.get_ident()
         return True
 
     def release(self) -> None:
-        if self.kind == RECURSIVE:
+        if self.kind == RECURSIVE_MUTEX:
             if not self._is_mine():
                 raise AssertionError("attempt to release recursive lock not owned by thread")
-            if self._held > 1:
-                self._held -= 1
+            if self._hold_count > 1:
+                self._hold_count -= 1
                 return
         elif self._get_value() >= self.maxvalue:
             raise ValueError("semaphore or lock released too many times")
-        self._held -= 1
+        self._hold_count -= 1
         os.write(self.handle, b"x")
 
     def __enter__(self) -> bool:
@@ -90,13 +90,13 @@ class SemLock:
         self.release()
 
     def _count(self) -> int:
-        return self._held
+        return self._hold_count
 
     def _is_mine(self) -> bool:
-        return self._held > 0 and self._owner == threads.get_ident()
+        return self._hold_count > 0 and self._owner == threads.get_ident()
 
     def _is_zero(self) -> bool:
-        return not self._can_enter()
+        return not self._can_acquire()
 
     def _get_value(self) -> int:
         size = array.array("i", [0])
@@ -104,12 +104,12 @@ class SemLock:
         return size[0]
 
     def _after_fork(self) -> None:
-        self._held = 0
+        self._hold_count = 0
 
 
 def sem_unlink(name: str) -> None:
     """_multiprocessing.sem_unlink."""
-    os.unlink(_path(name))
+    os.unlink(_fifo_path(name))
 
 
 patch(_multiprocessing, SemLock=SemLock, sem_unlink=sem_unlink)

@@ -11,85 +11,83 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_HARMLESS = (signal.SIGCHLD, signal.SIGWINCH, signal.SIGCONT, signal.SIGURG)
-_kill, _getpid, _mask = os.kill, os.getpid, signal.pthread_sigmask
-_wakeup = -1
-_timer: "tuple[int | None, float]" = (
-    None,
-    0.0,
-)  # when it rings, and seconds until it does so again
-_awaited: set[int] = set()  # by sigwait: they are not handled
-_came: list[int] = []  # of these
-_held: dict[int, None] = {}  # those that came while the main thread had blocked them
+_IGNORED_BY_DEFAULT = (signal.SIGCHLD, signal.SIGWINCH, signal.SIGCONT, signal.SIGURG)
+_kill, _getpid, _real_sigmask = os.kill, os.getpid, signal.pthread_sigmask
+_wakeup_fd = -1
+# when it rings, and seconds until it does so again
+_timer: "tuple[int | None, float]" = (None, 0.0)
+_sigwait_set: set[int] = set()  # by sigwait: they are not handled
+_sigwait_queue: list[int] = []  # of these
+_blocked_pending: dict[int, None] = {}  # those that came while the main thread had blocked them
 
 
 def _set_wakeup_fd(fd: int, *, warn_on_full_buffer: bool = True) -> int:
     """signal.set_wakeup_fd."""
-    global _wakeup
-    before, _wakeup = _wakeup, fd
-    return before
+    global _wakeup_fd
+    previous, _wakeup_fd = _wakeup_fd, fd
+    return previous
 
 
-def _handle(number: int) -> None:
+def _handle_signal(signum: int) -> None:
     """Do in the main thread what the program wants done at a signal."""
-    if number in _awaited:
-        _came.append(number)
+    if signum in _sigwait_set:
+        _sigwait_queue.append(signum)
         return
-    if number in _mask(signal.SIG_BLOCK, ()):
-        _held[number] = None
+    if signum in _real_sigmask(signal.SIG_BLOCK, ()):
+        _blocked_pending[signum] = None
         return
-    if number == signal.SIGSTOP:
-        while signal.SIGCONT not in threads.signals:
-            threads.turn(clock.after(3600))
+    if signum == signal.SIGSTOP:
+        while signal.SIGCONT not in threads.pending_signals:
+            threads.yield_to_simulator(clock.deadline_after(3600))
         return
-    handler = signal.getsignal(number)
-    if _wakeup >= 0:
-        os.write(_wakeup, bytes([number]))
+    handler = signal.getsignal(signum)
+    if _wakeup_fd >= 0:
+        os.write(_wakeup_fd, bytes([signum]))
     if callable(handler):
-        handler(number, sys._getframe(2))
-    elif handler == signal.SIG_DFL and number not in _HARMLESS:
-        channel.say("end")
-        signal.signal(number, signal.SIG_DFL)
-        _kill(_getpid(), number)
+        handler(signum, sys._getframe(2))
+    elif handler == signal.SIG_DFL and signum not in _IGNORED_BY_DEFAULT:
+        channel.send("end")
+        signal.signal(signum, signal.SIG_DFL)
+        _kill(_getpid(), signum)
 
 
-def send(number: int) -> None:
+def raise_signal(signum: int) -> None:
     """Have this process get a signal."""
-    threads.signals.append(int(number))
+    threads.pending_signals.append(int(signum))
     if threads.current is threads.main:
         threads.wait()
 
 
-def _release() -> None:
+def _redeliver_blocked() -> None:
     """Have the signals come again that were held."""
-    for number in list(_held):
-        del _held[number]
-        send(number)
+    for signum in list(_blocked_pending):
+        del _blocked_pending[signum]
+        raise_signal(signum)
 
 
 def _sigmask(how: int, mask: "Iterable[int]") -> "set[int | signal.Signals]":
     """signal.pthread_sigmask."""
-    before = _mask(how, mask)
-    _release()
-    return before
+    previous = _real_sigmask(how, mask)
+    _redeliver_blocked()
+    return previous
 
 
 def _setitimer(which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
     """signal.setitimer; of its clocks there is one."""
     global _timer
-    before = _getitimer()
-    _timer = clock.after(seconds) if seconds else None, interval
+    previous = _getitimer()
+    _timer = clock.deadline_after(seconds) if seconds else None, interval
     if seconds:
-        threads.start(_ring, (_timer,))
-    return before
+        threads.start_new_thread(_run_timer, (_timer,))
+    return previous
 
 
-def _ring(timer: "tuple[int | None, float]") -> None:
+def _run_timer(timer: "tuple[int | None, float]") -> None:
     """Ring, unless another timer has taken this one's place."""
     global _timer
     if threads.wait(lambda: _timer is not timer, timer[0]):
         return
-    threads.signals.append(signal.SIGALRM)
+    threads.pending_signals.append(signal.SIGALRM)
     _timer = None, 0.0
     if timer[1]:
         _setitimer(signal.ITIMER_REAL, timer[1], timer[1])
@@ -97,8 +95,8 @@ def _ring(timer: "tuple[int | None, float]") -> None:
 
 def _getitimer(which: int = signal.ITIMER_REAL) -> tuple[float, float]:
     """signal.getitimer."""
-    moment, interval = _timer
-    return (moment - clock.now()) / clock.SECOND if moment else 0.0, interval
+    deadline, interval = _timer
+    return (deadline - clock.now()) / clock.SECOND if deadline else 0.0, interval
 
 
 def _alarm(seconds: int) -> int:
@@ -108,21 +106,21 @@ def _alarm(seconds: int) -> int:
 
 def _pause() -> None:
     """signal.pause."""
-    handled = threads.handled
-    threads.wait(lambda: threads.handled != handled)
+    handled = threads.handled_signal_count
+    threads.wait(lambda: threads.handled_signal_count != handled)
 
 
 def _sigwait(sigset: "Iterable[int]") -> "signal.Signals":
     """signal.sigwait."""
-    _awaited.update(sigset)
-    _release()
-    threads.wait(lambda: bool(_came))
-    _awaited.difference_update(sigset)
-    return signal.Signals(_came.pop(0))
+    _sigwait_set.update(sigset)
+    _redeliver_blocked()
+    threads.wait(lambda: bool(_sigwait_queue))
+    _sigwait_set.difference_update(sigset)
+    return signal.Signals(_sigwait_queue.pop(0))
 
 
-threads.handle_signal = _handle
-signal.set_wakeup_fd, signal.raise_signal = _set_wakeup_fd, send
+threads.handle_signal = _handle_signal
+signal.set_wakeup_fd, signal.raise_signal = _set_wakeup_fd, raise_signal
 signal.setitimer, signal.getitimer, signal.alarm = _setitimer, _getitimer, _alarm
 signal.pause, signal.sigwait, signal.pthread_sigmask = _pause, _sigwait, _sigmask
-signal.pthread_kill = lambda thread, number: send(number)
+signal.pthread_kill = lambda thread, signum: raise_signal(signum)

@@ -24,113 +24,132 @@ if TYPE_CHECKING:
 
     from weaklink_guest import files  # It imports this module, and then sets this name.
 
-    Port = int | str | bytes  # Of a Unix socket: its absolute path, or its abstract name.
-    Address = tuple[Any, Port]  # Of a Unix socket, the first item is the path as it was given.
+    PortOrPath = int | str | bytes  # Of a Unix socket: its absolute path, or its abstract name.
+    # Of a Unix socket, the first item is the path as it was given.
+    SocketAddress = tuple[Any, PortOrPath]
 
-_open, _close, _dup, _pair = os.open, os.close, os.dup, real.socketpair
-_Real, _dup2 = real.socket, os.dup2
+_open, _close, _dup, _socketpair = os.open, os.close, os.dup, real.socketpair
+_RealSocket, _dup2 = real.socket, os.dup2
 STREAM, DATAGRAM, LISTENING, PAIR = "stream", "datagram", "listening", "pair"
-ROOM = 256 * 1024  # bytes that are sent and not yet read, after which `send` waits
-LARGEST = 65507  # bytes of a packet
+BUFFER_SIZE = 256 * 1024  # bytes that are sent and not yet read, after which `send` waits
+MAX_DATAGRAM_SIZE = 65507  # bytes of a packet
 IN, OUT, ERR, HUP, RDHUP = (
     select.POLLIN, select.POLLOUT, select.POLLERR, select.POLLHUP, select.EPOLLRDHUP,
 )  # fmt: skip
 
-by_fd: "dict[int, State]" = {}  # not those of pairs
-closed: dict[
-    int, int
-] = {}  # when each descriptor was last closed, by `closings`: epoll forgets it then
-closings = 0
-bound: "dict[tuple[str, Port], State]" = {}  # by kind and port
-ends: "dict[int, State]" = {}  # of connections, by number
-_count = 0
+by_fd: "dict[int, SocketState]" = {}  # not those of pairs
+# when each descriptor was last closed, by `closings`: epoll forgets it then
+close_generations: dict[int, int] = {}
+close_count = 0
+bound: "dict[tuple[str, PortOrPath], SocketState]" = {}  # by kind and port
+endpoints: "dict[int, SocketState]" = {}  # of connections, by number
+_connection_count = 0
 
 
-class State:
+class SocketState:
     """What descriptors stand for: of a connection its end, with what has come and was not read."""
 
     def __init__(
         self,
         kind: str,
         family: int = real.AF_INET,
-        local: "Address | None" = None,
-        peer: "Address | None" = None,
-        end: "int | None" = None,
+        local: "SocketAddress | None" = None,
+        peer: "SocketAddress | None" = None,
+        endpoint_id: "int | None" = None,
     ) -> None:
-        self.kind, self.family, self.local, self.peer, self.end = kind, family, local, peer, end
-        self.data = bytearray()
-        self.packets: deque[tuple[bytes, Address]] = deque()
+        self.kind, self.family, self.local, self.peer, self.endpoint_id = (
+            kind,
+            family,
+            local,
+            peer,
+            endpoint_id,
+        )
+        self.recv_buffer = bytearray()
+        self.datagrams: deque[tuple[bytes, SocketAddress]] = deque()
         self.is_bound = self.is_connecting = False
-        self.is_open = end is not None  # and neither reset nor ended from both sides
-        self.is_over = self.is_shut = False  # nothing more is read, or sent
-        self.is_told = True  # of how its connecting went
-        self.has_ended = False  # the other end sends no more
+        self.is_open = endpoint_id is not None  # and neither reset nor ended from both sides
+        self.is_read_closed = self.is_write_closed = False  # nothing more is read, or sent
+        self.is_connect_reported = True  # of how its connecting went
+        self.has_peer_closed = False  # the other end sends no more
         self.error = 0
-        self.knocks = 0  # connections that wait to be accepted
-        self.sent = 0  # bytes that the other end has not read
-        self.news = 0  # what has come: epoll tells of changes
+        self.pending_connections = 0  # connections that wait to be accepted
+        self.unacked_bytes = 0  # bytes that the other end has not read
+        self.event_count = 0  # what has come: epoll tells of changes
         self.options: dict[tuple[int, int], int | bytes | None] = {}
-        self.count = 1  # of descriptors
+        self.fd_count = 1  # of descriptors
 
-    def bits(self) -> int:
+    def poll_events(self) -> int:
         """What can be done with it now, in poll's bits."""
         if self.kind == LISTENING:
-            return IN if self.knocks else 0
+            return IN if self.pending_connections else 0
         if self.kind == DATAGRAM:
-            return OUT | (IN if self.packets else 0) | (ERR if self.error else 0)
+            return OUT | (IN if self.datagrams else 0) | (ERR if self.error else 0)
         if self.is_connecting:
             return 0
-        bits = OUT if self.is_shut or self.sent < ROOM else 0
-        if self.data or self.is_over:
-            bits |= IN
-        if self.is_over:
-            bits |= RDHUP
-        if not self.is_open or (self.is_over and self.is_shut):
-            bits |= HUP
-        return bits | (ERR if self.error else 0)
+        events = OUT if self.is_write_closed or self.unacked_bytes < BUFFER_SIZE else 0
+        if self.recv_buffer or self.is_read_closed:
+            events |= IN
+        if self.is_read_closed:
+            events |= RDHUP
+        if not self.is_open or (self.is_read_closed and self.is_write_closed):
+            events |= HUP
+        return events | (ERR if self.error else 0)
 
-    def place(self) -> "tuple[str, Port]":
+    def port_key(self) -> "tuple[str, PortOrPath]":
         """Its kind and port."""
         assert self.local is not None
         return DATAGRAM if self.kind == DATAGRAM else STREAM, self.local[1]
 
-    def frozen(self) -> tuple[object, ...]:
+    def to_tuple(self) -> tuple[object, ...]:
         """What another program needs to go on with it."""
-        ends = self.local, self.peer, self.end
-        return self.kind, int(self.family), *ends, self.is_bound, bytes(self.data), self.knocks
+        connection = self.local, self.peer, self.endpoint_id
+        return (
+            self.kind,
+            int(self.family),
+            *connection,
+            self.is_bound,
+            bytes(self.recv_buffer),
+            self.pending_connections,
+        )
 
     def can_read(self) -> bool:
-        return bool(self.data or self.packets or self.is_over or self.error)
+        return bool(self.recv_buffer or self.datagrams or self.is_read_closed or self.error)
 
     def can_write(self) -> bool:
-        return not self.is_connecting and (self.sent < ROOM or self.is_shut or bool(self.error))
+        return not self.is_connecting and (
+            self.unacked_bytes < BUFFER_SIZE or self.is_write_closed or bool(self.error)
+        )
 
     def take_error(self) -> int:
         error, self.error = self.error, 0
         return error
 
 
-def thaw(
+def restore_inherited(
     fd: int,
     kind: str,
     family: int,
-    local: "Address | None",
-    peer: "Address | None",
-    end: "int | None",
+    local: "SocketAddress | None",
+    peer: "SocketAddress | None",
+    endpoint_id: "int | None",
     is_bound: bool,
     data: bytes,
-    knocks: int,
+    pending_connections: int,
 ) -> None:
     """Go on with a descriptor of the program that has started this one."""
-    state = by_fd[fd] = State(kind, family, local, peer, end)
-    state.is_bound, state.data, state.knocks = is_bound, bytearray(data), knocks
-    if end is not None:
-        ends[end] = state
+    state = by_fd[fd] = SocketState(kind, family, local, peer, endpoint_id)
+    state.is_bound, state.recv_buffer, state.pending_connections = (
+        is_bound,
+        bytearray(data),
+        pending_connections,
+    )
+    if endpoint_id is not None:
+        endpoints[endpoint_id] = state
     elif is_bound:
-        bound[state.place()] = state
+        bound[state.port_key()] = state
 
 
-def descriptor(state: "State") -> int:
+def allocate_fd(state: "SocketState") -> int:
     """A new descriptor for it."""
     fd = _open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
     by_fd[fd] = state
@@ -140,100 +159,100 @@ def descriptor(state: "State") -> int:
 # What comes from the world
 
 
-def _came(state: "State", data: bytes) -> None:
-    state.data += data
+def _on_data(state: "SocketState", data: bytes) -> None:
+    state.recv_buffer += data
 
 
-def _packet(port: int, source: "Address", data: bytes) -> None:
+def _on_datagram(port: int, source: "SocketAddress", data: bytes) -> None:
     state = bound.get((DATAGRAM, port))
     if state and state.peer in (None, source):
-        state.packets.append((data, source))
-        state.news += 1
+        state.datagrams.append((data, source))
+        state.event_count += 1
 
 
-def _unheard(port: int, target: int) -> None:
+def _on_port_unreachable(port: int, target_port: int) -> None:
     """Nobody is at the port that a packet went to."""
     state = bound.get((DATAGRAM, port))
-    if state and state.peer and state.peer[1] == target:
+    if state and state.peer and state.peer[1] == target_port:
         state.error = errno.ECONNREFUSED
 
 
-def _knock(port: "Port") -> None:
+def _on_incoming_connection(port: "PortOrPath") -> None:
     state = bound.get((STREAM, port))
     if state:
-        state.knocks += 1
-        state.news += 1
+        state.pending_connections += 1
+        state.event_count += 1
 
 
-def _opened(state: "State") -> None:
+def _on_connected(state: "SocketState") -> None:
     state.is_connecting, state.is_open = False, True
 
 
-def _over(state: "State", is_closed: bool) -> None:
-    state.is_over = state.has_ended = True
+def _on_eof(state: "SocketState", is_closed: bool) -> None:
+    state.is_read_closed = state.has_peer_closed = True
     if is_closed and state.family == real.AF_UNIX:
-        state.is_shut = True  # here, who sends knows at once that nobody reads
-    state.is_open = not state.is_shut
+        state.is_write_closed = True  # here, who sends knows at once that nobody reads
+    state.is_open = not state.is_write_closed
 
 
-def _failed(state: "State", error: int) -> None:
+def _on_error(state: "SocketState", error: int) -> None:
     if state.is_open or state.is_connecting:
-        state.error = errno.EPIPE if state.has_ended else error
-        state.is_over = state.is_shut = True
+        state.error = errno.EPIPE if state.has_peer_closed else error
+        state.is_read_closed = state.is_write_closed = True
         state.is_connecting = state.is_open = False
 
 
-def _taken(state: "State", size: int) -> None:
-    state.sent -= size
+def _on_window_update(state: "SocketState", size: int) -> None:
+    state.unacked_bytes -= size
 
 
-_sends = 0  # after so many more the process is killed; 0: never
+_sends_until_kill = 0  # after so many more the process is killed; 0: never
 
 
-def _doom(sends: int) -> None:
-    global _sends
-    _sends = sends
+def _arm_kill_point(countdown: int) -> None:
+    global _sends_until_kill
+    _sends_until_kill = countdown
 
 
-def _sent() -> None:
-    if _sends == 1:
-        channel.doomed("after sending")
-    _doom(max(0, _sends - 1))
+def _count_send() -> None:
+    if _sends_until_kill == 1:
+        channel.await_kill("after sending")
+    _arm_kill_point(max(0, _sends_until_kill - 1))
 
 
-def _of_end(do: "Callable[..., None]") -> "Callable[..., None]":
+def _endpoint_handler(handler: "Callable[..., None]") -> "Callable[..., None]":
     """Of a connection, unless it was closed meanwhile."""
 
-    def take(end: int, *details: object) -> None:
-        if end in ends:
-            ends[end].news += 1
-            do(ends[end], *details)
+    def handle(endpoint_id: int, *args: object) -> None:
+        if endpoint_id in endpoints:
+            endpoints[endpoint_id].event_count += 1
+            handler(endpoints[endpoint_id], *args)
 
-    return take
+    return handle
 
 
-items: "dict[str, Callable[..., object]]" = {  # by name: what is done with it
-    "data": _of_end(_came),
-    "open": _of_end(_opened),
-    "over": _of_end(_over),
-    "fail": _of_end(_failed),
-    "taken": _of_end(_taken),
-    "doom sends": _doom,
-    "knock": _knock,
-    "packet": _packet,
-    "unheard": _unheard,
-    "host": lambda name, address: channel.me["names"].update({name: address}),
-    "signal": threads.signals.append,
+event_handlers: "dict[str, Callable[..., object]]" = {  # by name: what is done with it
+    "data": _endpoint_handler(_on_data),
+    "open": _endpoint_handler(_on_connected),
+    "over": _endpoint_handler(_on_eof),
+    "fail": _endpoint_handler(_on_error),
+    "taken": _endpoint_handler(_on_window_update),
+    "doom sends": _arm_kill_point,
+    "knock": _on_incoming_connection,
+    "packet": _on_datagram,
+    "unheard": _on_port_unreachable,
+    "host": lambda name, address: channel.settings["names"].update({name: address}),
+    "signal": threads.pending_signals.append,
     "look": lambda: None,  # at pipes that others have
 }
 
 
-def take(item: "tuple[Any, ...]") -> None:
+def dispatch_event(event: "tuple[Any, ...]") -> None:
     """Take an item from the world."""
-    items[item[0]](*item[1:])
+    event_handlers[event[0]](*event[1:])
 
 
-threads.take = take
+threads.dispatch_event = dispatch_event
 
 
 # Descriptors
@@ -241,28 +260,30 @@ threads.take = take
 
 def close(fd: int) -> None:
     """os.close, of any."""
-    global closings
+    global close_count
     state = by_fd.pop(fd, None)
     _close(fd)
-    closed[fd] = closings = closings + 1
+    close_generations[fd] = close_count = close_count + 1
     if state is None:
         return
-    state.count -= 1
-    if state.count:
+    state.fd_count -= 1
+    if state.fd_count:
         return
-    if state.end is not None:
-        ends.pop(state.end, None)
-        channel.outbox.append(("close", state.end, state.options.get(LINGER) == NO_TIME))
-    free(state)
+    if state.endpoint_id is not None:
+        endpoints.pop(state.endpoint_id, None)
+        channel.outbox.append(
+            ("close", state.endpoint_id, state.options.get(LINGER_OPTION) == ZERO_LINGER)
+        )
+    release_port(state)
 
 
-def free(state: "State") -> None:
+def release_port(state: "SocketState") -> None:
     """Give its port back, if it has one."""
     if state.is_bound:
         state.is_bound = False
-        if bound.get(state.place()) is state:
-            del bound[state.place()]
-        channel.outbox.append(("free", *state.place()))
+        if bound.get(state.port_key()) is state:
+            del bound[state.port_key()]
+        channel.outbox.append(("free", *state.port_key()))
 
 
 def dup(fd: int) -> int:
@@ -270,7 +291,7 @@ def dup(fd: int) -> int:
     copy = _dup(fd)
     if fd in by_fd:
         by_fd[copy] = by_fd[fd]
-        by_fd[fd].count += 1
+        by_fd[fd].fd_count += 1
     return copy
 
 
@@ -282,44 +303,48 @@ def dup2(fd: int, fd2: int, inheritable: bool = True) -> int:
         _dup2(fd, fd2, inheritable)
         if fd in by_fd:
             by_fd[fd2] = by_fd[fd]
-            by_fd[fd].count += 1
+            by_fd[fd].fd_count += 1
     return fd2
 
 
-LINGER = real.SOL_SOCKET, real.SO_LINGER
-NO_TIME = struct.pack("ii", 1, 0)
+LINGER_OPTION = real.SOL_SOCKET, real.SO_LINGER
+ZERO_LINGER = struct.pack("ii", 1, 0)
 os.close, os.dup, os.dup2 = close, dup, dup2
 patch(real, close=close, dup=dup)
 
 
-def address_of(name: "str | bytes | None") -> str:
+def resolve_host(name: "str | bytes | None") -> str:
     """The address of a host. 127.0.0.1 is every host's own, and leads to whoever else listens at a
     port that it does not use itself: see the world."""
     name = name.decode() if isinstance(name, bytes) else name
     if not name or name in ("localhost", "0.0.0.0", "::", "::1") or name.startswith("127."):
         return "127.0.0.1"
-    name = channel.me["names"].get(name, name)
+    name = channel.settings["names"].get(name, name)
     if name.replace(".", "").isdigit() or name == "<broadcast>":
         return name
-    what = f"{name} is not in the simulated world, which has {', '.join(channel.me['names'])}"
-    channel.note(what)
-    raise real.gaierror(real.EAI_NONAME, what)
+    message = (
+        f"{name} is not in the simulated world, which has {', '.join(channel.settings['names'])}"
+    )
+    channel.add_note(message)
+    raise real.gaierror(real.EAI_NONAME, message)
 
 
-def target_of(address: "Address") -> tuple[str, int]:
+def resolve_target(address: "SocketAddress") -> tuple[str, int]:
     """The address and the port that a program wants to reach. Raises OSError where that is
     outside."""
-    host, port = address_of(address[0]), int(address[1])
-    if host in ("127.0.0.1", "<broadcast>", *channel.me["names"].values()) or host.endswith(".255"):
+    host, port = resolve_host(address[0]), int(address[1])
+    if host in ("127.0.0.1", "<broadcast>", *channel.settings["names"].values()) or host.endswith(
+        ".255"
+    ):
         return host, port
-    names = ", ".join(channel.me["names"])
-    what = f"{host}:{port} is outside the simulated world, which has {names}"
-    channel.note(what)
-    raise OSError(errno.ENETUNREACH, what)
+    names = ", ".join(channel.settings["names"])
+    message = f"{host}:{port} is outside the simulated world, which has {names}"
+    channel.add_note(message)
+    raise OSError(errno.ENETUNREACH, message)
 
 
-def _error(number: int) -> OSError:
-    return OSError(number, os.strerror(number))
+def _os_error(code: int) -> OSError:
+    return OSError(code, os.strerror(code))
 
 
 class Socket:
@@ -343,22 +368,22 @@ class Socket:
         type = real.SOCK_STREAM if type is None or type == -1 else int(type)
         if fileno is not None:
             if fileno not in by_fd and not stat.S_ISSOCK(os.fstat(fileno).st_mode):
-                raise _error(errno.ENOTSOCK)
-            self._state = by_fd.get(fileno) or State(PAIR, real.AF_UNIX)
+                raise _os_error(errno.ENOTSOCK)
+            self._state = by_fd.get(fileno) or SocketState(PAIR, real.AF_UNIX)
             family = self._state.family
             if self._state.kind != PAIR:
                 type = real.SOCK_DGRAM if self._state.kind == DATAGRAM else real.SOCK_STREAM
         if family == real.AF_INET6:
             raise OSError(errno.EAFNOSUPPORT, "a simulated world has no IPv6; use 127.0.0.1")
         if family not in (real.AF_INET, real.AF_UNIX):
-            raise _error(errno.EAFNOSUPPORT)
+            raise _os_error(errno.EAFNOSUPPORT)
         self._family, self._type = family, type & 0xF
         self._proto = 0 if proto is None or proto == -1 else proto
         self._timeout = 0.0 if type & real.SOCK_NONBLOCK else real.getdefaulttimeout()
         if fileno is None:
             kind = DATAGRAM if self._type == real.SOCK_DGRAM else STREAM
-            self._state = State(kind, family)
-            fileno = descriptor(self._state)
+            self._state = SocketState(kind, family)
+            fileno = allocate_fd(self._state)
         self._fd = fileno
 
     def fileno(self) -> int:
@@ -377,10 +402,10 @@ class Socket:
         if self._fd >= 0:  # else a subclass may not have been set up
             self.close()
 
-    def _get(self) -> "State":
+    def _open_state(self) -> "SocketState":
         """What it stands for. Raises OSError where it is closed."""
         if self._fd < 0:
-            raise _error(errno.EBADF)
+            raise _os_error(errno.EBADF)
         return self._state
 
     # Options
@@ -388,7 +413,7 @@ class Socket:
     def settimeout(self, timeout: "float | None") -> None:
         if timeout is not None and timeout < 0:
             raise ValueError("Timeout value out of range")
-        self._get()
+        self._open_state()
         self._timeout = None if timeout is None else float(timeout)
         if timeout is None or self._state.kind == PAIR:
             os.set_blocking(self._fd, timeout is None)
@@ -405,10 +430,10 @@ class Socket:
     def setsockopt(
         self, level: int, option: int, value: "int | bytes | None", size: "int | None" = None
     ) -> None:
-        self._get().options[level, option] = value
+        self._open_state().options[level, option] = value
 
     def getsockopt(self, level: int, option: int, size: "int | None" = None) -> "int | bytes":
-        state = self._get()
+        state = self._open_state()
         if level == real.SOL_SOCKET and option == real.SO_ERROR:
             return state.take_error()
         if level == real.SOL_SOCKET and option == real.SO_TYPE:
@@ -418,137 +443,151 @@ class Socket:
         if (value := state.options.get((level, option))) is not None:
             return value
         is_buffer = level == real.SOL_SOCKET and option in (real.SO_RCVBUF, real.SO_SNDBUF)
-        return bytes(size) if size else ROOM if is_buffer else 0
+        return bytes(size) if size else BUFFER_SIZE if is_buffer else 0
 
     # Waiting
 
-    def _await(self, ready: "Callable[[], object]", code: int = errno.EAGAIN) -> None:
+    def _block_until(self, ready: "Callable[[], object]", code: int = errno.EAGAIN) -> None:
         """Wait as the socket's timeout says. Raises OSError with this code where it waits for
         nothing."""
         if ready():
             return
         if self._timeout == 0 or (self._timeout is None and not os.get_blocking(self._fd)):
-            if not (threads.spin() and ready()):
-                raise _error(code)
-        elif not threads.wait(ready, clock.after(self._timeout)):
+            if not (threads.record_spin() and ready()):
+                raise _os_error(code)
+        elif not threads.wait(ready, clock.deadline_after(self._timeout)):
             raise real.timeout("timed out")
 
-    def _check(self) -> None:
+    def _raise_pending_error(self) -> None:
         error = self._state.take_error()
         if error:
-            raise _error(error)
+            raise _os_error(error)
 
     # Names
 
     def bind(self, address: "Any") -> None:
-        state = self._get()
+        state = self._open_state()
         if state.local:
-            raise _error(errno.EINVAL)
-        port: Port | None
+            raise _os_error(errno.EINVAL)
+        port: PortOrPath | None
         if self._family == real.AF_UNIX:
-            host, port = address, _path(address)
+            host, port = address, _unix_socket_path(address)
             if isinstance(port, str):
-                _Real(real.AF_UNIX, real.SOCK_STREAM, channel.OURS).bind(port)  # it leaves a file
+                # it leaves a file
+                _RealSocket(real.AF_UNIX, real.SOCK_STREAM, channel.ALLOWED_PROTOCOL).bind(port)
         else:
             host, port = address[0], int(address[1])
-            if address_of(host) not in ("127.0.0.1", channel.me["address"]):
-                raise _error(errno.EADDRNOTAVAIL)
+            if resolve_host(host) not in ("127.0.0.1", channel.settings["address"]):
+                raise _os_error(errno.EADDRNOTAVAIL)
         flags = [
             bool(state.options.get((real.SOL_SOCKET, option)))
             for option in (real.SO_REUSEADDR, real.SO_REUSEPORT)
         ]
-        port = channel.ask("bind", state.kind, port, *flags)
+        port = channel.request("bind", state.kind, port, *flags)
         if port is None:
-            raise _error(errno.EADDRINUSE)
+            raise _os_error(errno.EADDRINUSE)
         state.local = host or "0.0.0.0", port
         state.is_bound = True
-        bound[state.place()] = state
+        bound[state.port_key()] = state
 
     def getsockname(self) -> "Any":
-        local = self._get().local
+        local = self._open_state().local
         if self._family == real.AF_UNIX:
             return local[0] if local else ""
         return local or ("0.0.0.0", 0)
 
     def getpeername(self) -> "Any":
-        state = self._get()
+        state = self._open_state()
         if not state.peer or (state.kind == STREAM and not state.is_open):
-            raise _error(errno.ENOTCONN)
+            raise _os_error(errno.ENOTCONN)
         return state.peer[0] if self._family == real.AF_UNIX else state.peer
 
     # Connections
 
     def listen(self, backlog: int = 128) -> None:
-        state = self._get()
+        state = self._open_state()
         if state.kind == DATAGRAM:
-            raise _error(errno.EOPNOTSUPP)
-        if state.end is not None:
-            raise _error(errno.EINVAL)
+            raise _os_error(errno.EOPNOTSUPP)
+        if state.endpoint_id is not None:
+            raise _os_error(errno.EINVAL)
         if not state.local:
             self.bind(("", 0))
-        channel.outbox.append(("listen", state.place()[1], max(0, int(backlog))))
+        channel.outbox.append(("listen", state.port_key()[1], max(0, int(backlog))))
         state.kind = LISTENING
 
     def _accept(self) -> "tuple[int, Any]":
-        state = self._get()
+        state = self._open_state()
         while True:
-            self._await(lambda: state.knocks or state.kind != LISTENING)
+            self._block_until(lambda: state.pending_connections or state.kind != LISTENING)
             if state.kind != LISTENING:
-                raise _error(errno.EINVAL)
-            state.knocks -= 1
-            found = channel.ask("accept", state.place()[1])
-            if found:  # else another process has it
-                end, peer = found
+                raise _os_error(errno.EINVAL)
+            state.pending_connections -= 1
+            accepted = channel.request("accept", state.port_key()[1])
+            if accepted:  # else another process has it
+                endpoint_id, peer = accepted
                 peer = tuple(peer)
-                ends[end] = State(STREAM, self._family, state.local, peer, end)
-                return descriptor(ends[end]), peer[0] if self._family == real.AF_UNIX else peer
+                endpoints[endpoint_id] = SocketState(
+                    STREAM, self._family, state.local, peer, endpoint_id
+                )
+                return allocate_fd(endpoints[endpoint_id]), peer[
+                    0
+                ] if self._family == real.AF_UNIX else peer
 
     def connect(self, address: "Any") -> None:
-        state = self._get()
-        target: Address
+        state = self._open_state()
+        target: SocketAddress
         if self._family == real.AF_UNIX:
-            target = (address, _path(address))
+            target = (address, _unix_socket_path(address))
             if isinstance(target[1], str):
                 os.stat(target[1])
         elif state.kind == DATAGRAM:  # nothing is sent yet: so programs learn their own address
-            target = address_of(address[0]), int(address[1])
+            target = resolve_host(address[0]), int(address[1])
         else:
-            target = target_of(address)
+            target = resolve_target(address)
         if state.kind == DATAGRAM:
             if not state.local:
-                self.bind(("127.0.0.1" if target[0] == "127.0.0.1" else channel.me["address"], 0))
+                self.bind(
+                    ("127.0.0.1" if target[0] == "127.0.0.1" else channel.settings["address"], 0)
+                )
             state.peer = target
             return
-        if not state.is_connecting and state.is_told:
-            if state.kind == LISTENING or state.end is not None:
-                raise _error(errno.EISCONN)
-            self._knock(target)
+        if not state.is_connecting and state.is_connect_reported:
+            if state.kind == LISTENING or state.endpoint_id is not None:
+                raise _os_error(errno.EISCONN)
+            self._start_connect(target)
         elif state.is_connecting and self._timeout == 0:
-            raise _error(errno.EALREADY)
-        self._await(lambda: not state.is_connecting, errno.EINPROGRESS)
-        state.is_told = True
+            raise _os_error(errno.EALREADY)
+        self._block_until(lambda: not state.is_connecting, errno.EINPROGRESS)
+        state.is_connect_reported = True
         if not state.is_open:  # it may be tried again
-            if state.end is not None:
-                ends.pop(state.end, None)
-            channel.outbox.append(("close", state.end))
-            error, state.end = state.take_error() or errno.ECONNABORTED, None
-            state.is_over = state.is_shut = False
-            raise _error(error)
+            if state.endpoint_id is not None:
+                endpoints.pop(state.endpoint_id, None)
+            channel.outbox.append(("close", state.endpoint_id))
+            error, state.endpoint_id = state.take_error() or errno.ECONNABORTED, None
+            state.is_read_closed = state.is_write_closed = False
+            raise _os_error(error)
 
-    def _knock(self, target: "Address") -> None:
-        global _count
+    def _start_connect(self, target: "SocketAddress") -> None:
+        global _connection_count
         state = self._state
         if self._family == real.AF_UNIX:
-            local, there = state.local or ("", ""), ("127.0.0.1", target[1])
+            local, remote = state.local or ("", ""), ("127.0.0.1", target[1])
         else:
-            here = "127.0.0.1" if target[0] == "127.0.0.1" else channel.me["address"]
-            local, there = (here, state.local[1] if state.local else channel.ask("port")), target
-        free(state)
-        _count += 1
-        state.local, state.peer, state.end = local, target, (channel.process << 32) + _count * 2
-        state.is_connecting, state.is_told = True, False
-        ends[state.end] = state
-        channel.outbox.append(("connect", state.end, local, there))
+            local_host = "127.0.0.1" if target[0] == "127.0.0.1" else channel.settings["address"]
+            local, remote = (
+                (local_host, state.local[1] if state.local else channel.request("port")),
+                target,
+            )
+        release_port(state)
+        _connection_count += 1
+        state.local, state.peer, state.endpoint_id = (
+            local,
+            target,
+            (channel.sim_pid << 32) + _connection_count * 2,
+        )
+        state.is_connecting, state.is_connect_reported = True, False
+        endpoints[state.endpoint_id] = state
+        channel.outbox.append(("connect", state.endpoint_id, local, remote))
 
     def connect_ex(self, address: "Any") -> int:
         try:
@@ -558,54 +597,56 @@ class Socket:
         return 0
 
     def shutdown(self, how: int) -> None:
-        state = self._get()
+        state = self._open_state()
         if state.kind == PAIR:
-            it = _Real(fileno=self._fd)
-            it.shutdown(how)
-            it.detach()
+            real_socket = _RealSocket(fileno=self._fd)
+            real_socket.shutdown(how)
+            real_socket.detach()
         elif state.kind == LISTENING:
             if how != real.SHUT_WR:
                 state.kind = STREAM  # who waits to accept hears of it
-                free(state)
+                release_port(state)
                 state.local = None
         elif not (state.is_open or (state.kind == DATAGRAM and state.peer)):
-            raise _error(errno.ENOTCONN)
+            raise _os_error(errno.ENOTCONN)
         else:
             if how != real.SHUT_WR:
-                state.is_over = True
-            if how != real.SHUT_RD and not state.is_shut:
-                state.is_shut = True
-                state.is_open = not state.has_ended
-                if state.end is not None:
-                    channel.outbox.append(("shut", state.end))
+                state.is_read_closed = True
+            if how != real.SHUT_RD and not state.is_write_closed:
+                state.is_write_closed = True
+                state.is_open = not state.has_peer_closed
+                if state.endpoint_id is not None:
+                    channel.outbox.append(("shut", state.endpoint_id))
 
     # Data
 
-    def _readable(self, size: int, flags: int) -> None:
+    def _wait_readable(self, size: int, flags: int) -> None:
         """Wait until there is something to read, or the end."""
-        state = self._get()
-        if state.kind == LISTENING or (state.kind == STREAM and state.end is None):
-            raise _error(errno.ENOTCONN)
+        state = self._open_state()
+        if state.kind == LISTENING or (state.kind == STREAM and state.endpoint_id is None):
+            raise _os_error(errno.ENOTCONN)
         if flags & real.MSG_DONTWAIT and not state.can_read():
-            raise _error(errno.EAGAIN)
-        self._await(state.can_read)
+            raise _os_error(errno.EAGAIN)
+        self._block_until(state.can_read)
         if flags & real.MSG_WAITALL and state.kind == STREAM:
-            self._await(lambda: len(state.data) >= size or state.is_over or state.error)
+            self._block_until(
+                lambda: len(state.recv_buffer) >= size or state.is_read_closed or state.error
+            )
 
     def recv(self, size: int, flags: int = 0) -> bytes:
-        state = self._get()
+        state = self._open_state()
         if state.kind == DATAGRAM:
             return self.recvfrom(size, flags)[0]
         if state.kind == PAIR:
-            self._await(lambda: files.state(self._fd) & (IN | HUP))
-            return files.read_real(self._fd, size)
-        self._readable(size, flags)
-        if not state.data and not state.has_ended:
-            self._check()
-        data = bytes(state.data[:size])
+            self._block_until(lambda: files.poll_fd(self._fd) & (IN | HUP))
+            return files.real_read(self._fd, size)
+        self._wait_readable(size, flags)
+        if not state.recv_buffer and not state.has_peer_closed:
+            self._raise_pending_error()
+        data = bytes(state.recv_buffer[:size])
         if data and not flags & real.MSG_PEEK:
-            del state.data[:size]
-            channel.outbox.append(("took", state.end, len(data)))
+            del state.recv_buffer[:size]
+            channel.outbox.append(("took", state.endpoint_id, len(data)))
         return data
 
     def recv_into(self, buffer: "WriteableBuffer", nbytes: int = 0, flags: int = 0) -> int:
@@ -614,20 +655,20 @@ class Socket:
         view[: len(data)] = data
         return len(data)
 
-    def recvfrom(self, size: int, flags: int = 0) -> "tuple[bytes, Address | None]":
-        state = self._get()
+    def recvfrom(self, size: int, flags: int = 0) -> "tuple[bytes, SocketAddress | None]":
+        state = self._open_state()
         if state.kind != DATAGRAM:
             return self.recv(size, flags), None
-        self._readable(size, flags)
-        self._check()
-        data, source = state.packets[0]
+        self._wait_readable(size, flags)
+        self._raise_pending_error()
+        data, source = state.datagrams[0]
         if not flags & real.MSG_PEEK:
-            state.packets.popleft()
+            state.datagrams.popleft()
         return data[:size], source
 
     def recvfrom_into(
         self, buffer: "WriteableBuffer", nbytes: int = 0, flags: int = 0
-    ) -> "tuple[int, Address | None]":
+    ) -> "tuple[int, SocketAddress | None]":
         view = memoryview(buffer).cast("B")
         data, source = self.recvfrom(nbytes or len(view), flags)
         view[: len(data)] = data
@@ -635,46 +676,46 @@ class Socket:
 
     def recvmsg(
         self, size: int, ancillary: int = 0, flags: int = 0
-    ) -> "tuple[bytes, list[object], int, Address | None]":
+    ) -> "tuple[bytes, list[object], int, SocketAddress | None]":
         data, source = self.recvfrom(size, flags)
         return data, [], 0, source
 
     def recvmsg_into(
         self, buffers: "Iterable[WriteableBuffer]", ancillary: int = 0, flags: int = 0
-    ) -> "tuple[int, list[object], int, Address | None]":
+    ) -> "tuple[int, list[object], int, SocketAddress | None]":
         size, source = self.recvfrom_into(next(iter(buffers)), 0, flags)  # A short read is legal.
         return size, [], 0, source
 
     def send(self, data: "ReadableBuffer", flags: int = 0) -> int:
-        state = self._get()
+        state = self._open_state()
         if state.kind == DATAGRAM:
             return self.sendto(data, state.peer)
         if state.kind == PAIR:
-            self._await(lambda: files.state(self._fd) & (OUT | ERR))
-            return files.write_real(self._fd, data)
-        self._await(state.can_write)
-        self._check()
-        if state.is_shut or not state.is_open:
-            raise _error(errno.EPIPE)
-        return self._push(bytes(memoryview(data).cast("B")[:ROOM]))
+            self._block_until(lambda: files.poll_fd(self._fd) & (OUT | ERR))
+            return files.real_write(self._fd, data)
+        self._block_until(state.can_write)
+        self._raise_pending_error()
+        if state.is_write_closed or not state.is_open:
+            raise _os_error(errno.EPIPE)
+        return self._send_unbounded(bytes(memoryview(data).cast("B")[:BUFFER_SIZE]))
 
-    def _push(self, data: bytes) -> int:
+    def _send_unbounded(self, data: bytes) -> int:
         """Send all of it, whether there is room or not."""
-        state = self._get()
+        state = self._open_state()
         if state.kind == PAIR:
             files.write(self._fd, data)
-        elif data and not state.is_shut:
-            state.sent += len(data)
-            channel.outbox.append(("data", state.end, data))
-            _sent()
+        elif data and not state.is_write_closed:
+            state.unacked_bytes += len(data)
+            channel.outbox.append(("data", state.endpoint_id, data))
+            _count_send()
         return len(data)
 
     def sendall(self, data: "ReadableBuffer", flags: int = 0) -> None:
-        rest = memoryview(data).cast("B")
-        until = clock.after(self._timeout or None)
-        while rest:
-            rest = rest[self.send(rest, flags) :]
-            if rest and until is not None and until <= clock.now():
+        remaining = memoryview(data).cast("B")
+        deadline = clock.deadline_after(self._timeout or None)
+        while remaining:
+            remaining = remaining[self.send(remaining, flags) :]
+            if remaining and deadline is not None and deadline <= clock.now():
                 raise real.timeout("timed out")
 
     def sendmsg(
@@ -682,7 +723,7 @@ class Socket:
         buffers: "Iterable[ReadableBuffer]",
         ancillary: "Sequence[object]" = (),
         flags: int = 0,
-        address: "Address | None" = None,
+        address: "SocketAddress | None" = None,
     ) -> int:
         if ancillary:
             raise OSError(errno.ENOTSUP, "descriptors cannot be sent in a simulated world")
@@ -690,22 +731,22 @@ class Socket:
         return self.send(data) if address is None else self.sendto(data, address)
 
     def sendto(self, data: "ReadableBuffer", *rest: "Any") -> int:
-        state, address = self._get(), rest[-1]
+        state, address = self._open_state(), rest[-1]
         if state.kind != DATAGRAM:
             return self.send(data)
-        self._check()
+        self._raise_pending_error()
         if address is None:
-            raise _error(errno.EDESTADDRREQ)
+            raise _os_error(errno.EDESTADDRREQ)
         packet = bytes(memoryview(data))
-        if len(packet) > LARGEST:
-            raise _error(errno.EMSGSIZE)
+        if len(packet) > MAX_DATAGRAM_SIZE:
+            raise _os_error(errno.EMSGSIZE)
         if not state.local:
             self.bind(("", 0))
-        channel.outbox.append(("packet", state.place()[1], target_of(address), packet))
+        channel.outbox.append(("packet", state.port_key()[1], resolve_target(address), packet))
         return len(packet)
 
 
-def _path(address: "str | bytes") -> "str | bytes":
+def _unix_socket_path(address: "str | bytes") -> "str | bytes":
     """A path, of which `address` may be a part. Names that begin with a zero are no files."""
     path = os.fsdecode(address)
     return path.encode() if path.startswith("\0") else os.path.abspath(path)
@@ -716,7 +757,8 @@ def socketpair(
 ) -> "tuple[Socket, ...]":
     """_socket.socketpair."""
     return tuple(
-        Socket(real.AF_UNIX, type, proto, it.detach()) for it in _pair(real.AF_UNIX, type & 0xF)
+        Socket(real.AF_UNIX, type, proto, sock.detach())
+        for sock in _socketpair(real.AF_UNIX, type & 0xF)
     )
 
 
@@ -732,21 +774,21 @@ def getaddrinfo(
     if family == real.AF_INET6:
         raise real.gaierror(real.EAI_NONAME, "Name or service not known")
     host = host.decode() if isinstance(host, bytes) else host
-    is_any = host in (None, "", "0.0.0.0") and flags & real.AI_PASSIVE
-    address = "0.0.0.0" if is_any else address_of(host)
+    is_wildcard = host in (None, "", "0.0.0.0") and flags & real.AI_PASSIVE
+    address = "0.0.0.0" if is_wildcard else resolve_host(host)
     port = {"http": 80, "https": 443}.get(port, port) if isinstance(port, str) else port
     kinds = [(real.SOCK_STREAM, 6), (real.SOCK_DGRAM, 17)]
     return [
-        (real.AF_INET, kind, number, "", (address, int(port or 0)))
-        for kind, number in kinds
+        (real.AF_INET, kind, protocol, "", (address, int(port or 0)))
+        for kind, protocol in kinds
         if type in (0, kind)
     ]
 
 
 patch(real, socket=Socket, SocketType=Socket, socketpair=socketpair)
 patch(real, getaddrinfo=getaddrinfo, has_ipv6=False)
-real.gethostname = lambda: channel.me["host"]
-real.gethostbyname = address_of
-real.gethostbyname_ex = lambda host: (host, [], [address_of(host)])
-real.gethostbyaddr = lambda host: (host, [], [address_of(host)])
+real.gethostname = lambda: channel.settings["host"]
+real.gethostbyname = resolve_host
+real.gethostbyname_ex = lambda host: (host, [], [resolve_host(host)])
+real.gethostbyaddr = lambda host: (host, [], [resolve_host(host)])
 real.getnameinfo = lambda address, flags: (str(address[0]), str(address[1]))

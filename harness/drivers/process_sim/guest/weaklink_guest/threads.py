@@ -20,225 +20,243 @@ if TYPE_CHECKING:
 
     T = TypeVar("T")
 
-_Gate, _start_real, get_ident = _thread.allocate_lock, _thread.start_new_thread, _thread.get_ident
-_real_number = _thread.get_native_id
-SPINS = 100  # looks in vain, before time passes
-MANY = 10_000  # locks taken in a turn: who does that may wait for a variable to change
-LONGEST = 10_000_000  # ns that pass at a time for who does so
-HERE = os.path.dirname(__file__)
-PYTHONS = os.path.dirname(os.__file__), "<"
-_taken = 0
+_RealLock, _start_real_thread, get_ident = (
+    _thread.allocate_lock,
+    _thread.start_new_thread,
+    _thread.get_ident,
+)
+_real_native_id = _thread.get_native_id
+MAX_SPINS = 100  # looks in vain, before time passes
+# locks taken in a turn: who does that may wait for a variable to change
+MAX_ACQUIRES_PER_TURN = 10_000
+MAX_LEAP_NS = 10_000_000  # ns that pass at a time for who does so
+GUEST_PACKAGE_DIR = os.path.dirname(__file__)
+STDLIB_PREFIXES = os.path.dirname(os.__file__), "<"
+_acquires_this_turn = 0
 
 
-class Thread:
+class GuestThread:
     """A thread, and what it waits for: until `ready()` is true, or until a moment. Neither: it can
     go on."""
 
-    __slots__ = ("found", "gate", "has_looked", "is_held", "number", "ready", "since", "until")
+    __slots__ = (
+        "deadline",
+        "gate",
+        "is_preempted",
+        "just_polled",
+        "last_scheduled",
+        "ready",
+        "result",
+        "thread_id",
+    )
     count = 0
 
     def __init__(self) -> None:
-        self.gate = _Gate()
+        self.gate = _RealLock()
         self.gate.acquire()
         self.ready: Callable[[], object] | None = None
-        self.until: int | None = None
-        self.is_held = False
-        self.has_looked = False  # just now, in vain
-        self.found: object = None  # what `ready` said last
-        self.number = Thread.count = Thread.count + 1
-        self.since = 0  # how many switches there had been when it last went on
+        self.deadline: int | None = None
+        self.is_preempted = False
+        self.just_polled = False  # just now, in vain
+        self.result: object = None  # what `ready` said last
+        self.thread_id = GuestThread.count = GuestThread.count + 1
+        self.last_scheduled = 0  # how many switches there had been when it last went on
 
-    def can_go_on(self) -> object:
+    def is_runnable(self) -> object:
         """Whether what it waits for has come, or a signal that the main thread has to handle."""
-        if self.until is None and self.ready is None:
+        if self.deadline is None and self.ready is None:
             return True
-        self.found = None
-        if self.until is not None and self.until <= clock.now():
+        self.result = None
+        if self.deadline is not None and self.deadline <= clock.now():
             return True
-        if self.ready is not None and not self.has_looked:
-            self.found = self.ready()
-        self.has_looked = False
-        return self.found or (self is main and signals and not self.is_held)
+        if self.ready is not None and not self.just_polled:
+            self.result = self.ready()
+        self.just_polled = False
+        return self.result or (self is main and pending_signals and not self.is_preempted)
 
 
 def _unset(*_: object) -> "NoReturn":
     raise AssertionError("weaklink_guest is not fully imported")
 
 
-current = main = Thread()
-threads = [current]
-signals: list[int] = []  # that have come, for the main thread
-handled = 0  # how many it has handled
+current = main = GuestThread()
+all_threads = [current]
+pending_signals: list[int] = []  # that have come, for the main thread
+handled_signal_count = 0  # how many it has handled
 handle_signal: "Callable[[int], None]" = _unset  # Set by signals.py.
-take: "Callable[[tuple[Any, ...]], None]" = _unset  # Set by sockets.py: handles simulator input.
-await_children: "Callable[[], bool]" = _unset  # Set by files.py: waits for real children.
-unwatched = 1  # for how many reasons the world is not told of steps
-_switches = 0
-traced: "Callable[[], None] | None" = None  # Set by debugging.py: traces the thread that resumes.
+# Set by sockets.py: handles simulator input.
+dispatch_event: "Callable[[tuple[Any, ...]], None]" = _unset
+await_real_children: "Callable[[], bool]" = _unset  # Set by files.py: waits for real children.
+preemption_disabled = 1  # for how many reasons the world is not told of steps
+_switch_count = 0
+# Set by debugging.py: traces the thread that resumes.
+on_resume: "Callable[[], None] | None" = None
 
 if TYPE_CHECKING:
 
     @overload
-    def wait(ready: None = None, until: "int | None" = None) -> bool: ...
+    def wait(ready: None = None, deadline: "int | None" = None) -> bool: ...
     @overload
-    def wait(ready: "Callable[[], T]", until: "int | None" = None) -> "T": ...
+    def wait(ready: "Callable[[], T]", deadline: "int | None" = None) -> "T": ...
 
 
-def wait(ready: "Callable[[], object] | None" = None, until: "int | None" = None) -> object:
+def wait(ready: "Callable[[], object] | None" = None, deadline: "int | None" = None) -> object:
     """Give way until `ready()` is true, and return what it says, or until it is that late. With
     neither, the others have a turn. Signals are handled meanwhile."""
-    global handled
-    me = current
+    global handled_signal_count
+    thread = current
     while True:
-        if ready is not None and (found := ready()):
-            return found
-        me.ready, me.until, me.has_looked = ready, until, True
-        _give_way(me)
-        if traced:
-            traced()
-        found = me.found
-        me.ready = me.until = me.found = None
-        if found and not (me is main and signals):
-            return found
-        while me is main and signals:
-            handled += 1
-            handle_signal(signals.pop(0))
-        if ready is None and until is None:
+        if ready is not None and (result := ready()):
+            return result
+        thread.ready, thread.deadline, thread.just_polled = ready, deadline, True
+        _switch_thread(thread)
+        if on_resume:
+            on_resume()
+        result = thread.result
+        thread.ready = thread.deadline = thread.result = None
+        if result and not (thread is main and pending_signals):
+            return result
+        while thread is main and pending_signals:
+            handled_signal_count += 1
+            handle_signal(pending_signals.pop(0))
+        if ready is None and deadline is None:
             return False
-        if until is not None and until <= clock.now():
+        if deadline is not None and deadline <= clock.now():
             return ready is not None and ready()
 
 
-def begin() -> None:
+def initialize() -> None:
     """Take steps, if the world wants to know of them."""
-    global unwatched
-    if channel.me["is_held"] and channel.me["is_scheduled"]:
-        unwatched = 0
-        gc.callbacks.append(_collecting)
+    global preemption_disabled
+    if channel.settings["is_held"] and channel.settings["is_scheduled"]:
+        preemption_disabled = 0
+        gc.callbacks.append(_on_gc)
 
 
-def _collecting(phase: str, _: object) -> None:
+def _on_gc(phase: str, _: object) -> None:
     """The collector may come in the middle of anything, also of a question to the world."""
-    global unwatched
-    unwatched += 1 if phase == "start" else -1
+    global preemption_disabled
+    preemption_disabled += 1 if phase == "start" else -1
 
 
-def _step() -> None:
+def _preemption_point() -> None:
     """A thread is about to take a lock, or has given one back: the world may hold it for a while.
     No signal is handled meanwhile, as none is within a lock's own code."""
     frame = sys._getframe(2)
-    if len(threads) == 1 or frame.f_code.co_filename.startswith("<frozen importlib"):
+    if len(all_threads) == 1 or frame.f_code.co_filename.startswith("<frozen importlib"):
         return
-    me = current
-    if held := channel.ask("thread", me.number, _place(frame)):
-        me.is_held, me.until = True, clock.now() + held
-        _give_way(me)
-        me.is_held, me.until = False, None
+    thread = current
+    if delay := channel.request("thread", thread.thread_id, _program_location(frame)):
+        thread.is_preempted, thread.deadline = True, clock.now() + delay
+        _switch_thread(thread)
+        thread.is_preempted, thread.deadline = False, None
 
 
-def _place(frame: "FrameType | None") -> str:
+def _program_location(frame: "FrameType | None") -> str:
     """The innermost line that is neither Python's own nor ours."""
     while frame is not None:
         file = frame.f_code.co_filename
-        is_pythons = file.startswith(PYTHONS) and "-packages/" not in file
-        if not (is_pythons or file.startswith(HERE)):
+        is_stdlib = file.startswith(STDLIB_PREFIXES) and "-packages/" not in file
+        if not (is_stdlib or file.startswith(GUEST_PACKAGE_DIR)):
             return f"{frame.f_code.co_name} ({os.path.basename(file)}:{frame.f_lineno})"
         frame = frame.f_back
     return ""
 
 
-_spins = [0, 0]  # the moment, and how often somebody looked in vain without waiting
+_spin_state = [0, 0]  # the moment, and how often somebody looked in vain without waiting
 
 
-def spin() -> bool:
+def record_spin() -> bool:
     """Somebody looks again and again instead of waiting: let time pass for the others now and
     then. Whether it has."""
-    _spins[:] = clock.now(), _spins[1] + 1 if _spins[0] == clock.now() else 0
-    if _spins[1] <= SPINS:
+    _spin_state[:] = clock.now(), _spin_state[1] + 1 if _spin_state[0] == clock.now() else 0
+    if _spin_state[1] <= MAX_SPINS:
         return False
-    leap()
+    leap_forward()
     return True
 
 
-_leap = [0, 0]  # the last one's end, and how long it took
+_last_leap = [0, 0]  # the last one's end, and how long it took
 
 
-def leap() -> None:
+def leap_forward() -> None:
     """Let time pass for a thread that does not wait: the longer, the longer it goes on so."""
-    is_next = clock.now() - _leap[0] < clock.LEAP
-    length = min(2 * _leap[1], LONGEST) if is_next and _leap[1] else clock.LEAP
-    _leap[:] = clock.now() + length, length
-    wait(None, _leap[0])
+    is_consecutive = clock.now() - _last_leap[0] < clock.LEAP_NS
+    length = (
+        min(2 * _last_leap[1], MAX_LEAP_NS) if is_consecutive and _last_leap[1] else clock.LEAP_NS
+    )
+    _last_leap[:] = clock.now() + length, length
+    wait(None, _last_leap[0])
 
 
-def _give_way(me: "Thread | None") -> None:
+def _switch_thread(caller: "GuestThread | None") -> None:
     """Let a thread go on that can. Where none can, the world goes on. Returns once it is the turn
-    of `me` again, which is None for a thread that ends."""
-    global current, _switches
+    of `caller` again, which is None for a thread that ends."""
+    global current, _switch_count
     while True:
-        able = [thread for thread in threads if thread.can_go_on()]
-        if able:
+        runnable = [thread for thread in all_threads if thread.is_runnable()]
+        if runnable:
             break
-        if not await_children():
-            turn()
-    place = 0
-    if len(able) > 1:  # ordinarily it is the turn of who has waited longest
-        able.sort(key=lambda thread: thread.since)
-        place = channel.choose("next", len(able)) % len(able)
-    current = able[place]
-    current.since = _switches = _switches + 1
-    if current is not me:
+        if not await_real_children():
+            yield_to_simulator()
+    index = 0
+    if len(runnable) > 1:  # ordinarily it is the turn of who has waited longest
+        runnable.sort(key=lambda thread: thread.last_scheduled)
+        index = channel.choose("next", len(runnable)) % len(runnable)
+    current = runnable[index]
+    current.last_scheduled = _switch_count = _switch_count + 1
+    if current is not caller:
         current.gate.release()
-        if me is not None:
-            _pass(me.gate)
+        if caller is not None:
+            _wait_at_gate(caller.gate)
 
 
-def _pass(gate: "_thread.LockType") -> None:
+def _wait_at_gate(gate: "_thread.LockType") -> None:
     """Wait until another thread opens this gate."""
-    clock.leave()
+    clock.leave_turn()
     gate.acquire()
-    clock.join()
+    clock.enter_turn()
 
 
-def stand(until: int) -> None:
+def block_process(deadline: int) -> None:
     """Let the world go on until then, but no thread of this process: C code waits, which may hold
     what others of its threads would wait for."""
-    while clock.now() < until:
-        turn(until)
+    while clock.now() < deadline:
+        yield_to_simulator(deadline)
 
 
-def turn(until: "int | None" = None) -> None:
+def yield_to_simulator(deadline: "int | None" = None) -> None:
     """Stand still until the world has something for this process, or until this moment: that of the
     first thread that waits for one, if none is given."""
-    moments = [thread.until for thread in threads if thread.until is not None]
-    channel.say("wait", min(moments, default=None) if until is None else until)
-    now, items = channel.hear()
-    new_turn(now)
-    for item in items:
-        take(item)
+    deadlines = [thread.deadline for thread in all_threads if thread.deadline is not None]
+    channel.send("wait", min(deadlines, default=None) if deadline is None else deadline)
+    now, events = channel.receive()
+    begin_turn(now)
+    for event in events:
+        dispatch_event(event)
 
 
-def new_turn(now: int) -> None:
+def begin_turn(now: int) -> None:
     """Nobody has spun yet, at this moment."""
-    global _taken
-    clock.move(now)
-    _taken = 0
+    global _acquires_this_turn
+    clock.advance_to(now)
+    _acquires_this_turn = 0
 
 
-def start(
+def start_new_thread(
     function: "Callable[..., object]",
     args: "tuple[Any, ...]",
     kwargs: "dict[str, Any] | None" = None,
     **_: object,
 ) -> int:
     """_thread.start_new_thread."""
-    thread, is_there = Thread(), _Gate()
-    threads.append(thread)
-    is_there.acquire()
+    thread, started = GuestThread(), _RealLock()
+    all_threads.append(thread)
+    started.acquire()
 
-    def body() -> None:
-        is_there.release()
-        _pass(thread.gate)
+    def bootstrap() -> None:
+        started.release()
+        _wait_at_gate(thread.gate)
         try:
             function(*args, **(kwargs or {}))
         except SystemExit:
@@ -248,12 +266,13 @@ def start(
         finally:
             for sentinel in _sentinels.pop(get_ident(), ()):
                 sentinel.held = False
-            threads.remove(thread)
-            clock.ending.value = _real_number()
-            _give_way(None)
+            all_threads.remove(thread)
+            clock.exiting_thread.value = _real_native_id()
+            _switch_thread(None)
 
-    ident = _start_real(body, ())
-    _pass(is_there)  # else both take memory at once, and addresses (id, sets) differ by chance
+    ident = _start_real_thread(bootstrap, ())
+    # else both take memory at once, and addresses (id, sets) differ by chance
+    _wait_at_gate(started)
     return ident
 
 
@@ -269,15 +288,15 @@ class Lock:
         return not self.held
 
     def acquire(self, blocking: bool = True, timeout: "float | None" = -1) -> bool:
-        global _taken
-        _taken += 1
-        if _taken > MANY:
-            leap()
-        if not unwatched:
-            _step()
+        global _acquires_this_turn
+        _acquires_this_turn += 1
+        if _acquires_this_turn > MAX_ACQUIRES_PER_TURN:
+            leap_forward()
+        if not preemption_disabled:
+            _preemption_point()
         if self.held:
-            until = None if timeout is None or timeout < 0 else clock.after(timeout)
-            if not blocking or not wait(self._is_free, until):
+            deadline = None if timeout is None or timeout < 0 else clock.deadline_after(timeout)
+            if not blocking or not wait(self._is_free, deadline):
                 return False
         self.held = True
         return True
@@ -286,8 +305,8 @@ class Lock:
         if not self.held:
             raise RuntimeError("release unlocked lock")
         self.held = False
-        if not unwatched:
-            _step()
+        if not preemption_disabled:
+            _preemption_point()
 
     def locked(self) -> bool:
         return self.held
@@ -311,11 +330,11 @@ class RLock:
         self._owner: int | None = None
 
     def acquire(self, blocking: bool = True, timeout: "float | None" = -1) -> bool:
-        me = get_ident()
-        if self._owner != me:
+        ident = get_ident()
+        if self._owner != ident:
             if not self._lock.acquire(blocking, timeout):
                 return False
-            self._owner = me
+            self._owner = ident
         self._count += 1
         return True
 
@@ -364,29 +383,31 @@ def _set_sentinel() -> "Lock":
     return lock
 
 
-class Handle:
+class ThreadHandle:
     """_thread._ThreadHandle, since Python 3.13."""
 
     def __init__(self, ident: "int | None" = None) -> None:
-        self.ident, self._is_over = ident, False
+        self.ident, self._done = ident, False
 
     def is_done(self) -> bool:
-        return self._is_over
+        return self._done
 
     def _set_done(self) -> None:
-        self._is_over = True
+        self._done = True
 
     def join(self, timeout: "float | None" = None) -> None:
-        wait(self.is_done, None if timeout is None or timeout < 0 else clock.after(timeout))
+        wait(
+            self.is_done, None if timeout is None or timeout < 0 else clock.deadline_after(timeout)
+        )
 
 
-_to_join: list[Handle] = []
+_to_join: list[ThreadHandle] = []
 
 
-def _start_joinable(
-    function: "Callable[[], object]", handle: "Handle | None" = None, daemon: bool = True
-) -> "Handle":
-    handle = handle or Handle()
+def _start_joinable_thread(
+    function: "Callable[[], object]", handle: "ThreadHandle | None" = None, daemon: bool = True
+) -> "ThreadHandle":
+    handle = handle or ThreadHandle()
 
     def run() -> None:
         try:
@@ -396,7 +417,7 @@ def _start_joinable(
 
     if not daemon:
         _to_join.append(handle)
-    handle.ident = start(run, ())
+    handle.ident = start_new_thread(run, ())
     return handle
 
 
@@ -409,9 +430,9 @@ def _sleep(seconds: float) -> None:
     if seconds < 0:
         raise ValueError("sleep length must be non-negative")
     if seconds:
-        wait(None, clock.after(seconds))
+        wait(None, clock.deadline_after(seconds))
     else:
-        spin()
+        record_spin()
         wait()
 
 
@@ -419,11 +440,16 @@ Lock.__module__ = RLock.__module__ = "_thread"  # some look, and pickle finds th
 Lock.__qualname__ = "allocate_lock"
 sys.setswitchinterval(1000)  # who waits for the interpreter waits until it is given up
 if hasattr(_thread, "start_joinable_thread"):
-    patch(_thread, start_joinable_thread=_start_joinable, _shutdown=_shutdown)
-    patch(_thread, _ThreadHandle=Handle, _make_thread_handle=Handle, lock=Lock)
-patch(_thread, start_new_thread=start, start_new=start, _set_sentinel=_set_sentinel)
+    patch(_thread, start_joinable_thread=_start_joinable_thread, _shutdown=_shutdown)
+    patch(_thread, _ThreadHandle=ThreadHandle, _make_thread_handle=ThreadHandle, lock=Lock)
+patch(
+    _thread,
+    start_new_thread=start_new_thread,
+    start_new=start_new_thread,
+    _set_sentinel=_set_sentinel,
+)
 patch(_thread, allocate_lock=Lock, allocate=Lock, LockType=Lock, RLock=RLock)
-_thread.get_native_id = lambda: 1000 + threads.index(current)
+_thread.get_native_id = lambda: 1000 + all_threads.index(current)
 # Block the C implementation of queue.SimpleQueue. The one in Python uses these locks.
 sys.modules["_queue"] = None  # type: ignore[assignment]
 

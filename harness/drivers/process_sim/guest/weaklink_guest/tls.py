@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     T = TypeVar("T")
 
 
-class _Method(ctypes.Structure):
+class _RandMethod(ctypes.Structure):
     """RAND_METHOD of openssl/rand.h."""
 
     Fill = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_int)
@@ -37,16 +37,16 @@ class _Method(ctypes.Structure):
     ]
 
 
-def _fill(into: int, size: int) -> int:
-    ctypes.memmove(into, clock.system.getrandbits(size * 8).to_bytes(size, "little"), size)
+def _fill_random(buffer: int, size: int) -> int:
+    ctypes.memmove(buffer, clock.system_rng.getrandbits(size * 8).to_bytes(size, "little"), size)
     return 1
 
 
-_fill_c, _status_c = _Method.Fill(_fill), _Method.Status(lambda: 1)
-_METHOD = _Method(bytes=_fill_c, pseudorand=_fill_c, status=_status_c)
+_fill_callback, _status_callback = _RandMethod.Fill(_fill_random), _RandMethod.Status(lambda: 1)
+_RAND_METHOD = _RandMethod(bytes=_fill_callback, pseudorand=_fill_callback, status=_status_callback)
 
 
-class _Layer:
+class _TlsLayer:
     """What SSLContext._wrap_socket returns, made of a simulated socket and of what _wrap_bio
     returns."""
 
@@ -56,17 +56,17 @@ class _Layer:
         context: "Any",
         sock: "SSLSocket",
         server_side: bool,
-        name: "str | None",
+        server_hostname: "str | None",
         owner: "SSLSocket | None",
         session: "SSLSession | None",
     ) -> None:
         self._ssl, self._sock = ssl, weakref.ref(sock)
-        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context._wrap_bio(
-            self._in,
-            self._out,
+            self._incoming,
+            self._outgoing,
             server_side=server_side,
-            server_hostname=name,
+            server_hostname=server_hostname,
             owner=owner,
             session=session,
         )
@@ -83,67 +83,69 @@ class _Layer:
         self._tls.context = context
 
     @property
-    def _below(self) -> "sockets.Socket":
+    def _raw_socket(self) -> "sockets.Socket":
         """The socket, without what it encrypts."""
         plain: Any = super(self._ssl.SSLSocket, self._sock())
-        below: sockets.Socket = plain
-        return below
+        raw: sockets.Socket = plain
+        return raw
 
     def _flush(self) -> None:
-        if self._out.pending:
-            self._below._push(self._out.read())
+        if self._outgoing.pending:
+            self._raw_socket._send_unbounded(self._outgoing.read())
 
-    def _do(self, call: "Callable[..., T]", *args: object) -> "T":
+    def _call_with_io(self, function: "Callable[..., T]", *args: object) -> "T":
         """Call OpenSSL until it is content with what has come."""
         while True:
             try:
-                return call(*args)
+                return function(*args)
             except self._ssl.SSLWantReadError:
                 self._flush()
                 try:
-                    data = self._below.recv(65536)
+                    data = self._raw_socket.recv(65536)
                 except BlockingIOError:
-                    what = "The operation did not complete (read)"
-                    raise self._ssl.SSLWantReadError(self._ssl.SSL_ERROR_WANT_READ, what) from None
+                    message = "The operation did not complete (read)"
+                    raise self._ssl.SSLWantReadError(
+                        self._ssl.SSL_ERROR_WANT_READ, message
+                    ) from None
                 if data:
-                    self._in.write(data)
+                    self._incoming.write(data)
                 else:
-                    self._in.write_eof()
+                    self._incoming.write_eof()
             finally:
                 self._flush()
 
     def do_handshake(self) -> None:
-        self._do(self._tls.do_handshake)
+        self._call_with_io(self._tls.do_handshake)
 
     def read(self, *args: object) -> "Any":
-        return self._do(self._tls.read, *args)
+        return self._call_with_io(self._tls.read, *args)
 
     def write(self, data: "ReadableBuffer") -> int:
         try:
-            self._below.send(b"")  # waits for room, or says that there is none
+            self._raw_socket.send(b"")  # waits for room, or says that there is none
         except BlockingIOError:
-            what = "The operation did not complete (write)"
-            raise self._ssl.SSLWantWriteError(self._ssl.SSL_ERROR_WANT_WRITE, what) from None
-        written: int = self._do(self._tls.write, data)
+            message = "The operation did not complete (write)"
+            raise self._ssl.SSLWantWriteError(self._ssl.SSL_ERROR_WANT_WRITE, message) from None
+        written: int = self._call_with_io(self._tls.write, data)
         return written
 
     def shutdown(self) -> "SSLSocket | None":
         try:
-            self._do(self._tls.shutdown)
+            self._call_with_io(self._tls.shutdown)
         except self._ssl.SSLError:
             pass  # the other end has gone without a word
         return self._sock()
 
 
-def change(ssl: "ModuleType") -> None:
+def patch_ssl(ssl: "ModuleType") -> None:
     """Change the module `ssl`."""
     library = ctypes.CDLL(getattr(sys.modules["_ssl"], "__file__", None))
     if hasattr(library, "RAND_set_rand_method"):
-        library.RAND_set_rand_method(ctypes.byref(_METHOD))
+        library.RAND_set_rand_method(ctypes.byref(_RAND_METHOD))
     else:
-        channel.note("the TLS of this Python has chance of its own, and runs differ")
+        channel.add_note("the TLS of this Python has chance of its own, and runs differ")
 
-    def wrap(
+    def wrap_socket(
         self: "SSLContext",
         sock: "SSLSocket",
         server_side: bool,
@@ -151,8 +153,8 @@ def change(ssl: "ModuleType") -> None:
         *,
         owner: "SSLSocket | None" = None,
         session: "SSLSession | None" = None,
-    ) -> "_Layer":
-        return _Layer(ssl, self, sock, server_side, server_hostname, owner, session)
+    ) -> "_TlsLayer":
+        return _TlsLayer(ssl, self, sock, server_side, server_hostname, owner, session)
 
     def wrap_bio(
         self: "SSLContext",
@@ -165,4 +167,4 @@ def change(ssl: "ModuleType") -> None:
             self.options |= ssl.OP_NO_TICKET  # in tickets is the time of C, which may be real
         return _wrap_bio(self, *args, server_side=server_side, **kwargs)
 
-    patch(ssl.SSLContext, _wrap_socket=wrap, _wrap_bio=wrap_bio)
+    patch(ssl.SSLContext, _wrap_socket=wrap_socket, _wrap_bio=wrap_bio)

@@ -10,34 +10,39 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import merged, ok
-from tests.unit.checker.linearizability.test_checker import hard, hard_and_easy
-from weaklink import CasRegister, check
-from weaklink.checker.base.budget import Unlimited, compiling, default_budget, tell_compiling
+from tests.support.builders.histories import build_history, ok_op
+from tests.unit.checker.linearizability.test_checker import hard_and_easy_history, hard_history
+from weaklink import CasRegisterModel, check
+from weaklink.checker.base.budget import (
+    UnlimitedBudget,
+    default_budget,
+    exclude_compile_time,
+    set_compile_listener,
+)
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
-from weaklink.checker.linearizability.dispatch.scheduler import Reached
-from weaklink.checker.linearizability.dispatch.workers import Workers, share
-from weaklink.checker.linearizability.encode.encode import encode
-from weaklink.checker.linearizability.encode.operations import Encoded
+from weaklink.checker.linearizability.dispatch.scheduler import KeyProgress
+from weaklink.checker.linearizability.dispatch.workers import CheckWorkerPool, distribute_keys
+from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.encode.operations import EncodedHistory
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.findings import Code, Finding
+from weaklink.harness.contracts.findings import Finding, FindingCode
 
-LIMIT = 1 << 30
+MEMORY_LIMIT_BYTES = 1 << 30
 
 
-class Here(CasRegister):
+class UnimportableModel(CasRegisterModel):
     """A model that no other process can make: its class is inside a function."""
 
 
-class Compiled(CasRegister):
+class CompilingModel(CasRegisterModel):
     """A model for which something has to be compiled first."""
 
     def initial(self) -> Any:
-        with compiling():
+        with exclude_compile_time():
             return super().initial()
 
 
-class Stalled(CasRegister):
+class StallingModel(CasRegisterModel):
     """A model whose process stands still for a second, as on a busy machine."""
 
     has_slept = False
@@ -49,95 +54,104 @@ class Stalled(CasRegister):
         return super().initial()
 
 
-def run(model: Any, encoded: Encoded, budget: Any, memory: int = LIMIT) -> Any:
+def run_workers(
+    model: Any, encoded: EncodedHistory, budget: Any, memory: int = MEMORY_LIMIT_BYTES
+) -> Any:
     """What the workers found, and the workers."""
-    found: dict[int, KeyVerdict] = {}
-    keys = dict(enumerate(encoded.tasks))
-    workers = Workers(2, found.__setitem__, dict.fromkeys(keys, Reached(-1, ())))
+    verdicts: dict[int, KeyVerdict] = {}
+    keys = dict(enumerate(encoded.ops_by_key))
+    workers = CheckWorkerPool(2, verdicts.__setitem__, dict.fromkeys(keys, KeyProgress(-1, ())))
     workers.run(model, keys, memory, budget)
-    return found, workers
+    return verdicts, workers
 
 
-def some_keys() -> Encoded:
+def encode_five_keys() -> EncodedHistory:
     stale = [(0, 1, "write", 1), (2, 3, "write", 2), (4, 5, "read", 1)]
-    rows = [ok(a, b, k, f, v, key=k) for k in range(5) for a, b, f, v in stale if k or v != 2]
-    return encode(merged(*rows), CasRegister(), "key")
+    rows = [ok_op(a, b, k, f, v, key=k) for k in range(5) for a, b, f, v in stale if k or v != 2]
+    return encode_history(build_history(*rows), CasRegisterModel(), "key")
 
 
-def test_workers_decide_each_key_as_it_is_decided_here() -> None:
-    encoded = some_keys()
-    found, workers = run(CasRegister(), encoded, Unlimited())
-    assert {place: one.valid for place, one in found.items()} == {
-        place: encoded.keys[place] == 0 for place in range(5)
+def test_workers_decide_each_key_correctly() -> None:
+    encoded = encode_five_keys()
+    verdicts, workers = run_workers(CasRegisterModel(), encoded, UnlimitedBudget())
+    assert {key_index: verdict.valid for key_index, verdict in verdicts.items()} == {
+        key_index: encoded.keys[key_index] == 0 for key_index in range(5)
     }
-    for place, one in found.items():
-        tasks = encoded.tasks[place]
-        assert one.valid or (tasks.ending(one.end), one.at) == (tasks[2], tasks[2].at)
-    assert (workers.reached, workers.stopped, workers.failed) == ({}, None, None)
+    for key_index, verdict in verdicts.items():
+        ops = encoded.ops_by_key[key_index]
+        assert verdict.valid or (ops.op_returning_at(verdict.end_rank), verdict.op_id) == (
+            ops[2],
+            ops[2].op_id,
+        )
+    assert (workers.undecided, workers.stop_reason, workers.error) == ({}, None, None)
 
 
-def test_workers_stop_at_the_memory_limit_and_say_how_far_they_came() -> None:
-    history = hard_and_easy()
-    check(history, CasRegister(), time_limit="100ms")  # compiles what takes memory, too
-    encoded = encode(history, CasRegister(), "key")
-    found, workers = run(CasRegister(), encoded, default_budget(60 * SECOND), 128 << 20)
-    assert sorted(encoded.keys[place] for place in found) == [0, 1, 2]
-    assert workers.stopped is not None and workers.stopped.code == Code.MEMORY_LIMIT
-    assert workers.stopped.details == {"limit_bytes": 128 << 20}
-    (reached,) = workers.reached.values()
-    assert reached.proved > 0 and reached.hard
+def test_workers_stop_at_memory_limit_and_report_progress() -> None:
+    history = hard_and_easy_history()
+    check(history, CasRegisterModel(), time_limit="100ms")  # compiles what takes memory, too
+    encoded = encode_history(history, CasRegisterModel(), "key")
+    verdicts, workers = run_workers(
+        CasRegisterModel(), encoded, default_budget(60 * SECOND), 128 << 20
+    )
+    assert sorted(encoded.keys[key_index] for key_index in verdicts) == [0, 1, 2]
+    assert workers.stop_reason is not None and workers.stop_reason.code == FindingCode.MEMORY_LIMIT
+    assert workers.stop_reason.details == {"limit_bytes": 128 << 20}
+    (progress,) = workers.undecided.values()
+    assert progress.proved_rank > 0 and progress.hard_op_ids
 
 
 def test_workers_stop_at_the_time_limit() -> None:
-    encoded = encode(hard(), CasRegister(), None)
-    found, workers = run(CasRegister(), encoded, default_budget(SECOND))
-    assert found == {}
-    assert workers.stopped is not None and workers.stopped.code == Code.TIME_LIMIT
-    assert workers.stopped.details == {"clock": "cpu", "limit_ns": SECOND}
+    encoded = encode_history(hard_history(), CasRegisterModel(), None)
+    verdicts, workers = run_workers(CasRegisterModel(), encoded, default_budget(SECOND))
+    assert verdicts == {}
+    assert workers.stop_reason is not None and workers.stop_reason.code == FindingCode.TIME_LIMIT
+    assert workers.stop_reason.details == {"clock": "cpu", "limit_ns": SECOND}
 
 
-def test_workers_do_not_count_the_time_in_which_they_do_not_run() -> None:
-    found, workers = run(Stalled(), some_keys(), default_budget(SECOND // 2))
-    assert (len(found), workers.stopped) == (5, None)
+def test_worker_idle_time_is_not_charged() -> None:
+    verdicts, workers = run_workers(
+        StallingModel(), encode_five_keys(), default_budget(SECOND // 2)
+    )
+    assert (len(verdicts), workers.stop_reason) == (5, None)
 
 
-def test_what_workers_compile_is_no_time_of_who_asks() -> None:
-    heard: list[bool] = []
-    tell_compiling(heard.append)
+def test_worker_compile_time_is_not_charged_to_caller() -> None:
+    compile_events: list[bool] = []
+    set_compile_listener(compile_events.append)
     try:
-        found, _ = run(Compiled(), some_keys(), Unlimited())
+        verdicts, _ = run_workers(CompilingModel(), encode_five_keys(), UnlimitedBudget())
     finally:
-        tell_compiling(bool)
-    assert len(found) == 5
-    assert heard and heard == [True, False] * (len(heard) // 2)
+        set_compile_listener(bool)
+    assert len(verdicts) == 5
+    assert compile_events and compile_events == [True, False] * (len(compile_events) // 2)
 
 
-def test_a_model_that_cannot_be_sent_is_said_to_be_so() -> None:
-    class Inner(CasRegister):
+def test_unpicklable_model_is_reported() -> None:
+    class Inner(CasRegisterModel):
         pass
 
-    found, workers = run(Inner(), some_keys(), Unlimited())
-    assert found == {} and "Inner" in workers.failed
-    assert workers.reached == dict.fromkeys(range(5), Reached(-1, ()))
+    verdicts, workers = run_workers(Inner(), encode_five_keys(), UnlimitedBudget())
+    assert verdicts == {} and "Inner" in workers.error
+    assert workers.undecided == dict.fromkeys(range(5), KeyProgress(-1, ()))
 
 
-def test_a_model_that_the_worker_does_not_have_is_said_to_be_so(
+def test_model_that_worker_cannot_import_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Here, "__module__", "__main__")
-    monkeypatch.setattr(sys.modules["__main__"], "Here", Here, raising=False)
-    found, workers = run(Here(), some_keys(), Unlimited())
-    assert found == {} and "Here" in workers.failed
+    monkeypatch.setattr(UnimportableModel, "__module__", "__main__")
+    monkeypatch.setattr(sys.modules["__main__"], "Here", UnimportableModel, raising=False)
+    verdicts, workers = run_workers(UnimportableModel(), encode_five_keys(), UnlimitedBudget())
+    assert verdicts == {} and "Here" in workers.error
 
 
-def test_no_worker_is_left_when_who_asks_is_interrupted() -> None:
-    class Interrupted:
-        def expired(self) -> Finding | None:
+def test_interrupt_leaves_no_worker_running() -> None:
+    class InterruptingBudget:
+        def exceeded_limit(self) -> Finding | None:
             raise KeyboardInterrupt
 
-    encoded = encode(hard(), CasRegister(), None)
+    encoded = encode_history(hard_history(), CasRegisterModel(), None)
     with pytest.raises(KeyboardInterrupt):
-        run(CasRegister(), encoded, Interrupted())
+        run_workers(CasRegisterModel(), encoded, InterruptingBudget())
     children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
     assert not any(
         b"weaklink.checker.linearizability.dispatch.workers"
@@ -146,8 +160,8 @@ def test_no_worker_is_left_when_who_asks_is_interrupted() -> None:
     )
 
 
-def test_keys_are_shared_out_by_how_many_operations_they_have() -> None:
-    encoded = encode(hard_and_easy(), CasRegister(), "key")
-    parts = share(dict(enumerate(encoded.tasks)), 2)
+def test_keys_are_distributed_by_operation_count() -> None:
+    encoded = encode_history(hard_and_easy_history(), CasRegisterModel(), "key")
+    parts = distribute_keys(dict(enumerate(encoded.ops_by_key)), 2)
     assert sorted(len(part) for part in parts) == [1, 3]
-    assert len(share(dict(enumerate(encoded.tasks)), 9)) == 4
+    assert len(distribute_keys(dict(enumerate(encoded.ops_by_key)), 9)) == 4

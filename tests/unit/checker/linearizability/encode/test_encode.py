@@ -12,28 +12,38 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from tests.support.generators.any_model import Drawn
+from tests.support.generators.any_model import ModelHistoryGenerator
 from tests.support.seeds import Seeds
 from weaklink import MODELS
-from weaklink.checker.base.op_queries import Unfit
-from weaklink.checker.linearizability.checker import division
-from weaklink.checker.linearizability.encode.encode import encode, join
-from weaklink.checker.linearizability.encode.op_classes import WIDTH, Coded, Objects
+from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.linearizability.checker import choose_partitioning
+from weaklink.checker.linearizability.encode.encode import attach_key, encode_history
+from weaklink.checker.linearizability.encode.op_classes import (
+    CLASS_ROW_WIDTH,
+    InternedObjects,
+    OpClassTable,
+)
 from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
-    Task,
-    Tasks,
-    columns,
-    in_turn,
-    until,
+    Operation,
+    OperationTable,
+    as_op_table,
+    find_sequential_ties,
+    take_prefix,
 )
-from weaklink.checker.linearizability.encode.register_values import INITIAL, numbers_of
-from weaklink.checker.models.base import DIFFERED, UNKNOWN, freeze, same, tag
-from weaklink.checker.models.kv import Kv
-from weaklink.checker.models.register import CasRegister, Register, VersionedRegister
-from weaklink.harness.history.formats.jsonl_columnar import read
-from weaklink.harness.history.history import Call, History, encode as line
-from weaklink.harness.history.interning import coded
+from weaklink.checker.linearizability.encode.register_values import INITIAL_VALUE_ID, get_class_info
+from weaklink.checker.models.base import (
+    PRECONDITION_FAILED,
+    UNKNOWN,
+    freeze,
+    strict_equal,
+    strict_key,
+)
+from weaklink.checker.models.kv import KvModel
+from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
+from weaklink.harness.history.formats.jsonl_columnar import read_columns
+from weaklink.harness.history.history import Call, History, encode_jsonl_line as line
+from weaklink.harness.history.integer_encoding import object_code
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
 
 pytestmark = pytest.mark.usefixtures("speed")
@@ -41,136 +51,159 @@ pytestmark = pytest.mark.usefixtures("speed")
 VALUES: tuple[Any, ...] = (0, 1, 1.0, True, None, "a", [1], [True], [[1], {"b": 1}], {"b": [2]})
 
 
-class OfAllKeys(Kv):
+class KeyedKvModel(KvModel):
     """A model that takes the operations of all keys at once."""
 
-    keyed = True
-    echoes = frozenset()
+    multi_key = True
+    echo_ops = frozenset()
 
 
-def history(rng: random.Random, *, keys: int = 1, plain: bool = False) -> History:
+def random_history(rng: random.Random, *, keys: int = 1, plain: bool = False) -> History:
     """Operations that mean nothing, with equal times, unknown outcomes and refusals."""
     values = VALUES[:2] if plain else VALUES
     ops: list[Op] = [Op(0, 0, NEMESIS, INFO, "kill")]
-    open_: dict[int, Op] = {}
+    pending: dict[int, Op] = {}
     time, process = 0, 10
     while len(ops) < 80:
         time += rng.choice((0, 0, 1, 3))
         key = rng.choice([UNSET, *VALUES][:keys]) if keys > 1 else UNSET
         slot = rng.randrange(5)
-        if slot not in open_:
+        if slot not in pending:
             f = rng.choice(("read", "write", "cas"))
             value = None if f == "read" else rng.choice(values)
             value = [value, rng.choice(values)] if f == "cas" else value
-            open_[slot] = Op(len(ops), time, process + slot, INVOKE, f, value, key=key)
-            ops.append(open_[slot])
+            pending[slot] = Op(len(ops), time, process + slot, INVOKE, f, value, key=key)
+            ops.append(pending[slot])
             continue
-        asked = open_.pop(slot)
+        invocation = pending.pop(slot)
         if rng.random() < 0.1:
             process += 10
             continue
-        done = replace(asked, index=len(ops), time=time, type=rng.choice((OK, OK, OK, FAIL, INFO)))
-        if done.type == OK and done.f == "read":
-            done = replace(done, value=rng.choice(values))
-        if done.type == FAIL:
+        completion = replace(
+            invocation, index=len(ops), time=time, type=rng.choice((OK, OK, OK, FAIL, INFO))
+        )
+        if completion.type == OK and completion.f == "read":
+            completion = replace(completion, value=rng.choice(values))
+        if completion.type == FAIL:
             errors = "busy", "precondition-failed", ["precondition-failed", "x"], UNSET
             error: Any = rng.choice(errors if plain else (*errors, None, 7))
             seen = rng.choice((UNSET, *values))
-            done = replace(done, error=error, observed=seen)
-        if done.type == INFO:
+            completion = replace(completion, error=error, observed=seen)
+        if completion.type == INFO:
             process += 10
-        ops.append(done)
+        ops.append(completion)
     return History(ops)
 
 
-def meant(call: Call, model: Any, split: str | None) -> Any:
+def expected_op_class(call: Call, model: Any, split: str | None) -> Any:
     """What an operation is to a model; None if it certainly did nothing."""
-    op, done = call.invoke, call.last
+    op, completion = call.invoke, call.last_op
     f = model.aliases.get(op.f, op.f)
-    head: Any = f, freeze(op.value), freeze(done.value) if call.is_ok else UNKNOWN
+    op_class: Any = f, freeze(op.value), freeze(completion.value) if call.is_ok else UNKNOWN
     if call.is_failed:
-        saw = UNKNOWN if done.observed is UNSET else freeze(done.observed)
-        code = DIFFERED if done.code is None and saw is not UNKNOWN else done.code
-        head = model.refused(*head[:2], saw) if code in model.refusals else None
-    if head and model.owned:
-        head = head[0], (op.process, head[1]), head[2]
-    return join(op.key, head) if head and model.keyed and not split else head
+        observed = UNKNOWN if completion.observed is UNSET else freeze(completion.observed)
+        code = (
+            PRECONDITION_FAILED
+            if completion.code is None and observed is not UNKNOWN
+            else completion.code
+        )
+        op_class = (
+            model.interpret_failure(*op_class[:2], observed)
+            if code in model.informative_errors
+            else None
+        )
+    if op_class and model.takes_process:
+        op_class = op_class[0], (op.process, op_class[1]), op_class[2]
+    return attach_key(op.key, op_class) if op_class and model.multi_key and not split else op_class
 
 
-def assert_right(some: History, model: Any, split: str | None, early: int = 0) -> None:
+def assert_encoded_correctly(
+    history: History, model: Any, split: str | None, early: int = 0
+) -> None:
     """Each key has the operations that it should, and their ranks are in the order of time."""
-    found = encode(some, model, split, early)
-    calls = dict(zip(some.invoked, some.calls, strict=True))
-    key = {at: tag(freeze(call.invoke.key)) if split else None for at, call in calls.items()}
-    heads = {at: head for at, call in calls.items() if (head := meant(call, model, split))}
-    assert (found.ops, found.ok) == (len(calls), sum(call.is_ok for call in calls.values()))
-    turns = in_turn(
-        (i, op.time, key[i if i in key else some.partner[i]], op.process, i in key)
-        for i, op in enumerate(some.ops)
+    encoded = encode_history(history, model, split, early)
+    calls = dict(zip(history.invocation_indices, history.calls, strict=True))
+    key = {at: strict_key(freeze(call.invoke.key)) if split else None for at, call in calls.items()}
+    op_classes = {
+        at: op_class
+        for at, call in calls.items()
+        if (op_class := expected_op_class(call, model, split))
+    }
+    assert (encoded.op_count, encoded.ok_count) == (
+        len(calls),
+        sum(call.is_ok for call in calls.values()),
+    )
+    sequential_ties = find_sequential_ties(
+        (i, op.time, key[i if i in key else history.partner[i]], op.process, i in key)
+        for i, op in enumerate(history.ops)
         if op.is_client and op.type != INFO and not early
     )
 
-    def when(i: int) -> tuple[int, int, int]:
-        time = some.ops[i].time - early * (i in heads and heads[i][0] == "read")
-        return time, 1 if i in turns else 0 if i in key else 2, i
+    def event_order(i: int) -> tuple[int, int, int]:
+        time = history.ops[i].time - early * (i in op_classes and op_classes[i][0] == "read")
+        return time, 1 if i in sequential_ties else 0 if i in key else 2, i
 
     by_key: dict[Any, list[int]] = {}
-    for at in heads:
+    for at in op_classes:
         by_key.setdefault(key[at], []).append(at)
-    assert len(found.tasks) == len(by_key)
-    for name, tasks in zip(found.keys, found.tasks, strict=True):
-        ats = by_key.pop(key[tasks[0].at])
-        given = some.ops[ats[0]].key
-        assert same(name, freeze(given) if split and given is not UNSET else None)
-        assert [task.at for task in tasks] == sorted(ats, key=when)
-        assert all(repr((t.f, t.value, t.result)) == repr(heads[t.at]) for t in tasks)
-        assert all(task.must != calls[task.at].is_unsure for task in tasks)
-        assert sorted(map(repr, tasks.classes)) == sorted({repr(heads[at]) for at in ats})
-        ranks = {t.at: t.call for t in tasks} | {some.partner[t.at]: t.ret for t in tasks if t.must}
-        in_time = [ranks[i] for i in sorted(ranks, key=when)]
-        assert in_time == sorted(set(in_time)) and in_time[-1] < tasks.events
+    assert len(encoded.ops_by_key) == len(by_key)
+    for name, ops in zip(encoded.keys, encoded.ops_by_key, strict=True):
+        indices = by_key.pop(key[ops[0].op_id])
+        given = history.ops[indices[0]].key
+        assert strict_equal(name, freeze(given) if split and given is not UNSET else None)
+        assert [operation.op_id for operation in ops] == sorted(indices, key=event_order)
+        assert all(repr((t.f, t.value, t.result)) == repr(op_classes[t.op_id]) for t in ops)
+        assert all(
+            operation.is_certain != calls[operation.op_id].is_indeterminate for operation in ops
+        )
+        assert sorted(map(repr, ops.classes)) == sorted({repr(op_classes[at]) for at in indices})
+        ranks = {t.op_id: t.call for t in ops} | {
+            history.partner[t.op_id]: t.ret for t in ops if t.is_certain
+        }
+        in_time = [ranks[i] for i in sorted(ranks, key=event_order)]
+        assert in_time == sorted(set(in_time)) and in_time[-1] < ops.event_count
 
 
 @pytest.mark.parametrize("keys", [1, 3, 9])
 @pytest.mark.parametrize("early", [0, 2])
-def test_tasks_are_what_the_lines_say(keys: int, early: int, seeds: Seeds) -> None:
+def test_encoded_operations_match_history(keys: int, early: int, seeds: Seeds) -> None:
     for seed in seeds(30):
-        some = history(random.Random(seed), keys=keys, plain=seed % 2 == 0)
-        assert_right(some, CasRegister(), "key", early)
+        history = random_history(random.Random(seed), keys=keys, plain=seed % 2 == 0)
+        assert_encoded_correctly(history, CasRegisterModel(), "key", early)
 
 
-def test_all_keys_are_one_where_the_model_takes_them(seeds: Seeds) -> None:
+def test_keyed_model_gets_all_keys_in_one_partition(seeds: Seeds) -> None:
     for seed in seeds(30):
-        assert_right(history(random.Random(seed), keys=4), OfAllKeys(), None)
+        assert_encoded_correctly(random_history(random.Random(seed), keys=4), KeyedKvModel(), None)
 
 
 @pytest.mark.parametrize("keys", [1, 3])
-def test_lines_need_neither_share_times_nor_stand_in_their_order(keys: int, seeds: Seeds) -> None:
+def test_encoding_handles_distinct_times_and_unsorted_events(keys: int, seeds: Seeds) -> None:
     for seed in seeds(30):
-        ops = history(random.Random(seed), keys=keys, plain=seed % 4 > 0).ops
+        ops = random_history(random.Random(seed), keys=keys, plain=seed % 4 > 0).ops
         in_time = [replace(op, time=i) for i, op in enumerate(ops)]
         by_process = sorted(ops, key=lambda op: str(op.process))
-        assert_right(History(in_time), CasRegister(), "key")
-        assert_right(History(by_process), CasRegister(), "key")
+        assert_encoded_correctly(History(in_time), CasRegisterModel(), "key")
+        assert_encoded_correctly(History(by_process), CasRegisterModel(), "key")
 
 
-SMALL: tuple[Any, ...] = (0, 1, -7, None)
+SMALL_VALUES: tuple[Any, ...] = (0, 1, -7, None)
 
 
-class Loose(CasRegister):
+class NonEchoingRegister(CasRegisterModel):
     """A register whose operations may be answered with anything."""
 
-    echoes = frozenset()
+    echo_ops = frozenset()
     aliases = {"read": "look"}  # noqa: RUF012
-    fs = frozenset({"look", "write", "cas"})
+    operations = frozenset({"look", "write", "cas"})
 
 
-def small(rng: random.Random, *, keys: int, pairs: bool) -> History:
+def small_value_history(rng: random.Random, *, keys: int, pairs: bool) -> History:
     """The same with null and small numbers only, and pairs of them."""
-    drawn = history(rng, keys=keys, plain=True)
-    values = [*SMALL, [1, None], [0, 1]] if pairs else SMALL
+    source = random_history(rng, keys=keys, plain=True)
+    values = [*SMALL_VALUES, [1, None], [0, 1]] if pairs else SMALL_VALUES
     ops = []
-    for op in drawn.ops:
+    for op in source.ops:
         if op.is_client and op.f != "cas" and op.value is not None:
             op = replace(op, value=rng.choice(values))
         if op.observed is not UNSET:
@@ -181,199 +214,224 @@ def small(rng: random.Random, *, keys: int, pairs: bool) -> History:
     return History(ops)
 
 
-def as_columns(some: History) -> History:
+def reload_as_columns(history: History) -> History:
     """The same history, read from a file as columns."""
-    ops = [replace(op, error=op.error[0]) if type(op.error) is list else op for op in some.ops]
-    found = read(b"".join(map(line, ops)))
+    ops = [replace(op, error=op.error[0]) if type(op.error) is list else op for op in history.ops]
+    found = read_columns(b"".join(map(line, ops)))
     assert found is not None
-    return History.of(*found)
+    return History.from_columns(*found)
 
 
 @pytest.mark.parametrize("keys", [1, 3, 9])
 @pytest.mark.parametrize("early", [0, 2])
-def test_lines_that_were_read_as_columns_have_the_same_tasks(
-    keys: int, early: int, seeds: Seeds
-) -> None:
+def test_columnar_history_encodes_to_same_operations(keys: int, early: int, seeds: Seeds) -> None:
     for seed in seeds(20):
-        some = small(random.Random(seed), keys=keys, pairs=seed % 3 == 0)
-        assert_right(some, Loose(), "key", early)
-        assert_right(as_columns(some), Loose(), "key", early)
+        history = small_value_history(random.Random(seed), keys=keys, pairs=seed % 3 == 0)
+        assert_encoded_correctly(history, NonEchoingRegister(), "key", early)
+        assert_encoded_correctly(reload_as_columns(history), NonEchoingRegister(), "key", early)
 
 
-def test_lines_that_were_read_as_columns_are_unfit_in_the_same_words(seeds: Seeds) -> None:
-    unfit = 0
+def test_columnar_history_raises_same_malformed_errors(seeds: Seeds) -> None:
+    malformed = 0
     for seed in seeds(30):
-        some = small(random.Random(seed), keys=3, pairs=seed % 3 == 0)
-        for model, split in ((CasRegister(), "key"), (VersionedRegister(), "key"), (Loose(), None)):
+        history = small_value_history(random.Random(seed), keys=3, pairs=seed % 3 == 0)
+        for model, split in (
+            (CasRegisterModel(), "key"),
+            (VersionedRegisterModel(), "key"),
+            (NonEchoingRegister(), None),
+        ):
             try:
-                assert_right(some, model, split)
-            except Unfit as error:
-                unfit += 1
-                with pytest.raises(Unfit, match=re.escape(str(error))):
-                    encode(as_columns(some), model, split)
+                assert_encoded_correctly(history, model, split)
+            except MalformedHistoryError as error:
+                malformed += 1
+                with pytest.raises(MalformedHistoryError, match=re.escape(str(error))):
+                    encode_history(reload_as_columns(history), model, split)
             else:
-                assert_right(as_columns(some), model, split)
-    assert unfit > 0.7 * seeds.cases
+                assert_encoded_correctly(reload_as_columns(history), model, split)
+    assert malformed > 0.7 * seeds.case_count
 
 
-def test_values_have_the_same_number_exactly_if_they_are_the_same(seeds: Seeds) -> None:
+def test_values_share_an_id_only_if_equal(seeds: Seeds) -> None:
     """A list of two has two codes where it is written, but one where a compare-and-set names it."""
     for seed in seeds(200):
         rng = random.Random(seed)
         values = rng.sample([*VALUES, [0, 1], [0, 1], 10**30], 4)
         ops = []
-        for op in history(rng, plain=True).ops:
-            value = op.value and [values[int(it)] for it in op.value] if op.f == "cas" else op.value
+        for op in random_history(rng, plain=True).ops:
+            value = (
+                op.value and [values[int(item)] for item in op.value] if op.f == "cas" else op.value
+            )
             value = values[2 + value] if type(value) is int else value
             ops.append(replace(op, value=value))
-        model = CasRegister(rng.choice(values))
-        (tasks,) = encode(History(ops), model, "key").tasks
-        numbers = numbers_of(model, tasks)
-        pairs = {(tag(model.initial()[0]), INITIAL)}
+        model = CasRegisterModel(rng.choice(values))
+        (operations,) = encode_history(History(ops), model, "key").ops_by_key
+        numbers = get_class_info(model, operations)
+        pairs = {(strict_key(model.initial()[0]), INITIAL_VALUE_ID)}
         for (f, value, result), old, new in zip(
-            tasks.classes, numbers.old, numbers.new, strict=True
+            operations.classes, numbers.old, numbers.new, strict=True
         ):
             if f in ("write", "cas"):
-                pairs.add((tag(value[1] if f == "cas" else value), new))
+                pairs.add((strict_key(value[1] if f == "cas" else value), new))
             if f == "cas" or (f == "refused" and result is UNKNOWN):
-                pairs.add((tag(value[0]), old))
+                pairs.add((strict_key(value[0]), old))
             elif f != "write" and result is not UNKNOWN:
-                pairs.add((tag(result), old))
+                pairs.add((strict_key(result), old))
         assert len({value for value, _ in pairs}) == len(pairs)
-        assert sorted(number for _, number in pairs) == list(range(numbers.count))
+        assert sorted(number for _, number in pairs) == list(range(numbers.value_count))
 
 
-def test_the_initial_value_is_looked_for_once_however_many_keys_there_are() -> None:
+def test_initial_value_is_looked_up_once_for_all_keys() -> None:
     """There may be as many objects as operations, and as many keys as that."""
-    looks = 0
+    scans = 0
 
-    class Counted(Objects):
+    class ScanCountingObjects(InternedObjects):
         def __iter__(self) -> Any:
-            nonlocal looks
-            looks += 1
+            nonlocal scans
+            scans += 1
             return super().__iter__()
 
-    objects = Counted(("a", True, 1.0))
+    objects = ScanCountingObjects(("a", True, 1.0))
     for _ in range(50):
-        mine = Coded(("read",), WIDTH * [0], objects)
-        found = [mine.code(it) for it in ("a", True, 1.0, "b", 1)]
-        assert found == [coded(0), coded(1), coded(2), coded(3), 1]
-    assert looks == 1
+        table = OpClassTable(("read",), CLASS_ROW_WIDTH * [0], objects)
+        found = [table.encode_value(item) for item in ("a", True, 1.0, "b", 1)]
+        assert found == [object_code(0), object_code(1), object_code(2), object_code(3), 1]
+    assert scans == 1
 
 
-class Owned(CasRegister):
+class OwnedRegister(CasRegisterModel):
     """A register that asks whose an operation is, and knows other words for some."""
 
-    owned = True
-    echoes = frozenset()
-    fs = frozenset({"look", "write", "swap"})
+    takes_process = True
+    echo_ops = frozenset()
+    operations = frozenset({"look", "write", "swap"})
     aliases = {"read": "look", "cas": "swap"}  # noqa: RUF012
-    refusals = frozenset({"busy"})
+    informative_errors = frozenset({"busy"})
 
-    def refused(self, f: str, value: Any, observed: Any) -> Any:
+    def interpret_failure(self, f: str, value: Any, observed: Any) -> Any:
         return f, value, observed
 
 
-def test_owners_aliases_and_a_models_own_refusals_are_encoded(seeds: Seeds) -> None:
+def test_owners_aliases_and_custom_failures_are_encoded(seeds: Seeds) -> None:
     for seed in seeds(30):
-        assert_right(history(random.Random(seed), keys=3), Owned(), "key")
+        assert_encoded_correctly(
+            random_history(random.Random(seed), keys=3), OwnedRegister(), "key"
+        )
 
 
 @pytest.mark.parametrize("name", MODELS)
-def test_tasks_are_to_every_model_what_the_lines_say(name: str, seeds: Seeds) -> None:
+def test_encoded_operations_match_history_for_every_model(name: str, seeds: Seeds) -> None:
     model = MODELS[name]()
-    told = 0
+    checked = 0
     for seed in seeds(20):
-        some = Drawn(random.Random(f"columns/{name}/{seed}"), model).history()
+        history = ModelHistoryGenerator(random.Random(f"columns/{name}/{seed}"), model).generate()
         for split in ("key", None):
-            with suppress(Unfit):
-                assert_right(some, *division(some, model, split))
-                told += 1
-    assert told > 0.7 * seeds.cases
+            with suppress(MalformedHistoryError):
+                assert_encoded_correctly(history, *choose_partitioning(history, model, split))
+                checked += 1
+    assert checked > 0.7 * seeds.case_count
 
 
-def long(*wrong: Op) -> History:
+def long_history(*extra_ops: Op) -> History:
     """Many operations, then these."""
-    fine = [Op(i, i, 0, OK if i % 2 else INVOKE, "write", i // 2, key="x") for i in range(5000)]
-    return History([*fine, *wrong])
+    writes = [Op(i, i, 0, OK if i % 2 else INVOKE, "write", i // 2, key="x") for i in range(5000)]
+    return History([*writes, *extra_ops])
 
 
-def test_long_history_with_what_is_unfit_is_refused_in_words() -> None:
-    with pytest.raises(Unfit, match="operation 5000: the model has no 'cas'"):
-        encode(long(Op(5000, 5000, 1, INVOKE, "cas", [1, 2])), Register(), "key")
-    with pytest.raises(Unfit, match=r"operation 7: a cas takes \[old, new\], not 3"):
-        encode(long(Op(7, 5000, 1, INVOKE, "cas", 3)), CasRegister(), "key")
-    with pytest.raises(Unfit, match="operation 5000: write was called with 5 and answered ok"):
+def test_malformed_long_history_is_rejected_with_message() -> None:
+    with pytest.raises(MalformedHistoryError, match="operation 5000: the model has no 'cas'"):
+        encode_history(
+            long_history(Op(5000, 5000, 1, INVOKE, "cas", [1, 2])), RegisterModel(), "key"
+        )
+    with pytest.raises(
+        MalformedHistoryError, match=r"operation 7: a cas takes \[old, new\], not 3"
+    ):
+        encode_history(long_history(Op(7, 5000, 1, INVOKE, "cas", 3)), CasRegisterModel(), "key")
+    with pytest.raises(
+        MalformedHistoryError, match="operation 5000: write was called with 5 and answered ok"
+    ):
         wrong = Op(5000, 5000, 1, INVOKE, "write", 5), Op(5001, 5001, 1, OK, "write", 6)
-        encode(long(*wrong), Register(), "key")
-    with pytest.raises(Unfit, match="operation 0: called without a key, answered of key 'x'"):
-        unsaid = [replace(op, key=UNSET) if op.type == INVOKE else op for op in long().ops]
-        encode(History(unsaid), Register(), "key")
-    with pytest.raises(Unfit, match="2 keys"):
-        encode(long(Op(5000, 5000, 1, INVOKE, "write", 2, key="y")), Register(), None)
+        encode_history(long_history(*wrong), RegisterModel(), "key")
+    with pytest.raises(
+        MalformedHistoryError, match="operation 0: called without a key, answered of key 'x'"
+    ):
+        keyless = [replace(op, key=UNSET) if op.type == INVOKE else op for op in long_history().ops]
+        encode_history(History(keyless), RegisterModel(), "key")
+    with pytest.raises(MalformedHistoryError, match="2 keys"):
+        encode_history(
+            long_history(Op(5000, 5000, 1, INVOKE, "write", 2, key="y")), RegisterModel(), None
+        )
 
 
 @pytest.mark.parametrize("process", [-1, -5, 1 << 70])
-def test_processes_of_unusual_numbers_are_not_left_out(process: int) -> None:
+def test_negative_and_huge_process_ids_are_kept(process: int) -> None:
     rows = [("write", 1), ("write", 2), ("read", 1)]  # the last is stale
     ops = [
         Op(2 * i + k, 2 * i + k, process, type_, f, value)
         for i, (f, value) in enumerate(rows)
         for k, type_ in enumerate((INVOKE, OK))
     ]
-    assert len(encode(History(ops), Register(), "key").tasks[0]) == 3
+    assert len(encode_history(History(ops), RegisterModel(), "key").ops_by_key[0]) == 3
 
 
-def test_times_may_be_too_large_for_a_column() -> None:
-    late = long(Op(5000, 1 << 70, 1, INVOKE, "write", 5, key="x"))
-    assert encode(late, Register(), "key").tasks[0][-1] == Task(
+def test_times_may_exceed_64_bits() -> None:
+    late = long_history(Op(5000, 1 << 70, 1, INVOKE, "write", 5, key="x"))
+    assert encode_history(late, RegisterModel(), "key").ops_by_key[0][-1] == Operation(
         "write", 5, UNKNOWN, 5000, FOREVER, 5000
     )
 
 
-def test_times_that_are_fractions_are_not_cut_off() -> None:
+def test_fractional_times_are_not_truncated() -> None:
     """Those of one second would all be equal, and then nothing would come before anything."""
-    some = history(random.Random(1))
-    times = [replace(op, time=i / 100) for i, op in enumerate(some.ops)]  # type: ignore[arg-type]
-    assert_right(History(times), CasRegister(), "key")
+    history = random_history(random.Random(1))
+    times = [replace(op, time=i / 100) for i, op in enumerate(history.ops)]  # type: ignore[arg-type]
+    assert_encoded_correctly(History(times), CasRegisterModel(), "key")
 
 
-def test_what_is_no_number_is_the_same_as_itself() -> None:
+def test_nan_equals_itself() -> None:
     rows = [("write", float("nan"), float("nan")), ("read", None, float("nan"))]
     ops = [
-        Op(2 * i + k, 2 * i + k, 0, type_, f, answer if k else value)
-        for i, (f, value, answer) in enumerate(rows)
+        Op(2 * i + k, 2 * i + k, 0, type_, f, result if k else value)
+        for i, (f, value, result) in enumerate(rows)
         for k, type_ in enumerate((INVOKE, OK))
     ]
-    wanted = encode(History(ops), CasRegister(), "key")
-    (_, written, _), (_, _, read) = wanted.tasks[0].classes
-    assert same(written, read)
-    assert same(written, pickle.loads(pickle.dumps(read)))  # as other processes have it
-    assert not same(written, 1.0)
+    encoded = encode_history(History(ops), CasRegisterModel(), "key")
+    (_, written, _), (_, _, read) = encoded.ops_by_key[0].classes
+    assert strict_equal(written, read)
+    assert strict_equal(written, pickle.loads(pickle.dumps(read)))  # as other processes have it
+    assert not strict_equal(written, 1.0)
 
 
-def test_columns_hold_the_tasks_they_were_made_of(seeds: Seeds) -> None:
+def test_operation_table_round_trips(seeds: Seeds) -> None:
     for seed in seeds(20):
-        encoded = encode(history(random.Random(seed), keys=3), CasRegister(), "key")
-        for found in encoded.tasks:
-            tasks = list(found)
-            again = columns(tasks)
-            assert columns(again) is again
-            assert repr(again) == repr(found) == repr(Tasks(*found.lists(), found.classes))
-            assert repr([found[i] for i in range(len(found))]) == repr(tasks)
-            for end in range(0, tasks[-1].call + 3, 3):
-                cut = columns(until(tasks, end))
-                for shorter in (columns(until(found, end)), columns(until(again, end))):
+        encoded = encode_history(
+            random_history(random.Random(seed), keys=3), CasRegisterModel(), "key"
+        )
+        for found in encoded.ops_by_key:
+            ops = list(found)
+            rebuilt = as_op_table(ops)
+            assert as_op_table(rebuilt) is rebuilt
+            assert (
+                repr(rebuilt)
+                == repr(found)
+                == repr(OperationTable(*found.as_lists(), found.classes))
+            )
+            assert repr([found[i] for i in range(len(found))]) == repr(ops)
+            for end in range(0, ops[-1].call + 3, 3):
+                cut = as_op_table(take_prefix(ops, end))
+                for shorter in (
+                    as_op_table(take_prefix(found, end)),
+                    as_op_table(take_prefix(rebuilt, end)),
+                ):
                     assert repr(shorter) == repr(cut)
                     assert len(shorter.classes) == len(cut.classes)
 
 
-def test_a_read_that_was_called_with_its_key_is_refused() -> None:
+def test_read_invoked_with_key_value_pair_is_rejected() -> None:
     lines = [Op(0, 0, 0, INVOKE, "read", [7, None]), Op(1, 1, 0, OK, "read", [7, None])]
-    with pytest.raises(Unfit, match="split them by key"):
-        encode(History(lines), CasRegister(), "key")
+    with pytest.raises(MalformedHistoryError, match="split them by key"):
+        encode_history(History(lines), CasRegisterModel(), "key")
 
 
-def test_an_answer_may_echo_a_number_as_a_fraction() -> None:
+def test_response_may_echo_integer_as_float() -> None:
     lines = [Op(0, 0, 0, INVOKE, "write", 1, key=2), Op(1, 1, 0, OK, "write", 1.0, key=2.0)]
-    assert_right(History(lines), CasRegister(), "key")
+    assert_encoded_correctly(History(lines), CasRegisterModel(), "key")

@@ -6,32 +6,34 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders.histories import call, fault, lost, merged, ok
-from weaklink.checker.api import named
+from tests.support.builders.histories import build_history, fault_op, keyed_op, ok_op, pending_op
+from weaklink.checker.api import resolve_model
 from weaklink.checker.base.budget import default_budget
-from weaklink.checker.linearizability.checker import Linearizable
-from weaklink.checker.run.lost_writes import Lost
-from weaklink.checker.workloads import WORKLOADS
-from weaklink.harness.base.plugins import own
-from weaklink.harness.contracts.checker import Result, Verdict
-from weaklink.harness.store.run_result import Judged, headline, judge
+from weaklink.checker.linearizability.checker import LinearizabilityChecker
+from weaklink.checker.run.lost_writes import LostWritesChecker
+from weaklink.checker.workloads import WORKLOAD_CHECKERS
+from weaklink.harness.base.plugins import import_object
+from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected, format_headline
 
 
-def checked(model: str, *parts: list[Any]) -> Result:
-    checker = own(WORKLOADS[model[7:]])() if model.startswith("jepsen:") else None
-    result: Result = (checker or Linearizable(named(model))).check(merged(*parts), default_budget())
+def check_invalid(model: str, *parts: list[Any]) -> CheckResult:
+    checker = import_object(WORKLOAD_CHECKERS[model[7:]])() if model.startswith("jepsen:") else None
+    result: CheckResult = (checker or LinearizabilityChecker(resolve_model(model))).check(
+        build_history(*parts), default_budget()
+    )
     assert result.verdict == Verdict.INVALID
     return result
 
 
-def in_turn(*ops: tuple[Any, ...]) -> list[list[Any]]:
+def sequential_ops(*ops: tuple[Any, ...]) -> list[list[Any]]:
     """Operations (f, value, answer) one after the other, each by its own process, through n1."""
     return [
         [
             (10 * i, i, "invoke", f, value),
-            (10 * i + 1, i, "ok", f, answer[0] if answer else value, {"node": "n1"}),
+            (10 * i + 1, i, "ok", f, result[0] if result else value, {"node": "n1"}),
         ]
-        for i, (f, value, *answer) in enumerate(ops)
+        for i, (f, value, *result) in enumerate(ops)
     ]
 
 
@@ -39,42 +41,46 @@ def read(value: Any) -> tuple[Any, ...]:
     return "read", None, value
 
 
-W1, W2, INC = ("write", 1), ("write", 2), ("increment", 1, None)
-IN1, IN2, OUT1 = ("enqueue", 1), ("enqueue", 2), ("dequeue", None, 1)
+WRITE_1, WRITE_2, INCREMENT = ("write", 1), ("write", 2), ("increment", 1, None)
+ENQUEUE_1, ENQUEUE_2, DEQUEUE_1 = ("enqueue", 1), ("enqueue", 2), ("dequeue", None, 1)
 
 HEADLINES = [
-    ("register", [W1, W2, read(1)], "stale read: n1 returned 1 after 2 had been written"),
-    ("register", [W1, W1, W2, read(1)], "stale read: n1 returned 1 after 2 had been written"),
-    ("register", [W1, read(None)], "stale read: n1 returned nothing after 1 had been written"),
+    ("register", [WRITE_1, WRITE_2, read(1)], "stale read: n1 returned 1 after 2 had been written"),
     (
         "register",
-        [W1, W2, read(1), read(1)],
+        [WRITE_1, WRITE_1, WRITE_2, read(1)],
+        "stale read: n1 returned 1 after 2 had been written",
+    ),
+    ("register", [WRITE_1, read(None)], "stale read: n1 returned nothing after 1 had been written"),
+    (
+        "register",
+        [WRITE_1, WRITE_2, read(1), read(1)],
         "lost write: 2 was acknowledged, but all 2 later reads returned 1",
     ),
     (
         "register",
-        [W1, W2, read(1), read(1), read(2)],
+        [WRITE_1, WRITE_2, read(1), read(1), read(2)],
         "stale read: n1 returned 1 after 2 had been written",
     ),
-    ("register", [W1, read(7)], "n1 returned 7, which nobody had written"),
+    ("register", [WRITE_1, read(7)], "n1 returned 7, which nobody had written"),
     (
         "cas-register",
-        [W1, ("cas", [1, 2]), ("cas", [1, 3])],
+        [WRITE_1, ("cas", [1, 2]), ("cas", [1, 3])],
         "lost update: two compare-and-sets both replaced 1",
     ),
     (
         "cas-register",
-        [W1, W2, ("cas", [1, 3])],
+        [WRITE_1, WRITE_2, ("cas", [1, 3])],
         "a compare-and-set matched 1 after 2 had been written",
     ),
     (
         "counter",
-        [INC, INC, read(1)],
+        [INCREMENT, INCREMENT, read(1)],
         "the counter is too low: n1 returned 1, but at least 2 had been added",
     ),
     (
         "counter",
-        [INC, read(3)],
+        [INCREMENT, read(3)],
         "the counter is too high: n1 returned 3, but at most 1 had been added",
     ),
     ("counter", [("increment", 1, 1)] * 2, "lost update: two increments both returned 1"),
@@ -90,9 +96,9 @@ HEADLINES = [
         [("append", 1), read([1, 1])],
         "n1 returned an element twice that was added once",
     ),
-    ("fifo-queue", [IN1, OUT1, OUT1], "the queue delivered 1 twice"),
-    ("fifo-queue", [IN2, IN1, OUT1], "the queue delivered 1 out of order"),
-    ("fifo-queue", [IN2, OUT1], "the queue delivered 1, which nobody had put in"),
+    ("fifo-queue", [ENQUEUE_1, DEQUEUE_1, DEQUEUE_1], "the queue delivered 1 twice"),
+    ("fifo-queue", [ENQUEUE_2, ENQUEUE_1, DEQUEUE_1], "the queue delivered 1 out of order"),
+    ("fifo-queue", [ENQUEUE_2, DEQUEUE_1], "the queue delivered 1, which nobody had put in"),
     ("stack", [("push", 1), ("pop", None)], "the stack said that it was empty when it was not"),
     ("mutex", [("acquire", None)] * 2, "the lock was granted while it was still held"),
     ("leased-lock", [("acquire", None, 34)] * 2, "the fencing token 34 was given out twice"),
@@ -115,97 +121,101 @@ HEADLINES = [
     ),
     (
         "jepsen:total-queue",
-        [IN1, IN2, ("drain", None, [2])],
+        [ENQUEUE_1, ENQUEUE_2, ("drain", None, [2])],
         "1 of 2 acknowledged values never came out of the queue",
     ),
 ]
 
 
-@pytest.mark.parametrize(("model", "ops", "said"), HEADLINES)
-def test_headline_says_what_happened_to_the_data(model: str, ops: list[Any], said: str) -> None:
-    result = checked(model, *in_turn(*ops))
-    assert result.headline == result.anomalies[0].headline == said
+@pytest.mark.parametrize(("model", "ops", "expected"), HEADLINES)
+def test_headline_says_what_happened_to_the_data(model: str, ops: list[Any], expected: str) -> None:
+    result = check_invalid(model, *sequential_ops(*ops))
+    assert result.headline == result.anomalies[0].headline == expected
 
 
 def test_write_is_not_called_lost_where_only_another_node_was_read() -> None:
-    reads = [ok(t, t + 1, 1, "read", None, node="n2") for t in (5, 7)]
-    result = checked("register", ok(0, 1, 0, "write", 1, node="n1"), *reads)
+    reads = [ok_op(t, t + 1, 1, "read", None, node="n2") for t in (5, 7)]
+    result = check_invalid("register", ok_op(0, 1, 0, "write", 1, node="n1"), *reads)
     assert result.headline.startswith("stale read: n2 ")
 
 
-@pytest.mark.parametrize("before", [[], ok(0, 1, 9, "write", 15)], ids=["unique", "searched"])
+@pytest.mark.parametrize("before", [[], ok_op(0, 1, 9, "write", 15)], ids=["unique", "searched"])
 @pytest.mark.parametrize("is_old_first", [True, False])
-def test_of_two_reads_that_disagree_the_one_with_the_older_value_is_blamed(
+def test_disagreeing_reads_blame_the_one_with_the_older_value(
     before: list[Any], is_old_first: bool
 ) -> None:
     old, new = (220, 250) if is_old_first else (250, 220)
     parts = [
         before,
-        ok(100, 160, 0, "write", 15, node="n1"),
-        ok(150, 190, 3, "write", 16, node="n1"),
-        ok(old, old + 20, 11, "read", 15, node="n2"),
-        ok(new, new + 10, 0, "read", 16, node="n1"),
+        ok_op(100, 160, 0, "write", 15, node="n1"),
+        ok_op(150, 190, 3, "write", 16, node="n1"),
+        ok_op(old, old + 20, 11, "read", 15, node="n2"),
+        ok_op(new, new + 10, 0, "read", 16, node="n1"),
     ]
-    (anomaly,) = checked("register", *parts).anomalies
-    assert merged(*parts).ops[anomaly.at].process == 11
-    assert anomaly.sentence.startswith("read by process 11 through n2 returned 15 at ")
+    (anomaly,) = check_invalid("register", *parts).anomalies
+    assert build_history(*parts).ops[anomaly.violating_op].process == 11
+    assert anomaly.description.startswith("read by process 11 through n2 returned 15 at ")
     assert anomaly.headline.startswith("stale read: n2 returned 15 after 16 had been ")
 
 
 def test_counter_says_how_many_increments_were_possible() -> None:
-    unanswered = [lost(5, process, "increment", 1) for process in (7, 8)]
-    (anomaly,) = checked("counter", *in_turn(INC, read(9)), *unanswered).anomalies
-    assert anomaly.sentence.endswith("1 had certainly been added, and up to 2 more may have been")
-
-
-def test_times_in_the_sentence_of_a_lost_element_are_all_of_its_add() -> None:
-    history = merged(
-        call(1_000, 1_100, 0, "add", 7, 7, node="n1"),  # which n1 still has: it is not lost
-        fault(8_999, "start-partition", state="installed", shape="[n2]"),
-        call(10_000, 10_100, 0, "add", 353, 353, node="n2"),
-        fault(11_999, "kill", state="installed", shape="n2"),
-        call(16_000, 16_691, 1, "elements", None, [7], node="n1"),
-        call(16_000, 16_691, 2, "elements", None, [], node="n2"),
+    indeterminate = [pending_op(5, process, "increment", 1) for process in (7, 8)]
+    (anomaly,) = check_invalid(
+        "counter", *sequential_ops(INCREMENT, read(9)), *indeterminate
+    ).anomalies
+    assert anomaly.description.endswith(
+        "1 had certainly been added, and up to 2 more may have been"
     )
-    result = Lost().check(history, default_budget())
+
+
+def test_lost_element_message_uses_the_times_of_its_add() -> None:
+    history = build_history(
+        keyed_op(1_000, 1_100, 0, "add", 7, 7, node="n1"),  # which n1 still has: it is not lost
+        fault_op(8_999, "start-partition", state="installed", shape="[n2]"),
+        keyed_op(10_000, 10_100, 0, "add", 353, 353, node="n2"),
+        fault_op(11_999, "kill", state="installed", shape="n2"),
+        keyed_op(16_000, 16_691, 1, "elements", None, [7], node="n1"),
+        keyed_op(16_000, 16_691, 2, "elements", None, [], node="n2"),
+    )
+    result = LostWritesChecker().check(history, default_budget())
     assert (
-        headline({"lost-writes": judge("lost-writes", result, {})})
+        format_headline({"lost-writes": compare_with_expected("lost-writes", result, {})})
         == "1 of 2 acknowledged elements lost"
     )
-    assert result.anomalies[0].sentence.endswith(
+    assert result.anomalies[0].description.endswith(
         "353 was the first; add 353 of key 1 was acknowledged through n2 at 10.1 s, "
         "1.1 s after partition [n2] and 1.9 s before kill n2"
     )
 
 
 @pytest.mark.parametrize(
-    ("name", "judged", "said"),
+    ("name", "outcome", "expected"),
     [
-        ("lost-writes", Judged(Verdict.VALID, Verdict.VALID), ""),
-        ("lost-writes", Judged(Verdict.INVALID, Verdict.INVALID, "all is lost"), ""),
+        ("lost-writes", CheckOutcome(Verdict.VALID, Verdict.VALID), ""),
+        ("lost-writes", CheckOutcome(Verdict.INVALID, Verdict.INVALID, "all is lost"), ""),
         (
             "lost-writes",
-            Judged(Verdict.VALID, Verdict.INVALID),
+            CheckOutcome(Verdict.VALID, Verdict.INVALID),
             'The check "lost-writes" was expected to fail, but nothing wrong was found',
         ),
         (
             "all is paid",
-            Judged(Verdict.UNKNOWN, Verdict.VALID, "nobody asked", is_property=True),
+            CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "nobody asked", is_property=True),
             'No verdict from the promise "all is paid": nobody asked',
         ),
         (
             "node-crashes",
-            Judged(Verdict.INVALID, Verdict.VALID, "n2 ended\n  panic: x"),
+            CheckOutcome(Verdict.INVALID, Verdict.VALID, "n2 ended\n  panic: x"),
             "n2 ended",
         ),
         (
             "mine",
-            Judged(Verdict.INVALID, Verdict.VALID, "word " * 99),
+            CheckOutcome(Verdict.INVALID, Verdict.VALID, "word " * 99),
             "Word" + " word" * 30 + "...",
         ),
     ],
 )
-def test_run_has_a_headline_where_it_is_not_as_expected(
-    name: str, judged: Judged, said: str
+def test_run_has_headline_only_for_unexpected_verdict(
+    name: str, outcome: CheckOutcome, expected: str
 ) -> None:
-    assert headline({name: judged}) == said
+    assert format_headline({name: outcome}) == expected

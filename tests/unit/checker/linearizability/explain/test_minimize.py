@@ -10,210 +10,238 @@ from typing import Any
 import pytest
 
 from tests.support.oracles import linearizability
-from tests.support.oracles.linearizability import is_legal
+from tests.support.oracles.linearizability import are_ops_linearizable
 from tests.support.seeds import Seeds
 from weaklink import MODELS
-from weaklink.checker.base.budget import Unlimited
-from weaklink.checker.base.minimize import fewest
-from weaklink.checker.linearizability.encode.encode import encode
-from weaklink.checker.linearizability.encode.operations import Task, forget
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.base.minimize import minimize_subset
+from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.encode.operations import Operation, make_optional
 from weaklink.checker.linearizability.explain import minimize, verify
-from weaklink.checker.linearizability.explain.bounded_check import Trials
-from weaklink.checker.linearizability.explain.counterexample import Core
-from weaklink.checker.linearizability.explain.from_search import contradicts
-from weaklink.checker.linearizability.explain.irrelevant_ops import without_idle
+from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
+from weaklink.checker.linearizability.explain.counterexample import Counterexample
+from weaklink.checker.linearizability.explain.from_search import verify_counterexample
+from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
 from weaklink.checker.linearizability.explain.relaxed_search import RelaxedSearch
-from weaklink.checker.linearizability.explain.start_states import Cuts
-from weaklink.checker.linearizability.explain.string_abstraction import live, without_dark
+from weaklink.checker.linearizability.explain.start_states import HistoryCuts
+from weaklink.checker.linearizability.explain.string_abstraction import (
+    abstract_model,
+    drop_unobservable_ops,
+)
 from weaklink.harness.history.history import History
 
 
-def of(history: History, model: Any) -> list[Task]:
-    tasks = encode(history, model, "key").tasks
-    return list(tasks[0]) if tasks else []
+def encode_first_key(history: History, model: Any) -> list[Operation]:
+    ops = encode_history(history, model, "key").ops_by_key
+    return list(ops[0]) if ops else []
 
 
-def some(
-    name: str, seeds: Iterator[int], most: int = 8
-) -> Iterator[tuple[random.Random, Any, list[Task]]]:
+def random_cases(
+    name: str, seeds: Iterator[int], max_ops: int = 8
+) -> Iterator[tuple[random.Random, Any, list[Operation]]]:
     """A small history of each seed, unless it is empty, with dice and model."""
     for seed in seeds:
         rng, model = random.Random(f"shrink/{name}/{seed}"), MODELS[name]()
-        tasks = of(linearizability.Dice(rng, model, name).history(most), model)
-        if tasks:
-            yield rng, model, tasks
+        ops = encode_first_key(
+            linearizability.SmallHistoryGenerator(rng, model, name).generate(max_ops), model
+        )
+        if ops:
+            yield rng, model, ops
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "kv", "mutex", "kv-append"])
-def test_a_core_judged_alone_is_judged_as_by_the_oracle(name: str, seeds: Seeds) -> None:
-    bad = 0
-    for _, model, tasks in some(name, seeds(60)):
-        legal = is_legal(model, tasks)
-        assert verify.has_no_order(model, tasks) is not legal, tasks
-        bad += not legal
-    assert bad > seeds.cases / 8
+def test_counterexample_verifier_agrees_with_brute_force(name: str, seeds: Seeds) -> None:
+    invalid_count = 0
+    for _, model, ops in random_cases(name, seeds(60)):
+        legal = are_ops_linearizable(model, ops)
+        assert verify.is_nonlinearizable(model, ops) is not legal, ops
+        invalid_count += not legal
+    assert invalid_count > seeds.case_count / 8
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register"])
-def test_what_is_dropped_as_idle_makes_no_difference(name: str, seeds: Seeds) -> None:
+def test_dropping_irrelevant_ops_preserves_verdict(name: str, seeds: Seeds) -> None:
     dropped = 0
-    for rng, model, whole in some(name, seeds(150)):
-        tasks = [forget(t) if rng.random() < 0.5 else t for t in whole]
-        left = without_idle(model, tasks, [model.initial()])
-        dropped += len(left) < len(tasks)
-        legal = is_legal(model, tasks)
-        assert is_legal(model, left) is legal, (tasks, left)
-    assert dropped > seeds.cases / 8
+    for rng, model, all_ops in random_cases(name, seeds(150)):
+        ops = [make_optional(t) if rng.random() < 0.5 else t for t in all_ops]
+        remaining = drop_irrelevant_ops(model, ops, [model.initial()])
+        dropped += len(remaining) < len(ops)
+        legal = are_ops_linearizable(model, ops)
+        assert are_ops_linearizable(model, remaining) is legal, (ops, remaining)
+    assert dropped > seeds.case_count / 8
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex"])
-def test_keeping_only_some_answers_never_accuses(name: str, seeds: Seeds) -> None:
-    cores = 0
-    for rng, model, tasks in some(name, seeds(100)):
-        if not is_legal(model, tasks):
+def test_keeping_only_some_responses_causes_no_false_positive(name: str, seeds: Seeds) -> None:
+    counterexamples = 0
+    for rng, model, ops in random_cases(name, seeds(100)):
+        if not are_ops_linearizable(model, ops):
             continue
-        must = [t for t in tasks if t.must]
-        if not must:
+        required = [t for t in ops if t.is_certain]
+        if not required:
             continue
-        kept = rng.sample(must, rng.randint(1, len(must)))
-        core = minimize.core_of(Cuts(model, tasks), kept)
-        assert any(is_legal(model, core.tasks, s) for s in core.starts), (tasks, core)
-        cores += core.is_cut
-    assert cores > seeds.cases / 8
+        kept = rng.sample(required, rng.randint(1, len(required)))
+        counterexample = minimize.build_counterexample(HistoryCuts(model, ops), kept)
+        assert any(
+            are_ops_linearizable(model, counterexample.ops, s) for s in counterexample.start_states
+        ), (ops, counterexample)
+        counterexamples += counterexample.starts_mid_history
+    assert counterexamples > seeds.case_count / 8
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex"])
-def test_an_order_from_anywhere_is_one_from_some_state(name: str, seeds: Seeds) -> None:
+def test_bounded_check_tries_every_start_state(name: str, seeds: Seeds) -> None:
     count = {True: 0, False: 0}
-    for rng, model, tasks in some(name, seeds(100)):
-        starts = Cuts(model, tasks).at(0).starts
+    for rng, model, ops in random_cases(name, seeds(100)):
+        starts = HistoryCuts(model, ops).cut_at(0).start_states
         starts = rng.sample(starts, rng.randint(1, len(starts)))
-        legal = any(is_legal(model, tasks, s) for s in starts)
-        trials = Trials(Unlimited(), 10**6)
-        assert trials.has_no_order(model, Core(tasks, starts, 0)) is (not legal), (starts, tasks)
+        legal = any(are_ops_linearizable(model, ops, s) for s in starts)
+        checker = BoundedChecker(UnlimitedBudget(), 10**6)
+        assert checker.is_nonlinearizable(model, Counterexample(ops, starts, 0)) is (not legal), (
+            starts,
+            ops,
+        )
         for start in starts:
-            alone = trials.has_no_order(model, Core(tasks, [start], 0))
-            assert alone is (not is_legal(model, tasks, start))
+            alone = checker.is_nonlinearizable(model, Counterexample(ops, [start], 0))
+            assert alone is (not are_ops_linearizable(model, ops, start))
         count[legal] += 1
-    assert min(count.values()) > seeds.cases / 10
+    assert min(count.values()) > seeds.case_count / 10
 
 
-def has_order_without_some(model: Any, start: Any, core: Core) -> bool:
+def is_linearizable_without_optional_ops(
+    model: Any, start: Any, counterexample: Counterexample
+) -> bool:
     """By the oracle, for every choice of the operations that may be left out."""
-    out = [t.at for t in core.tasks if t.at in core.optional]
+    out = [t.op_id for t in counterexample.ops if t.op_id in counterexample.optional_ids]
     for size in range(len(out) + 1):
-        for without in itertools.combinations(out, size):
-            if is_legal(model, [t for t in core.tasks if t.at not in without], start):
+        for omitted in itertools.combinations(out, size):
+            if are_ops_linearizable(
+                model, [t for t in counterexample.ops if t.op_id not in omitted], start
+            ):
                 return True
     return False
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "kv", "mutex", "kv-append"])
-@pytest.mark.parametrize("how", [minimize.shrink, minimize.by_trials])
-def test_every_core_contradicts_itself(name: str, how: Any, seeds: Seeds) -> None:
+@pytest.mark.parametrize(
+    "minimizer", [minimize.minimize_counterexample, minimize.minimize_by_rechecking]
+)
+def test_every_counterexample_is_non_linearizable(name: str, minimizer: Any, seeds: Seeds) -> None:
     """The oracle finds no order of the core, from any state that it may begin in."""
-    cores = 0
-    for _, model, tasks in some(name, seeds(200), 10):
-        if is_legal(model, tasks):
+    counterexamples = 0
+    for _, model, ops in random_cases(name, seeds(200), 10):
+        if are_ops_linearizable(model, ops):
             continue
-        last = max((t for t in tasks if t.must), key=lambda t: t.ret)
-        core = how(Cuts(model, tasks), last, Unlimited())
-        assert last.at in {t.at for t in core.tasks}
-        for start in core.starts:
-            assert not has_order_without_some(model, start, core), (tasks, core)
-        assert contradicts(model, core)
-        cores += 1
-    assert cores > seeds.cases / 8
+        last = max((t for t in ops if t.is_certain), key=lambda t: t.ret)
+        counterexample = minimizer(HistoryCuts(model, ops), last, UnlimitedBudget())
+        assert last.op_id in {t.op_id for t in counterexample.ops}
+        for start in counterexample.start_states:
+            assert not is_linearizable_without_optional_ops(model, start, counterexample), (
+                ops,
+                counterexample,
+            )
+        assert verify_counterexample(model, counterexample)
+        counterexamples += 1
+    assert counterexamples > seeds.case_count / 8
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex"])
-def test_an_order_of_the_history_is_one_whatever_is_kept(name: str, seeds: Seeds) -> None:
+def test_relaxed_search_linearizes_any_subset_of_valid_history(name: str, seeds: Seeds) -> None:
     """No legal history has a contradiction, from any moment on, whatever is kept."""
     tried = 0
-    for rng, model, tasks in some(name, seeds(100)):
-        if not is_legal(model, tasks) or not any(t.must for t in tasks):
+    for rng, model, ops in random_cases(name, seeds(100)):
+        if not are_ops_linearizable(model, ops) or not any(t.is_certain for t in ops):
             continue
-        cuts, moment = Cuts(model, tasks), rng.choice([-1, rng.choice(tasks).call])
-        cut = cuts.at(moment)
-        after = [t for t in tasks if t.must and t.call >= moment]
-        if not cut.starts or not after:
+        cuts, rank = HistoryCuts(model, ops), rng.choice([-1, rng.choice(ops).call])
+        cut = cuts.cut_at(rank)
+        after = [t for t in ops if t.is_certain and t.call >= rank]
+        if not cut.start_states or not after:
             continue
         tried += 1
         kept = rng.sample(after, rng.randint(1, len(after)))
-        search = RelaxedSearch(model, cut, cuts.observes)
-        assert search.order(kept) is not None, (
-            moment,
+        search = RelaxedSearch(model, cut, cuts.is_observer)
+        assert search.find_order(kept) is not None, (
+            rank,
             kept,
-            tasks,
+            ops,
         )
-    assert tried > seeds.cases / 8
+    assert tried > seeds.case_count / 8
 
 
-def anchored(model: Any, tasks: list[Task], last: Task) -> Core | None:
-    hunt = minimize.Hunt(Cuts(model, tasks), last, Unlimited())
-    return hunt.smallest(hunt.anchors(), minimize.MOST_ANCHORED)
+def find_anchored_counterexample(
+    model: Any, ops: list[Operation], last: Operation
+) -> Counterexample | None:
+    shrinker = minimize.CounterexampleFinder(HistoryCuts(model, ops), last, UnlimitedBudget())
+    return shrinker.find_smallest(shrinker.anchor_seeds(), minimize.MAX_ADDED_OPS_WITH_ANCHOR)
 
 
-def test_no_legal_store_of_texts_has_a_core_that_begins_with_an_anchor(seeds: Seeds) -> None:
+def test_valid_string_history_has_no_anchored_counterexample(seeds: Seeds) -> None:
     tried = 0
-    for _, model, tasks in some("kv-append", seeds(100), 12):
-        if is_legal(model, tasks):
-            for last in (t for t in tasks if t.must):
-                assert anchored(model, tasks, last) is None, (tasks, last)
+    for _, model, ops in random_cases("kv-append", seeds(100), 12):
+        if are_ops_linearizable(model, ops):
+            for last in (t for t in ops if t.is_certain):
+                assert find_anchored_counterexample(model, ops, last) is None, (ops, last)
                 tried += 1
-    assert tried > seeds.cases
+    assert tried > seeds.case_count
 
 
-def test_a_core_of_texts_that_begins_with_an_anchor_contradicts_itself(seeds: Seeds) -> None:
+def test_anchored_string_counterexample_is_non_linearizable(seeds: Seeds) -> None:
     cut = 0
-    for _, model, tasks in some("kv-append", seeds(100), 10):
-        if is_legal(model, tasks):
+    for _, model, ops in random_cases("kv-append", seeds(100), 10):
+        if are_ops_linearizable(model, ops):
             continue
-        core = anchored(model, tasks, max(tasks, key=returned))
-        if core is not None:
-            assert not has_order_without_some(model, core.starts[0], core), (tasks, core)
-            cut += core.is_cut
-    assert cut > seeds.cases / 8
+        counterexample = find_anchored_counterexample(model, ops, max(ops, key=return_rank))
+        if counterexample is not None:
+            assert not is_linearizable_without_optional_ops(
+                model, counterexample.start_states[0], counterexample
+            ), (ops, counterexample)
+            cut += counterexample.starts_mid_history
+    assert cut > seeds.case_count / 8
 
 
-def returned(task: Task) -> int:
+def return_rank(op: Operation) -> int:
     """When a task returned; before all others if it never did."""
-    return task.ret if task.must else -1
+    return op.ret if op.is_certain else -1
 
 
-def test_texts_that_nobody_looks_for_are_as_legal_as_any_other(seeds: Seeds) -> None:
-    for _, model, tasks in some("kv-append", seeds(100)):
-        alike = live(model, tasks)
-        assert is_legal(alike, tasks, "") is is_legal(model, tasks, ""), tasks
+def test_merging_unobserved_strings_preserves_verdict(seeds: Seeds) -> None:
+    for _, model, ops in random_cases("kv-append", seeds(100)):
+        alike = abstract_model(model, ops)
+        assert are_ops_linearizable(alike, ops, "") is are_ops_linearizable(model, ops, ""), ops
 
 
-def test_what_leads_only_to_texts_that_nobody_looks_for_makes_no_difference(seeds: Seeds) -> None:
+def test_dropping_ops_on_unobserved_strings_preserves_verdict(seeds: Seeds) -> None:
     dropped = 0
-    for rng, model, whole in some("kv-append", seeds(150)):
-        tasks = [forget(t) if rng.random() < 0.5 else t for t in whole]
-        optional = frozenset(t.at for t in tasks if not t.must)
-        left = without_dark(model, Core(tasks, [""], optional=optional)).tasks
-        dropped += len(left) < len(tasks)
-        assert is_legal(model, left, "") is is_legal(model, tasks, ""), (tasks, left)
-    assert dropped > seeds.cases / 8
+    for rng, model, all_ops in random_cases("kv-append", seeds(150)):
+        ops = [make_optional(t) if rng.random() < 0.5 else t for t in all_ops]
+        optional = frozenset(t.op_id for t in ops if not t.is_certain)
+        remaining = drop_unobservable_ops(
+            model, Counterexample(ops, [""], optional_ids=optional)
+        ).ops
+        dropped += len(remaining) < len(ops)
+        assert are_ops_linearizable(model, remaining, "") is are_ops_linearizable(model, ops, ""), (
+            ops,
+            remaining,
+        )
+    assert dropped > seeds.case_count / 8
 
 
-def test_all_values_that_nobody_looks_for_are_one() -> None:
+def test_unobserved_values_share_one_start_state() -> None:
     model = MODELS["register"]()
-    tasks = [Task("read", None, 3, 0, 1, 0), Task("write", 4, 4, 2, 3, 1)]
-    starts = Cuts(model, tasks).at(0).starts
+    ops = [Operation("read", None, 3, 0, 1, 0), Operation("write", 4, 4, 2, 3, 1)]
+    starts = HistoryCuts(model, ops).cut_at(0).start_states
     assert [repr(s[0]) for s in starts] == ["3", "another value"]
 
 
-def test_the_fewest_are_enough_and_none_of_them_can_go(seeds: Seeds) -> None:
+def test_minimized_subset_is_sufficient_and_minimal(seeds: Seeds) -> None:
     for seed in seeds(100):
         rng = random.Random(seed)
-        ways = [set(rng.sample(range(30), rng.randrange(6))) for _ in range(3)]
+        sufficient_sets = [set(rng.sample(range(30), rng.randrange(6))) for _ in range(3)]
 
-        def is_enough(kept: list[int], ways: list[set[int]] = ways) -> bool:
-            return any(way.issubset(kept) for way in ways)
+        def is_enough(kept: list[int], sufficient_sets: list[set[int]] = sufficient_sets) -> bool:
+            return any(subset.issubset(kept) for subset in sufficient_sets)
 
-        kept = fewest(range(30), is_enough)
+        kept = minimize_subset(range(30), is_enough)
         assert kept == sorted(kept) and is_enough(kept)
         assert not any(is_enough([i for i in kept if i != out]) for out in kept)
-        assert is_enough(fewest(range(30), is_enough, most=1))
+        assert is_enough(minimize_subset(range(30), is_enough, max_chunks=1))

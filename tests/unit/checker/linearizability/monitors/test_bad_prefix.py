@@ -4,27 +4,29 @@ from __future__ import annotations
 
 from itertools import product
 
-from weaklink.checker.linearizability.monitors.bad_prefix import first_of
+from weaklink.checker.linearizability.monitors.bad_prefix import find_shortest_bad_prefix
 
 
-def searched(first: int, count: int, guess: range) -> tuple[int | None, int]:
+def search_first_bad_prefix(first: int, count: int, guess: range) -> tuple[int | None, int]:
     """What is found among so many even ranks if there is no order from place `first` on, and how
     many looks that takes."""
-    search = first_of(lambda end: guess if end >= 2 * first else None, range(0, 2 * count, 2))
-    looks = 1
+    search = find_shortest_bad_prefix(
+        lambda end: guess if end >= 2 * first else None, range(0, 2 * count, 2)
+    )
+    probes = 1
     try:
         while True:
             next(search)
-            looks += 1
+            probes += 1
     except StopIteration as stop:
-        return stop.value, looks
+        return stop.value, probes
 
 
-def test_a_wrong_guess_changes_no_answer() -> None:
+def test_wrong_guess_does_not_change_result() -> None:
     for first, start, length in product(range(12), range(14), range(5)):
-        assert searched(first, 12, range(start, start + length))[0] == 2 * first
+        assert search_first_bad_prefix(first, 12, range(start, start + length))[0] == 2 * first
 
 
-def test_a_right_guess_saves_looks() -> None:
-    assert searched(70_003, 100_000, range(70_000, 70_007)) == (140_006, 6)
-    assert searched(70_003, 100_000, range(0))[1] > 16
+def test_correct_guess_saves_probes() -> None:
+    assert search_first_bad_prefix(70_003, 100_000, range(70_000, 70_007)) == (140_006, 6)
+    assert search_first_bad_prefix(70_003, 100_000, range(0))[1] > 16

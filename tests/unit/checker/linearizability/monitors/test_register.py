@@ -7,117 +7,122 @@ from collections import Counter
 
 import pytest
 
-from tests.support.generators.registers import REFUSED, Shape, generate
-from tests.support.generators.unique_registers import UniqueDice
-from tests.support.oracles.agreement import run
-from tests.support.oracles.certificate import verify
-from tests.support.oracles.linearizability import is_legal
+from tests.support.generators.registers import WRONGLY_FAILED_CAS, Shape, generate_register_history
+from tests.support.generators.unique_registers import UniqueRegisterGenerator
+from tests.support.oracles.algorithm_agreement import run_search
+from tests.support.oracles.linearizability import are_ops_linearizable
+from tests.support.oracles.register_certificate import verify_certificate
 from tests.support.seeds import Seeds
-from weaklink import CasRegister, check
-from weaklink.checker.linearizability.encode.operations import FOREVER, Task, until
-from weaklink.checker.linearizability.encode.register_values import prepare
+from weaklink import CasRegisterModel, check
+from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, take_prefix
+from weaklink.checker.linearizability.encode.register_values import encode_unique_register
 from weaklink.checker.linearizability.monitors import register
-from weaklink.checker.linearizability.search.common import finished
-from weaklink.checker.linearizability.search.frontier import frontier
+from weaklink.checker.linearizability.search.common import run_to_completion
+from weaklink.checker.linearizability.search.frontier import frontier_search
 
 pytestmark = pytest.mark.usefixtures("speed")
 
 
-def draw(seed: str, most: int = 8) -> list[Task]:
-    tasks = UniqueDice(random.Random(seed)).tasks(most)
-    assert prepare(CasRegister(), tasks) is not None
-    return tasks
+def random_unique_ops(seed: str, max_ops: int = 8) -> list[Operation]:
+    ops = UniqueRegisterGenerator(random.Random(seed)).generate(max_ops)
+    assert encode_unique_register(CasRegisterModel(), ops) is not None
+    return ops
 
 
-def test_the_shortest_violating_prefix_is_that_of_trying_every_order(seeds: Seeds) -> None:
-    bad = silent = 0
+def test_shortest_violating_prefix_agrees_with_brute_force(seeds: Seeds) -> None:
+    invalid_count = silent = 0
     for seed in seeds(1000):
-        tasks = draw(f"unique/{seed}")
-        end = finished(register.first_violation(CasRegister(), tasks))
-        expected = is_legal(CasRegister(), tasks)
-        assert (end is None) == expected, tasks
+        ops = random_unique_ops(f"unique/{seed}")
+        end = run_to_completion(register.find_first_violation(CasRegisterModel(), ops))
+        expected = are_ops_linearizable(CasRegisterModel(), ops)
+        assert (end is None) == expected, ops
         if end is not None:
-            bad += 1
-            wrong = register.violation(CasRegister(), tasks, end)
-            silent += wrong is None or wrong.kind == register.KEPT
-            assert not is_legal(CasRegister(), until(tasks, end)), tasks
-            assert is_legal(CasRegister(), until(tasks, end - 1)), tasks
-    assert bad > seeds.cases / 6
-    assert (
-        silent > seeds.cases / 30
-    )  # no order only because of refusals that do not say what they saw
+            invalid_count += 1
+            violation = register.explain_violation(CasRegisterModel(), ops, end)
+            silent += violation is None or violation.kind == register.SPURIOUS_CAS_FAILURE
+            assert not are_ops_linearizable(CasRegisterModel(), take_prefix(ops, end)), ops
+            assert are_ops_linearizable(CasRegisterModel(), take_prefix(ops, end - 1)), ops
+    assert invalid_count > seeds.case_count / 6
+    # no order only because of refusals that do not say what they saw
+    assert silent > seeds.case_count / 30
 
 
-@pytest.mark.parametrize(("most", "usual"), [(8, 300), (60, 300), (400, 30)])
-def test_longer_keys_are_judged_as_a_search_judges_them(
-    most: int, usual: int, seeds: Seeds
+@pytest.mark.parametrize(("max_ops", "seed_count"), [(8, 300), (60, 300), (400, 30)])
+def test_monitor_agrees_with_search_on_long_histories(
+    max_ops: int, seed_count: int, seeds: Seeds
 ) -> None:
-    bad = 0
-    for seed in seeds(usual):
-        tasks = draw(f"kernel/{most}/{seed}", most)
-        said = run(frontier, CasRegister(), tasks)
-        end = finished(register.first_violation(CasRegister(), tasks))
-        assert end == (None if said.valid else said.end), tasks
-        bad += end is not None
-    assert 0.15 < bad / seeds.cases < 0.9
+    invalid_count = 0
+    for seed in seeds(seed_count):
+        ops = random_unique_ops(f"kernel/{max_ops}/{seed}", max_ops)
+        expected = run_search(frontier_search, CasRegisterModel(), ops)
+        end = run_to_completion(register.find_first_violation(CasRegisterModel(), ops))
+        assert end == (None if expected.valid else expected.violation_rank), ops
+        invalid_count += end is not None
+    assert 0.15 < invalid_count / seeds.case_count < 0.9
 
 
-@pytest.mark.parametrize("bad", [None, REFUSED])
-def test_refusals_of_many_clients_are_judged_as_certified(bad: str | None) -> None:
-    made = generate(Shape(5_000, 50, cas=True, unknown=0.005, bad=bad))
-    verify(made)
-    result = check(made.history(), CasRegister, explain=False)
-    assert result.verdict == ("invalid" if bad else "valid")
+@pytest.mark.parametrize("invalid_count", [None, WRONGLY_FAILED_CAS])
+def test_failed_cas_with_many_clients_matches_certificate(invalid_count: str | None) -> None:
+    generated = generate_register_history(
+        Shape(5_000, 50, cas=True, unknown=0.005, bad=invalid_count)
+    )
+    verify_certificate(generated)
+    result = check(generated.to_history(), CasRegisterModel, explain=False)
+    assert result.verdict == ("invalid" if invalid_count else "valid")
     assert result.data["algorithms"] == {"unique values": 1}
 
 
-def test_the_operations_of_a_violation_contradict_one_another_alone_and_are_few(
+def test_counterexamples_are_small_and_non_linearizable(
     seeds: Seeds,
 ) -> None:
     kinds: Counter[str] = Counter()
     searched = 0
     for seed in seeds(1500):
-        tasks = draw(f"core/{seed}", 14)
-        end = finished(register.first_violation(CasRegister(), tasks))
+        ops = random_unique_ops(f"core/{seed}", 14)
+        end = run_to_completion(register.find_first_violation(CasRegisterModel(), ops))
         if end is None:
             continue
-        wrong = register.violation(CasRegister(), tasks, end)
-        if wrong is None:
+        violation = register.explain_violation(CasRegisterModel(), ops, end)
+        if violation is None:
             searched += 1  # refusals that exclude one another
             continue
-        kinds[wrong.kind] += 1
-        core = register.standalone(wrong, end)
-        again = violation_of(core)
-        assert again is not None and again.kind == wrong.kind, wrong
-        assert not is_legal(CasRegister(), core), wrong
-        if not any(task.f == "cas" for task in core):
-            assert len(core) <= 6, wrong
-        if wrong.kind in (register.BETWEEN, register.INSIDE, register.DOUBLE_CAS):
-            for i in range(len(core)):
-                less = violation_of([*core[:i], *core[i + 1 :]])
-                assert less is None or less.kind != wrong.kind, (wrong, i)
+        kinds[violation.kind] += 1
+        counterexample = register.standalone_ops(violation, end)
+        rechecked = find_violation(counterexample)
+        assert rechecked is not None and rechecked.kind == violation.kind, violation
+        assert not are_ops_linearizable(CasRegisterModel(), counterexample), violation
+        if not any(op.f == "cas" for op in counterexample):
+            assert len(counterexample) <= 6, violation
+        if violation.kind in (
+            register.ORDER_BETWEEN_BLOCKS,
+            register.ORDER_WITHIN_BLOCK,
+            register.DOUBLE_CAS,
+        ):
+            for i in range(len(counterexample)):
+                reduced = find_violation([*counterexample[:i], *counterexample[i + 1 :]])
+                assert reduced is None or reduced.kind != violation.kind, (violation, i)
     assert set(kinds) == {
         register.PHANTOM,
-        register.IMPOSSIBLE,
+        register.IMPOSSIBLE_CAS_FAILURE,
         register.DOUBLE_CAS,
         register.CAS_CYCLE,
-        register.INSIDE,
-        register.BETWEEN,
-        register.KEPT,
+        register.ORDER_WITHIN_BLOCK,
+        register.ORDER_BETWEEN_BLOCKS,
+        register.SPURIOUS_CAS_FAILURE,
     }
-    assert searched < 0.05 * kinds[register.KEPT]
+    assert searched < 0.05 * kinds[register.SPURIOUS_CAS_FAILURE]
 
 
-def test_a_core_that_was_made_smaller_has_the_writes_of_its_compare_and_sets() -> None:
-    tasks = draw("core/126946008", 14)
-    end = finished(register.first_violation(CasRegister(), tasks))
+def test_minimized_counterexample_keeps_writes_that_cas_needs() -> None:
+    ops = random_unique_ops("core/126946008", 14)
+    end = run_to_completion(register.find_first_violation(CasRegisterModel(), ops))
     assert end is not None
-    wrong = register.violation(CasRegister(), tasks, end)
-    assert wrong is not None
-    core = [tasks[i] for i in wrong.tasks]
-    assert sorted(str(task.result) for task in core) == ["(4, 5)", "(6, 7)", "4", "5", "6"]
+    violation = register.explain_violation(CasRegisterModel(), ops, end)
+    assert violation is not None
+    counterexample = [ops[i] for i in violation.ops]
+    assert sorted(str(op.result) for op in counterexample) == ["(4, 5)", "(6, 7)", "4", "5", "6"]
 
 
-def violation_of(tasks: list[Task]) -> register.Conflict | None:
-    assert prepare(CasRegister(), tasks) is not None
-    return register.violation(CasRegister(), tasks, FOREVER - 1)
+def find_violation(ops: list[Operation]) -> register.RegisterConflict | None:
+    assert encode_unique_register(CasRegisterModel(), ops) is not None
+    return register.explain_violation(CasRegisterModel(), ops, FOREVER - 1)

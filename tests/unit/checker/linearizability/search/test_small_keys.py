@@ -6,108 +6,121 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.conftest import LATER
-from tests.support.oracles.small_keys import (
-    CLASSES,
-    KEYS,
-    STATES,
+from tests.conftest import SLOW_MARKS
+from tests.support.oracles.compiled_brute_force import (
+    CASES_PER_SEED,
+    MAX_CLASSES,
+    MAX_STATES,
     VALID,
-    draw,
-    end,
-    room,
-    seeded,
-    shown,
+    allocate_buffers,
+    format_case,
+    generate_case,
+    return_rank_at,
+    seed_numpy,
 )
 from tests.support.seeds import Seeds
-from weaklink.checker.base.jit import machine_code
+from weaklink.checker.base.jit import compile_kernel
 from weaklink.checker.linearizability.search.native import depth_first, frontier
 from weaklink.checker.linearizability.search.native.depth_first import (
-    FAR,
+    FURTHEST,
+    PAUSED,
     STEP,
-    STOPPED,
-    beginning,
-    dive,
+    depth_first_kernel,
+    make_workspace,
 )
 from weaklink.checker.linearizability.search.native.frontier import (
-    ALL,
-    CUT,
-    DEAD,
     DONE,
+    EXHAUSTED,
     FRONT,
-    JOIN,
-    LOSS,
-    TURN,
-    walk,
+    GENERATION,
+    LOSSY,
+    MERGE,
+    TRUNCATE,
+    UNLIMITED,
+    frontier_kernel,
 )
 
-pytestmark = LATER  # their own kernels take long to compile
+pytestmark = SLOW_MARKS  # their own kernels take long to compile
 
-FOUND, DIED = depth_first.DONE, depth_first.DEAD
+DFS_DONE, DFS_DEAD = depth_first.DONE, depth_first.REFUTED
 
 
-def dives(cases, lost, room, tally):  # type: ignore[no-untyped-def]
+def check_depth_first_kernel(cases, lost_ratio, buffers, tally):  # type: ignore[no-untyped-def]
     """Dive over so many keys, until one is judged wrongly: whether none was, and the last one."""
     while True:
-        key, bad = draw(room, lost)
-        now = beginning(key)
-        ended = STOPPED
-        while ended == STOPPED:
-            ended = dive(1 << 20, 1 << 20, key, now)
-        tally[ended] += 1
-        if ended == FOUND:
-            is_right = bad == VALID
+        key, first_bad_rank = generate_case(buffers, lost_ratio)
+        state = make_workspace(key)
+        outcome = PAUSED
+        while outcome == PAUSED:
+            outcome = depth_first_kernel(1 << 20, 1 << 20, key, state)
+        tally[outcome] += 1
+        if outcome == DFS_DONE:
+            is_correct = first_bad_rank == VALID
         else:
-            is_right = ended == DIED and bad == end(room, key, max(now.at[STEP], now.at[FAR]))
+            is_correct = outcome == DFS_DEAD and first_bad_rank == return_rank_at(
+                buffers, key, max(state.regs[STEP], state.regs[FURTHEST])
+            )
         cases -= 1
-        if cases == 0 or not is_right:
-            return is_right, key
+        if cases == 0 or not is_correct:
+            return is_correct, key
 
 
-@pytest.mark.parametrize("lost", [0.0, 0.2])
-def test_a_dive_is_right_about_every_small_key(lost: float, seeds: Seeds) -> None:
-    made, tally = room(), np.zeros(4, np.int64)
+@pytest.mark.parametrize("lost_ratio", [0.0, 0.2])
+def test_depth_first_kernel_agrees_with_brute_force(lost_ratio: float, seeds: Seeds) -> None:
+    buffers, tally = allocate_buffers(), np.zeros(4, np.int64)
     for seed in seeds(3):
-        machine_code(seeded)(seed)
-        is_right, key = machine_code(dives)(KEYS, lost, made, tally)
-        assert is_right, shown(made, key)
-    assert min(tally[FOUND], tally[DIED]) > seeds.cases * KEYS // 8
+        compile_kernel(seed_numpy)(seed)
+        is_correct, key = compile_kernel(check_depth_first_kernel)(
+            CASES_PER_SEED, lost_ratio, buffers, tally
+        )
+        assert is_correct, format_case(buffers, key)
+    assert min(tally[DFS_DONE], tally[DFS_DEAD]) > seeds.case_count * CASES_PER_SEED // 8
 
 
-def walks(cases, lost, most, way, room, its, tally):  # type: ignore[no-untyped-def]
+def check_frontier_kernel(
+    cases, lost_ratio, max_width, overflow_mode, buffers, search_state, tally
+):  # type: ignore[no-untyped-def]
     """The same with walks whose frontiers have so many rows at the most."""
     while True:
-        key, bad = draw(room, lost)
-        at = its.at
-        at[:TURN] = 0
+        key, first_bad_rank = generate_case(buffers, lost_ratio)
+        at = search_state.regs
+        at[:GENERATION] = 0
         at[FRONT] = 1
-        its.masks[:] = 0
-        its.groups[:] = -1
-        its.front[0] = 0
-        ended = walk(ALL, len(key.returns), 0, most, way, key, its)
-        is_exact = at[LOSS] == 0
-        tally[ended, int(is_exact)] += 1
-        is_right = ended in (DONE, DEAD)
-        if ended == DONE and (is_exact or way == CUT):
-            is_right = bad == VALID
-        elif ended == DEAD and is_exact:
-            is_right = bad == end(room, key, at[STEP] - 1)
-        elif ended == DEAD and way == JOIN:
-            is_right = bad != VALID
+        search_state.masks[:] = 0
+        search_state.groups[:] = -1
+        search_state.front[0] = 0
+        outcome = frontier_kernel(
+            UNLIMITED, len(key.returns), 0, max_width, overflow_mode, key, search_state
+        )
+        is_exact = at[LOSSY] == 0
+        tally[outcome, int(is_exact)] += 1
+        is_correct = outcome in (DONE, EXHAUSTED)
+        if outcome == DONE and (is_exact or overflow_mode == TRUNCATE):
+            is_correct = first_bad_rank == VALID
+        elif outcome == EXHAUSTED and is_exact:
+            is_correct = first_bad_rank == return_rank_at(buffers, key, at[STEP] - 1)
+        elif outcome == EXHAUSTED and overflow_mode == MERGE:
+            is_correct = first_bad_rank != VALID
         cases -= 1
-        if cases == 0 or not is_right:
-            return is_right, key
+        if cases == 0 or not is_correct:
+            return is_correct, key
 
 
-@pytest.mark.parametrize("lost", [0.0, 0.2])
-@pytest.mark.parametrize(("most", "way"), [(ALL, CUT), (1, CUT), (2, CUT), (1, JOIN), (2, JOIN)])
-def test_a_walk_is_right_about_every_small_key(
-    most: int, way: int, lost: float, seeds: Seeds
+@pytest.mark.parametrize("lost_ratio", [0.0, 0.2])
+@pytest.mark.parametrize(
+    ("max_width", "overflow_mode"),
+    [(UNLIMITED, TRUNCATE), (1, TRUNCATE), (2, TRUNCATE), (1, MERGE), (2, MERGE)],
+)
+def test_frontier_kernel_agrees_with_brute_force(
+    max_width: int, overflow_mode: int, lost_ratio: float, seeds: Seeds
 ) -> None:
-    made, tally = room(), np.zeros((2, 2), np.int64)
+    buffers, tally = allocate_buffers(), np.zeros((2, 2), np.int64)
     for seed in seeds(1):
-        machine_code(seeded)(seed)
-        its = frontier.room(STATES, CLASSES, 64, 1 << 12)
-        is_right, key = machine_code(walks)(KEYS, lost, most, way, made, its, tally)
-        assert is_right, shown(made, key)
-    assert tally.sum(1).min() > seeds.cases * KEYS // 8
-    assert most == ALL or tally[:, 0].sum() > seeds.cases * KEYS // 100
+        compile_kernel(seed_numpy)(seed)
+        search_state = frontier.make_workspace(MAX_STATES, MAX_CLASSES, 64, 1 << 12)
+        is_correct, key = compile_kernel(check_frontier_kernel)(
+            CASES_PER_SEED, lost_ratio, max_width, overflow_mode, buffers, search_state, tally
+        )
+        assert is_correct, format_case(buffers, key)
+    assert tally.sum(1).min() > seeds.case_count * CASES_PER_SEED // 8
+    assert max_width == UNLIMITED or tally[:, 0].sum() > seeds.case_count * CASES_PER_SEED // 100

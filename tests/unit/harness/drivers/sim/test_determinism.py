@@ -11,7 +11,7 @@ from msgspec import json
 from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 
-RUN = """
+RUN_SCRIPT = """
 import sys
 from hashlib import sha256
 from pathlib import Path
@@ -41,23 +41,23 @@ print(json.encode(runs).decode())
 """
 
 
-def runs(seed: int, hash_seed: int) -> dict[str, tuple[int, str]]:
+def run_in_subprocess(seed: int, hash_seed: int) -> dict[str, tuple[int, str]]:
     """Of each run, in a process of its own, how many lines it has and their hash, which also is one
     of all that was sent (`trace_hash`), and of what the nodes held at the end."""
-    done = subprocess.run(
-        [sys.executable, "-c", RUN, str(seed)],
+    process = subprocess.run(
+        [sys.executable, "-c", RUN_SCRIPT, str(seed)],
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed), "PYTHONPATH": str(ROOT / "src")},
         cwd=ROOT,
         capture_output=True,
         text=True,
         check=True,
     )
-    return json.decode(done.stdout, type=dict[str, tuple[int, str]])
+    return json.decode(process.stdout, type=dict[str, tuple[int, str]])
 
 
-def test_hash_seed_changes_nothing_and_another_seed_everything(seeds: Seeds) -> None:
+def test_runs_depend_on_the_seed_but_not_on_the_hash_seed(seeds: Seeds) -> None:
     for seed in seeds([1]):
-        first = runs(seed, hash_seed=1)
-        assert min(lines for lines, _ in first.values()) > 200
-        assert first == runs(seed, hash_seed=2)
+        first = run_in_subprocess(seed, hash_seed=1)
+        assert min(op_count for op_count, _ in first.values()) > 200
+        assert first == run_in_subprocess(seed, hash_seed=2)
         assert first[f"toy {seed}"] != first[f"toy {seed + 1}"]

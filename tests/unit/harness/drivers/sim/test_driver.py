@@ -11,220 +11,235 @@ import pytest
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.contracts.driver import Setup, SystemSpec
-from weaklink.harness.contracts.nemesis import Cut, Kill, Pause, Resume, Start
-from weaklink.harness.contracts.state_machine import SetTimer, dump_of
+from weaklink.harness.contracts.driver import DriverConfig, SystemSpec
+from weaklink.harness.contracts.nemesis import DropLinks, KillNode, PauseNode, ResumeNode, StartNode
+from weaklink.harness.contracts.state_machine import SetTimer, make_node_state
 from weaklink.harness.drivers.sim.driver import SimDriver
-from weaklink.harness.drivers.sim.simulator import Simulator
-from weaklink.harness.history.node_state import Dump
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK
-from weaklink.harness.runner.components import no_nemesis
-from weaklink.harness.testing.echo import Echo, EchoClient, EchoNode
-from weaklink.harness.testing.scenario import Act, Do, Rest, Story, tell
+from weaklink.harness.runner.components import build_noop_nemesis
+from weaklink.harness.testing.echo_system import EchoClient, EchoNode, EchoSystem
+from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, tell
 
 
-def told(story: Story, **options: Any) -> Any:
-    return tell(SimDriver(), story, **options)
+def simulate(scenario: Scenario, **options: Any) -> Any:
+    return tell(SimDriver(), scenario, **options)
 
 
-def test_broken_invariant_ends_the_run_and_says_when() -> None:
-    def story() -> Any:
-        yield Do("break", node="n2")
+def test_invariant_violation_ends_the_run_and_reports_its_time() -> None:
+    def scenario() -> Any:
+        yield RunOp("break", node="n2")
         while True:
-            yield Do("echo")
+            yield RunOp("echo")
 
-    ending = told(story, options={"check_every": 10}).ending
+    ending = simulate(scenario, options={"check_every": 10}).driver_result
     assert (ending.violation.code, ending.violation.fields["node"]) == ("echo-node-broken", "n2")
     assert ending.violation.fields["time_ns"] < 100 * MS
-    assert set(ending.dumps) == {"n1", "n2", "n3"}
+    assert set(ending.node_states) == {"n1", "n2", "n3"}
 
 
-@pytest.mark.parametrize(("alike_after", "asked"), [(0, 1), (2, 3), (9, 4)])
-def test_nodes_that_differ_at_the_end_are_asked_again_a_few_times(
-    alike_after: int, asked: int
+@pytest.mark.parametrize(("converges_after", "expected_dumps"), [(0, 1), (2, 3), (9, 4)])
+def test_diverged_nodes_are_dumped_again_a_bounded_number_of_times(
+    converges_after: int, expected_dumps: int
 ) -> None:
-    counts = {"n1": 0, "n2": 0, "n3": 0}
+    dump_counts = {"n1": 0, "n2": 0, "n3": 0}
 
-    class Late(EchoNode):
+    class SlowlyConvergingNode(EchoNode):
         def __init__(self, me: str) -> None:
             super().__init__()
             self.me = me
 
-        def dump(self) -> Dump:
-            counts[self.me] += 1
-            return dump_of([], "alike" if counts[self.me] > alike_after else self.me)
+        def dump(self) -> NodeState:
+            dump_counts[self.me] += 1
+            return make_node_state(
+                [], "alike" if dump_counts[self.me] > converges_after else self.me
+            )
 
-    def story() -> Any:
-        yield Do("echo")
+    def scenario() -> Any:
+        yield RunOp("echo")
 
-    system: Any = Echo(3)
-    system.node = lambda me, rng: Late(me)
-    ending = told(story, system=system).ending
-    assert set(counts.values()) == {asked}
-    assert len({dump.digest for dump in ending.dumps.values()}) == (1 if alike_after < 9 else 3)
+    system: Any = EchoSystem(3)
+    system.node = lambda me, rng: SlowlyConvergingNode(me)
+    ending = simulate(scenario, system=system).driver_result
+    assert set(dump_counts.values()) == {expected_dumps}
+    assert len({dump.digest for dump in ending.node_states.values()}) == (
+        1 if converges_after < 9 else 3
+    )
 
 
 def test_invariants_are_checked_right_after_a_fault() -> None:
-    def story() -> Any:
-        yield [Do("break", node="n2"), Act((Cut("a", (("n1", "n2"),)),), after=5 * MS)]
+    def scenario() -> Any:
+        yield [
+            RunOp("break", node="n2"),
+            InjectActions((DropLinks("a", (("n1", "n2"),)),), after=5 * MS),
+        ]
         raise AssertionError("the run went on")
 
-    ending = told(story, options={"check_every": 10**9}).ending
+    ending = simulate(scenario, options={"check_every": 10**9}).driver_result
     assert round(ending.violation.fields["time_ns"] / MS) == 5
 
 
-def test_invariants_do_not_see_a_node_that_waits_for_its_disk() -> None:
-    seen: list[list[str]] = []
+def test_invariants_skip_a_node_that_is_syncing_its_disk() -> None:
+    checked_nodes: list[list[str]] = []
 
-    class Watching:
-        def check(self, cores: Mapping[str, Any]) -> None:
-            seen.append(sorted(cores))
+    class RecordingInvariants:
+        def check(self, state_machines: Mapping[str, Any]) -> None:
+            checked_nodes.append(sorted(state_machines))
 
-    def story() -> Any:
-        yield [Do("put", 1, "n2"), Act((Pause("n3"), Kill("n1")), after=5 * MS)]
+    def scenario() -> Any:
+        yield [
+            RunOp("put", 1, "n2"),
+            InjectActions((PauseNode("n3"), KillNode("n1")), after=5 * MS),
+        ]
 
-    system: Any = Echo(3)
-    system.invariants = Watching
-    told(story, system=system, options={"fsync": "100ms"})
-    assert seen[0] == ["n3"] and seen[-1] == ["n2", "n3"]
+    system: Any = EchoSystem(3)
+    system.invariants = RecordingInvariants
+    simulate(scenario, system=system, options={"fsync": "100ms"})
+    assert checked_nodes[0] == ["n3"] and checked_nodes[-1] == ["n2", "n3"]
 
 
-def test_nothing_after_a_persist_happens_before_it_is_durable() -> None:
-    def story() -> Any:
-        put, echo, other = yield [Do("put", 1, "n1"), Do("echo", 1, "n1"), Do("echo", 1, "n2")]
+def test_effects_after_a_persist_wait_until_it_is_durable() -> None:
+    def scenario() -> Any:
+        put, echo, other = yield [
+            RunOp("put", 1, "n1"),
+            RunOp("echo", 1, "n1"),
+            RunOp("echo", 1, "n2"),
+        ]
         assert other.time < 1 * MS
         assert 50 * MS <= put.time < 151 * MS
         assert abs(put.time - echo.time) < 1 * MS  # behind it, since its node waits
 
-    told(story, options={"fsync": "100ms"})
+    simulate(scenario, options={"fsync": "100ms"})
 
 
-def test_pause_holds_what_a_sync_had_left_to_do() -> None:
-    def story() -> Any:
-        put, _ = yield [Do("put", 1, "n1"), Act((Pause("n1"),), after=5 * MS)]
+def test_pause_defers_effects_that_wait_for_a_sync() -> None:
+    def scenario() -> Any:
+        put, _ = yield [RunOp("put", 1, "n1"), InjectActions((PauseNode("n1"),), after=5 * MS)]
         assert put.type != OK
-        yield Act((Resume("n1"),))
-        assert (yield Do("list", node="n1")).value == [1]
+        yield InjectActions((ResumeNode("n1"),))
+        assert (yield RunOp("list", node="n1")).value == [1]
 
-    told(story, options={"fsync": "20ms"})
+    simulate(scenario, options={"fsync": "20ms"})
 
 
 def test_crash_before_the_sync_loses_or_keeps_what_was_written() -> None:
-    left = set()
+    record_counts = set()
 
-    def story() -> Any:
-        yield [Do("put", 1, "n1"), Act((Kill("n1"),), after=5 * MS)]
-        yield Act((Start("n1"),))
-        left.add(len((yield Do("list", node="n1")).value))
+    def scenario() -> Any:
+        yield [RunOp("put", 1, "n1"), InjectActions((KillNode("n1"),), after=5 * MS)]
+        yield InjectActions((StartNode("n1"),))
+        record_counts.add(len((yield RunOp("list", node="n1")).value))
 
     for seed in range(10):
-        told(story, seed=seed, options={"fsync": "100ms"})
-    assert left == {0, 1}
+        simulate(scenario, seed=seed, options={"fsync": "100ms"})
+    assert record_counts == {0, 1}
 
 
-def test_crash_falls_between_two_sends_of_one_input() -> None:
-    heard = []
+def test_crash_can_occur_between_two_sends_of_one_step() -> None:
+    received = []
 
-    def story() -> Any:
-        tell_five = Do("tell", ("n2", list(range(5))), "n1")
-        yield [tell_five, Act((Kill("n1"),), after=11 * MS)]
-        heard.append((yield Do("heard", node="n2")).value)
+    def scenario() -> Any:
+        send_five = RunOp("tell", ("n2", list(range(5))), "n1")
+        yield [send_five, InjectActions((KillNode("n1"),), after=11 * MS)]
+        received.append((yield RunOp("heard", node="n2")).value)
 
     for seed in range(20):
-        told(story, seed=seed, options={"latency": "10ms", "jitter": "1us"})
-    assert all(h == list(range(len(h))) for h in heard)  # a prefix: the last sends did not happen
-    assert len({len(h) for h in heard}) > 3
+        simulate(scenario, seed=seed, options={"latency": "10ms", "jitter": "1us"})
+    # a prefix: the last sends did not happen
+    assert all(values == list(range(len(values))) for values in received)
+    assert len({len(values) for values in received}) > 3
 
 
-def test_time_goes_on_under_a_client_that_answers_at_once() -> None:
-    class Eager(EchoClient):
+def test_time_advances_with_a_client_that_completes_immediately() -> None:
+    class InstantClient(EchoClient):
         def invoke(self, op: Any, now: int) -> Any:
             list(super().invoke(op, now))
-            return self.timer(f"limit {op.process}", now)
+            return self.on_timer(f"limit {op.process}", now)
 
-    system: Any = Echo(1)
-    system.client = lambda me, home, rng: Eager(home, 1)
+    system: Any = EchoSystem(1)
+    system.client = lambda me, home, rng: InstantClient(home, 1)
 
-    def story() -> Any:
-        first, second, third = (yield Do("echo")), (yield Do("echo")), (yield Do("echo"))
+    def scenario() -> Any:
+        first, second, third = (yield RunOp("echo")), (yield RunOp("echo")), (yield RunOp("echo"))
         assert first.time < second.time < third.time
 
-    told(story, system=system)
+    simulate(scenario, system=system)
 
 
-def test_start_of_the_run_comes_after_the_warmup() -> None:
-    def story() -> Any:
-        echo = yield Do("echo", node="n1")
+def test_run_starts_after_the_warmup() -> None:
+    def scenario() -> Any:
+        echo = yield RunOp("echo", node="n1")
         assert echo.time < 2 * MS
-        yield Rest(10 * MS)
+        yield WaitFor(10 * MS)
 
-    figures = told(story, options={"warmup": "3s", "cooldown": "1s"}).ending.figures
-    assert 1010 * MS < figures["simulated_end"] < 1015 * MS
+    metrics = simulate(scenario, options={"warmup": "3s", "cooldown": "1s"}).driver_result.metrics
+    assert 1010 * MS < metrics["simulated_end"] < 1015 * MS
 
 
-def test_a_core_that_raises_has_ended_by_itself() -> None:
-    class Failing(EchoNode):
+def test_exception_in_a_state_machine_is_a_node_crash() -> None:
+    class RaisingNode(EchoNode):
         def receive(self, source: str, message: Any, now: int) -> Any:
             raise ZeroDivisionError
 
-    system: Any = Echo(1)
-    system.node = lambda me, rng: Failing()
+    system: Any = EchoSystem(1)
+    system.node = lambda me, rng: RaisingNode()
 
-    def story() -> Any:
-        yield Do("echo")
+    def scenario() -> Any:
+        yield RunOp("echo")
 
-    why = told(story, system=system).ending.violation
-    assert (why.code, why.fields["node"]) == (ErrorCode.NODE_CRASHED, "n1")
-    assert why.fields["exception"] == "ZeroDivisionError"
-    assert why.fields["function"].startswith(f"{__name__}.")
+    violation = simulate(scenario, system=system).driver_result.violation
+    assert (violation.code, violation.fields["node"]) == (ErrorCode.NODE_CRASHED, "n1")
+    assert violation.fields["exception"] == "ZeroDivisionError"
+    assert violation.fields["function"].startswith(f"{__name__}.")
 
 
-def test_a_run_whose_time_stands_still_ends() -> None:
-    class Restless(EchoNode):
-        def start(self, stored: Any, now: int) -> Any:
+def test_timer_livelock_ends_the_run() -> None:
+    class LivelockedNode(EchoNode):
+        def start(self, records: Any, now: int) -> Any:
             return [SetTimer("again", 0)]
 
-        def timer(self, name: str, now: int) -> Any:
+        def on_timer(self, name: str, now: int) -> Any:
             return [SetTimer("again", 0)]
 
-    system: Any = Echo(1)
-    system.node = lambda me, rng: Restless()
+    system: Any = EchoSystem(1)
+    system.node = lambda me, rng: LivelockedNode()
 
-    def story() -> Any:
-        yield Do("echo")
+    def scenario() -> Any:
+        yield RunOp("echo")
 
-    why = told(story, system=system).ending.violation
-    assert why.code == ErrorCode.TIMER_LIVELOCK and "'again' of n1" in why.message
+    violation = simulate(scenario, system=system).driver_result.violation
+    assert violation.code == ErrorCode.TIMER_LIVELOCK and "'again' of n1" in violation.message
 
 
-def test_interpreter_that_waits_for_nothing_is_an_error() -> None:
-    class Waiting:
+def test_deadlocked_interpreter_is_an_error() -> None:
+    class StalledInterpreter:
         def start(self, now: int) -> tuple[()]:
             return ()
 
-    setup = Setup(SystemSpec("echo", 1), Echo(1), no_nemesis(), 1, 1)
+    setup = DriverConfig(SystemSpec("echo", 1), EchoSystem(1), build_noop_nemesis(), 1, 1)
     with pytest.raises(AssertionError, match="nothing is left to happen"):
-        SimDriver().drive(setup, Waiting(), lambda status: None)  # type: ignore[arg-type]
+        SimDriver().drive(setup, StalledInterpreter(), lambda status: None)  # type: ignore[arg-type]
 
 
-def test_nothing_is_written_without_a_folder(
+def test_nothing_is_written_without_a_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def story() -> Any:
-        yield Do("role", ("leader", 1), "n1")
+    def scenario() -> Any:
+        yield RunOp("role", ("leader", 1), "n1")
 
     monkeypatch.chdir(tmp_path)
-    told(story)
+    simulate(scenario)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_node_log_reads_as_a_story_of_the_node(tmp_path: Path) -> None:
-    def story() -> Any:
-        yield Do("put", 1, "n1")
-        yield Do("role", ("leader", 4), "n1")
-        yield Act((Kill("n1"), Start("n1"), Pause("n1")))
+def test_node_log_records_lifecycle_events_in_order(tmp_path: Path) -> None:
+    def scenario() -> Any:
+        yield RunOp("put", 1, "n1")
+        yield RunOp("role", ("leader", 4), "n1")
+        yield InjectActions((KillNode("n1"), StartNode("n1"), PauseNode("n1")))
 
-    told(story, folder=tmp_path)
+    simulate(scenario, directory=tmp_path)
     lines = (tmp_path / "n1" / "node.log").read_text().splitlines()
     assert [line.split(maxsplit=1)[1] for line in lines] == [
         "start records=0",
@@ -235,68 +250,72 @@ def test_node_log_reads_as_a_story_of_the_node(tmp_path: Path) -> None:
     ]
 
 
-def test_timers_set_and_cancelled_leave_the_queue_short(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cancelled_timers_do_not_accumulate_in_the_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     lengths = []
 
-    class Measured(Simulator):
+    class QueueMeasuringSimulator(StateMachineSimulator):
         __slots__ = ()
 
-        def run(self, count: int, todo: list[Any]) -> None:
-            super().run(count, todo)
+        def run(self, max_events: int, pending_commands: list[Any]) -> None:
+            super().run(max_events, pending_commands)
             lengths.append(len(self.queue))
 
-    def story() -> Any:
+    def scenario() -> Any:
         for _ in range(2_000):  # each sets and cancels its client's time limit of 300 ms
-            yield Do("echo")
+            yield RunOp("echo")
 
-    monkeypatch.setattr("weaklink.harness.drivers.sim.driver.Simulator", Measured)
-    told(story)
+    monkeypatch.setattr(
+        "weaklink.harness.drivers.sim.driver.StateMachineSimulator", QueueMeasuringSimulator
+    )
+    simulate(scenario)
     assert len(lengths) >= 2_000 and max(lengths) < 20
 
 
-def test_clocks_drift_apart_within_the_bound_and_the_same_in_every_run(
+def test_clock_drift_is_bounded_and_deterministic(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    seen: list[list[Any]] = []
+    clocks_by_run: list[list[Any]] = []
 
-    class Watched(Simulator):
-        def begin(self, node: Any, effects: Any) -> None:
-            seen[-1].append(node.clock)
-            super().begin(node, effects)
+    class ClockRecordingSimulator(StateMachineSimulator):
+        def start_node(self, node: Any, effects: Any) -> None:
+            clocks_by_run[-1].append(node.clock)
+            super().start_node(node, effects)
 
-    def story() -> Any:
-        yield Do("echo")
+    def scenario() -> Any:
+        yield RunOp("echo")
 
-    monkeypatch.setattr("weaklink.harness.drivers.sim.driver.Simulator", Watched)
+    monkeypatch.setattr(
+        "weaklink.harness.drivers.sim.driver.StateMachineSimulator", ClockRecordingSimulator
+    )
     for drift in (0.1, 0.1, 0):
-        seen.append([])
-        told(story, options={"clock_drift": drift})
-    drifts = [clock.drift for clock in seen[0]]
+        clocks_by_run.append([])
+        simulate(scenario, options={"clock_drift": drift})
+    drifts = [clock.drift for clock in clocks_by_run[0]]
     assert all(abs(drift) <= 0.1 for drift in drifts)
     assert len(set(drifts)) == len(drifts) > 1
-    assert seen[0] == seen[1]
-    assert set(seen[2]) == {None}
+    assert clocks_by_run[0] == clocks_by_run[1]
+    assert set(clocks_by_run[2]) == {None}
 
 
 @pytest.mark.parametrize(
-    "words", [{"latency": "5 parsecs"}, {"fsync": []}, {"check_every": "x"}, {"clock_drift": 1}]
+    "options", [{"latency": "5 parsecs"}, {"fsync": []}, {"check_every": "x"}, {"clock_drift": 1}]
 )
-def test_bad_option_is_the_users_mistake_and_is_named(words: dict[str, Any]) -> None:
-    with pytest.raises(UserError, match=f"driver_options.{next(iter(words))}: "):
-        told(lambda: iter(()), options=words)  # type: ignore[arg-type, return-value]
+def test_invalid_option_raises_a_user_error_that_names_it(options: dict[str, Any]) -> None:
+    with pytest.raises(UserError, match=f"driver_options.{next(iter(options))}: "):
+        simulate(lambda: iter(()), options=options)  # type: ignore[arg-type, return-value]
 
 
 def test_timer_that_a_retired_client_sets_never_fires() -> None:
-    class Late(EchoClient):
-        def timer(self, name: str, now: int) -> Any:
+    class LateTimerClient(EchoClient):
+        def on_timer(self, name: str, now: int) -> Any:
             assert name == "limit 0"
-            return (*super().timer(name, now), SetTimer("late", 1 * MS))
+            return (*super().on_timer(name, now), SetTimer("late", 1 * MS))
 
-    def story() -> Any:
-        yield Act((Kill("n1"),))
-        assert (yield Do("echo")).type == INFO
-        yield Rest(10 * MS)
+    def scenario() -> Any:
+        yield InjectActions((KillNode("n1"),))
+        assert (yield RunOp("echo")).type == INFO
+        yield WaitFor(10 * MS)
 
-    system: Any = Echo(1)
-    system.client = lambda me, home, rng: Late(home, 5 * MS)
-    told(story, system=system)
+    system: Any = EchoSystem(1)
+    system.client = lambda me, home, rng: LateTimerClient(home, 5 * MS)
+    simulate(scenario, system=system)

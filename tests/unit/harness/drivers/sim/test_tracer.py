@@ -9,135 +9,139 @@ import pytest
 
 from tests.support.browser import Browser
 from weaklink.harness import report
-from weaklink.harness.base.notes import NoteCode
-from weaklink.harness.cli.commands.report import redraw
+from weaklink.harness.base.run_notes import NoteCode
+from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.runner import run
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.harness.store.causal_trace import Step, load_trail
+from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
 from weaklink.harness.store.run_result import RunResult
-from weaklink.systems.raft.raft import Raft
+from weaklink.systems.raft.raft import RaftNode
 
-RESTART = {"fault": "kill", "targets": "all", "at": "1s", "duration": "100ms"}
-FORGETS = {
+RESTART_ALL = {"fault": "kill", "targets": "all", "at": "1s", "duration": "100ms"}
+LOST_VOTE_PLAN = {
     "system": {"name": "raft", "bug": "vote-not-persisted"},
-    "nemesis": [RESTART],
+    "nemesis": [RESTART_ALL],
     "driver_options": {"check_every": 1},
 }
 
 
-def ran(folder: Path, **words: Any) -> RunResult:
+def run_test_plan(directory: Path, **plan_keys: Any) -> RunResult:
     plan = {
         "workload": "register",
         "time_limit": "1.5s",
         "recovery_time": "0s",
         "rate": 20,
-        **words,
+        **plan_keys,
     }
-    return run.run_plan(load_plan(plan), RunOptions(results=folder))
+    return run.run_plan(load_plan(plan), RunOptions(results_dir=directory))
 
 
-def steps_of(outcome: RunResult) -> tuple[Step, ...]:
-    assert outcome.folder
-    trail = load_trail(outcome.folder)
-    assert trail, outcome.notes
-    return trail.steps
+def load_trace_steps(result: RunResult) -> tuple[TraceStep, ...]:
+    assert result.folder
+    trace = load_causal_trace(result.folder)
+    assert trace, result.notes
+    return trace.steps
 
 
 @pytest.fixture
-def undrawn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(run, "_draw", lambda *_: [])
+def no_plots(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(run, "_render_report", lambda *_: [])
 
 
-def test_a_forgotten_vote_is_traced_from_the_request_to_the_restart(
-    tmp_path: Path, undrawn: None
+def test_lost_vote_is_traced_from_the_request_to_the_restart(
+    tmp_path: Path, no_plots: None
 ) -> None:
-    outcome = ran(tmp_path, **FORGETS)
-    steps = steps_of(outcome)
+    result = run_test_plan(tmp_path, **LOST_VOTE_PLAN)
+    steps = load_trace_steps(result)
     last = min(steps, key=lambda step: step.rank)
-    assert f"{last.node} forgot" in outcome.headline and "starts from its disk" in last.got
+    assert f"{last.node} forgot" in result.headline and "starts from its disk" in last.got
     assert any(change.startswith("raft.vote n") for change in last.changed)
     (vote,) = [s for s in steps if s.node == last.node and "Raft.give_vote" in s.ran]
     assert vote.did[0] == "writes and syncs Ballot(term=1, vote=None)"
     assert vote.cause and "Election._stand" in steps[vote.cause - 1].ran
 
 
-def test_a_step_that_waited_for_the_disk_is_blamed_and_not_one_that_came_meanwhile(
-    tmp_path: Path, undrawn: None
-) -> None:
-    words = {
+def test_trace_blames_the_step_that_waited_for_the_disk(tmp_path: Path, no_plots: None) -> None:
+    plan_keys = {
         "system": {"name": "craq", "chains": 2, "bug": "move-twice"},
         "workload": {"name": "cas-register", "keys": 12},
         "nemesis": [{"fault": "move-shards", "interval": "300ms", "slots": 16}],
     }
-    steps = steps_of(ran(tmp_path, **words, seed=1, nodes=6, concurrency=12, rate=120))
+    steps = load_trace_steps(
+        run_test_plan(tmp_path, **plan_keys, seed=1, nodes=6, concurrency=12, rate=120)
+    )
     assert "Takeover" in min(steps, key=lambda step: step.rank).got
 
 
-def test_an_invariant_is_traced_also_where_the_plan_expects_it_to_break(
-    tmp_path: Path, undrawn: None
+def test_expected_invariant_violation_is_traced(tmp_path: Path, no_plots: None) -> None:
+    assert load_trace_steps(
+        run_test_plan(tmp_path, **LOST_VOTE_PLAN, expect={"invariants": "invalid"})
+    )
+
+
+def test_wrong_response_is_traced_to_the_node_that_sent_it(tmp_path: Path, no_plots: None) -> None:
+    plan_keys = {"system": {"name": "craq", "bug": "cas-on-dirty"}, "workload": "cas-register"}
+    steps = load_trace_steps(run_test_plan(tmp_path, **plan_keys, seed=1, rate=100))
+    response = min(steps, key=lambda step: step.rank)
+    assert response.did[0].startswith("completes cas") and response.cause
+    assert steps[response.cause - 1].did[0].startswith("sends Reply")
+    assert any(s.source == response.node and "CasOnDirty._refusal" in s.ran for s in steps)
+
+
+def test_wrong_watch_event_is_traced_to_the_step_that_sent_it(
+    tmp_path: Path, no_plots: None
 ) -> None:
-    assert steps_of(ran(tmp_path, **FORGETS, expect={"invariants": "invalid"}))
-
-
-def test_a_wrong_answer_is_traced_to_the_node_that_gave_it(tmp_path: Path, undrawn: None) -> None:
-    words = {"system": {"name": "craq", "bug": "cas-on-dirty"}, "workload": "cas-register"}
-    steps = steps_of(ran(tmp_path, **words, seed=1, rate=100))
-    answer = min(steps, key=lambda step: step.rank)
-    assert answer.did[0].startswith("completes cas") and answer.cause
-    assert steps[answer.cause - 1].did[0].startswith("sends Reply")
-    assert any(s.source == answer.node and "CasOnDirty._refusal" in s.ran for s in steps)
-
-
-def test_a_wrong_event_is_traced_to_the_step_that_sent_it(tmp_path: Path, undrawn: None) -> None:
     system = {"name": "zookeeper", "bug": "watch-twice", "keep_log": True}
     workload = {"name": "tree", "watches": 0.8}
-    steps = steps_of(ran(tmp_path, system=system, workload=workload, seed=1, rate=100))
+    steps = load_trace_steps(
+        run_test_plan(tmp_path, system=system, workload=workload, seed=1, rate=100)
+    )
     event = min(steps, key=lambda step: step.rank)
-    assert any(did.startswith("sees watch") for did in event.did) and event.cause
+    assert any(effect.startswith("sees watch") for effect in event.did) and event.cause
     assert "WatchTwice.fire" in steps[event.cause - 1].ran
 
 
-def test_a_node_that_raises_is_traced_to_that_step(
-    tmp_path: Path, undrawn: None, monkeypatch: pytest.MonkeyPatch
+def test_exception_is_traced_to_the_step_that_raised_it(
+    tmp_path: Path, no_plots: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Raft, "lead", lambda *_: 1 // 0)
-    last = steps_of(ran(tmp_path, system="raft"))[-1]
+    monkeypatch.setattr(RaftNode, "become_leader", lambda *_: 1 // 0)
+    last = load_trace_steps(run_test_plan(tmp_path, system="raft"))[-1]
     assert last.rank == 1 and last.got.startswith("gets Voted(term=1, granted=True, trial=False)")
 
 
-def test_a_failure_that_does_not_come_again_has_no_trail_and_says_so(
-    tmp_path: Path, undrawn: None, monkeypatch: pytest.MonkeyPatch
+def test_unreproducible_failure_has_a_note_and_no_trace(
+    tmp_path: Path, no_plots: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lead = Raft.lead
+    lead = RaftNode.become_leader
 
-    def once(*_: Any) -> None:
-        monkeypatch.setattr(Raft, "lead", lead)
+    def raise_once(*_: Any) -> None:
+        monkeypatch.setattr(RaftNode, "become_leader", lead)
         raise KeyError
 
-    monkeypatch.setattr(Raft, "lead", once)
-    outcome = ran(tmp_path, system="raft")
-    assert outcome.folder and load_trail(outcome.folder) is None
-    assert any(note.code == NoteCode.NONDETERMINISTIC_RUN for note in outcome.notes)
+    monkeypatch.setattr(RaftNode, "become_leader", raise_once)
+    result = run_test_plan(tmp_path, system="raft")
+    assert result.folder and load_causal_trace(result.folder) is None
+    assert any(note.code == NoteCode.NONDETERMINISTIC_RUN for note in result.notes)
 
 
 @pytest.fixture
-def broken(tmp_path: Path) -> Path:
-    folder = ran(tmp_path, **FORGETS).folder
-    assert folder
-    return folder
+def failed_run_dir(tmp_path: Path) -> Path:
+    directory = run_test_plan(tmp_path, **LOST_VOTE_PLAN).folder
+    assert directory
+    return directory
 
 
 @pytest.mark.real
 @pytest.mark.ci
-def test_a_broken_invariant_has_its_picture_and_a_brief_that_can_be_read(
-    broken: Path, browser: Browser
+def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
+    failed_run_dir: Path, browser: Browser
 ) -> None:
-    picture = broken / "anomalies/invariants.svg"
-    assert report.first_picture(broken) == picture
-    assert browser.flaws(broken / "brief.html") == []
-    for path in (picture, broken / "brief.md"):
+    plot = failed_run_dir / "anomalies/invariants.svg"
+    assert report.find_first_plot(failed_run_dir) == plot
+    assert browser.find_problems(failed_run_dir / "brief.html") == []
+    for path in (plot, failed_run_dir / "brief.md"):
         path.unlink()
-    redraw(str(broken))
-    assert picture.exists() and "Raft.give_vote" in (broken / "brief.md").read_text()
-    assert 'href="brief.html"' in (broken / "report.html").read_text()
+    regenerate_report(str(failed_run_dir))
+    assert plot.exists() and "Raft.give_vote" in (failed_run_dir / "brief.md").read_text()
+    assert 'href="brief.html"' in (failed_run_dir / "report.html").read_text()

@@ -8,7 +8,14 @@ import pytest
 from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import HistoryError
-from weaklink.harness.history.formats.edn import Keyword, Reader, dump_edn, encode_edn, loads, show
+from weaklink.harness.history.formats.edn import (
+    EdnKeyword,
+    EdnReader,
+    dump_edn,
+    encode_edn,
+    format_edn,
+    loads,
+)
 from weaklink.harness.history.op import Op
 
 
@@ -20,17 +27,17 @@ def test_scalars() -> None:
     ]
 
 
-def test_floats_that_are_no_finite_numbers_are_words_of_their_own() -> None:
+def test_non_finite_floats_round_trip() -> None:
     text = "[##Inf ##-Inf ##NaN 5]"
     assert repr(loads(text)) == "[[inf, -inf, nan, 5]]"
-    assert show(loads(text)[0]) == text
+    assert format_edn(loads(text)[0]) == text
 
 
-def test_keywords_are_told_apart_from_strings() -> None:
+def test_keywords_are_distinguished_from_strings() -> None:
     keyword, string = loads(':a "a"')
     assert keyword == string
-    assert isinstance(keyword, Keyword)
-    assert not isinstance(string, Keyword)
+    assert isinstance(keyword, EdnKeyword)
+    assert not isinstance(string, EdnKeyword)
 
 
 def test_collections_comments_and_commas() -> None:
@@ -38,7 +45,7 @@ def test_collections_comments_and_commas() -> None:
     assert loads(text) == [{"a": [1, 2, [3]], "b": frozenset({1}), "c": {}}, [2]]
 
 
-def test_tags_records_and_metadata_are_what_they_hold() -> None:
+def test_tags_records_and_metadata_are_unwrapped() -> None:
     text = '#inst "2020" #jepsen.history.Op{:index 0, :type :ok} ^:private [1] ^{:a 1} {:b 2}'
     assert loads(text) == ["2020", {"index": 0, "type": "ok"}, [1], {"b": 2}]
 
@@ -47,10 +54,10 @@ def test_maps_may_have_collections_as_keys() -> None:
     assert loads('{#{"n1"} [1] [1 2] :x}') == [{frozenset({"n1"}): [1], (1, 2): "x"}]
 
 
-def test_plain_lines_take_the_quick_way_and_mean_the_same() -> None:
-    quick = loads('{:process 3, :value [1 nil], :node "n1", :f :cas}')
+def test_fast_path_agrees_with_the_general_parser() -> None:
+    fast = loads('{:process 3, :value [1 nil], :node "n1", :f :cas}')
     slow = loads('{:process 3, :value [1 nil], :node "n\\u0031", :f :cas}'.replace("\\u0031", "1 "))
-    assert quick == [{"process": 3, "value": [1, None], "node": "n1", "f": "cas"}]
+    assert fast == [{"process": 3, "value": [1, None], "node": "n1", "f": "cas"}]
     assert slow == [{"process": 3, "value": [1, None], "node": "n1 ", "f": "cas"}]
 
 
@@ -76,10 +83,10 @@ def test_errors_name_the_line(text: str, message: str) -> None:
 
 def test_nothing_may_follow_a_vector_of_ops() -> None:
     with pytest.raises(HistoryError, match="x:2: something follows"):
-        list(Reader("[{:a 1}]\n{:a 2}", "x").members())
+        list(EdnReader("[{:a 1}]\n{:a 2}", "x").iter_records())
 
 
-def test_ops_are_written_as_jepsen_does_with_our_fields_after() -> None:
+def test_ops_are_encoded_in_jepsen_format_with_extra_fields_last() -> None:
     op = Op(7, 12, "nemesis", "info", "start-partition", {"shape": "[n1]", "proof": {"dropped": 3}})
     assert encode_edn(op) == (
         "{:process :nemesis, :type :info, :f :start-partition, "
@@ -92,30 +99,31 @@ def test_ops_are_written_as_jepsen_does_with_our_fields_after() -> None:
     )
 
 
-def test_one_op_a_line(tmp_path: Path) -> None:
+def test_each_op_is_written_on_one_line(tmp_path: Path) -> None:
     path = tmp_path / "history.edn"
     dump_edn([Op(0, 0, 1, "invoke", "read"), Op(1, 1, 1, "ok", "read", "a\nb")], path)
     assert path.read_text().count("\n") == 2
 
 
-text = st.text('ab:/"\\{ \n\x00é漢😀')  # of all there is Hypothesis would make a list, for seconds
-json_like = st.recursive(
+# of all there is Hypothesis would make a list, for seconds
+tricky_text = st.text('ab:/"\\{ \n\x00é漢😀')
+json_values = st.recursive(
     st.none()
     | st.booleans()
     | st.integers()
     | st.floats(allow_nan=False, allow_infinity=False)
-    | text,
-    lambda inner: st.lists(inner) | st.dictionaries(text, inner),
+    | tricky_text,
+    lambda inner: st.lists(inner) | st.dictionaries(tricky_text, inner),
 )
 
 
-@given(json_like)
-def test_every_json_value_is_read_back_as_it_was(value: object) -> None:
-    assert loads(show(value)) == [value]
+@given(json_values)
+def test_every_json_value_round_trips(value: object) -> None:
+    assert loads(format_edn(value)) == [value]
 
 
 @given(st.text(alphabet='{}[]()#"\\:;^_ ,1a\n-/.\x00', max_size=40))
-def test_any_text_is_read_or_refused_with_one_error(text: str) -> None:
+def test_arbitrary_text_is_parsed_or_raises_history_error(text: str) -> None:
     try:
         loads(text, "x")
     except HistoryError as error:

@@ -8,65 +8,86 @@ import random
 import pytest
 
 from tests.support.oracles import linearizability
-from tests.support.oracles.agreement import climbed
-from tests.support.oracles.linearizability import is_legal
+from tests.support.oracles.algorithm_agreement import run_compiled_search
+from tests.support.oracles.linearizability import are_ops_linearizable
 from tests.support.seeds import Seeds
 from weaklink import MODELS
-from weaklink.checker.linearizability.encode.encode import encode
-from weaklink.checker.linearizability.encode.operations import columns, until
+from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.encode.operations import as_op_table, take_prefix
 from weaklink.checker.linearizability.search.native import beam, depth_first, frontier
-from weaklink.checker.linearizability.search.native.beam import partitions, project
-from weaklink.checker.linearizability.search.native.frontier import DEAD, JOIN, Walk
-from weaklink.checker.linearizability.search.native.tables import laid_out
+from weaklink.checker.linearizability.search.native.beam import (
+    project_onto_blocks,
+    state_partitions,
+)
+from weaklink.checker.linearizability.search.native.frontier import (
+    EXHAUSTED,
+    MERGE,
+    NativeFrontierSearch,
+)
+from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 
 
 @pytest.fixture(params=["climb", "dive"])
-def narrow(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+def tiny_search_limits(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """With a dive before, which is soon lost and forgets, or without one."""
-    small = {"BASE": 1, "EVERY": 1, "MOST_MARKS": 4, "SHORT": 1, "BEYOND": 2}
-    for name, value in small.items():
+    limits = {"BASE": 1, "EVERY": 1, "MOST_MARKS": 4, "SHORT": 1, "BEYOND": 2}
+    for name, value in limits.items():
         monkeypatch.setattr(beam, name, value)
-    monkeypatch.setattr(frontier, "FIRST_ROOM", 2)
-    monkeypatch.setattr(frontier, "SLICE", 3)
-    small = {"PATIENCE": 3, "CHOICES": 4, "SLICE": 1, "BACK": 1}
-    for name, value in small.items() if request.param == "dive" else [("BITS", 0)]:
+    monkeypatch.setattr(frontier, "INITIAL_CAPACITY", 2)
+    monkeypatch.setattr(frontier, "CONFIGS_PER_SLICE", 3)
+    limits = {"PATIENCE": 3, "CHOICES": 4, "SLICE": 1, "BACK": 1}
+    for name, value in limits.items() if request.param == "dive" else [("BITS", 0)]:
         monkeypatch.setattr(depth_first, name, value)
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex"])
-def test_a_search_from_both_sides_agrees_with_trying_every_order(
-    name: str, narrow: None, seeds: Seeds
+def test_beam_search_agrees_with_brute_force(
+    name: str, tiny_search_limits: None, seeds: Seeds
 ) -> None:
-    named = MODELS[name]()
-    bad = decided = dead = 0
+    base_model = MODELS[name]()
+    invalid_count = decided = dead = 0
     for seed in seeds(80):
         rng = random.Random(f"climb/{name}/{seed}")
-        history = linearizability.Dice(rng, named, name).history()
-        model = named.of([item[0] for item in linearizability.items(history)])
-        found = encode(history, named, "key").tasks
-        steps = laid_out(model, columns(found[0])) if found else None
+        history = linearizability.SmallHistoryGenerator(rng, base_model, name).generate()
+        model = base_model.specialize([item[0] for item in linearizability.to_oracle_ops(history)])
+        per_key = encode_history(history, base_model, "key").ops_by_key
+        steps = tabulate_steps(model, as_op_table(per_key[0])) if per_key else None
         if steps is None:
             continue
-        tasks = columns(found[0])
-        where = str(history.ops)
+        ops = as_op_table(per_key[0])
+        context = str(history.ops)
         expected = linearizability.is_linearizable(model, history)
         decided += 1
-        bad += not expected
-        said = climbed(model, steps)
-        assert said.valid == expected, where
+        invalid_count += not expected
+        verdict = run_compiled_search(model, steps)
+        assert verdict.valid == expected, context
         if not expected:
-            assert not is_legal(model, until(tasks, said.end)), where
-            assert not said.shortest or is_legal(model, until(tasks, said.end - 1)), where
-        key = steps.key
-        easier = [blocks for apart in (1, 2) for blocks in partitions(len(key.next), apart)]
-        made = [project(key, blocks) for blocks in easier]
-        for walk, places in [(Walk(key), range(steps.last)), *(m for m in made if m is not None)]:
-            for k in range(walk.last + 1):
-                walk.begin(walk.window(k))
-                if walk.run(1 << 40, walk.last, rng.choice((0, 1, 1000)), JOIN, 1 << 40) == DEAD:
+            assert not are_ops_linearizable(model, take_prefix(ops, verdict.violation_rank)), (
+                context
+            )
+            assert not verdict.is_shortest or are_ops_linearizable(
+                model, take_prefix(ops, verdict.violation_rank - 1)
+            ), context
+        key = steps.tables
+        coarsenings = [
+            blocks for apart in (1, 2) for blocks in state_partitions(len(key.next), apart)
+        ]
+        projections = [project_onto_blocks(key, blocks) for blocks in coarsenings]
+        for search, places in [
+            (NativeFrontierSearch(key), range(steps.step_count)),
+            *(m for m in projections if m is not None),
+        ]:
+            for k in range(search.step_count + 1):
+                search.restore(search.window_start(k))
+                if (
+                    search.run_slice(
+                        1 << 40, search.step_count, rng.choice((0, 1, 1000)), MERGE, 1 << 40
+                    )
+                    == EXHAUSTED
+                ):
                     dead += 1
-                    end = steps.ends(places[walk.step - 1])
-                    assert not is_legal(model, until(tasks, end)), where
-    assert decided > seeds.cases / 2
-    assert 0.2 < bad / decided < 0.8
+                    end = steps.return_rank(places[search.step - 1])
+                    assert not are_ops_linearizable(model, take_prefix(ops, end)), context
+    assert decided > seeds.case_count / 2
+    assert 0.2 < invalid_count / decided < 0.8
     assert dead > 20

@@ -7,73 +7,88 @@ import random
 
 import pytest
 
-from tests.support.generators.registers import STALE, Shape, generate
+from tests.support.generators.registers import STALE_READ, Shape, generate_register_history
 from tests.support.oracles import linearizability
-from tests.support.oracles.linearizability import is_legal
+from tests.support.oracles.linearizability import are_ops_linearizable
 from tests.support.seeds import Seeds
-from weaklink import MODELS, CasRegister
-from weaklink.checker.linearizability.encode.encode import encode
-from weaklink.checker.linearizability.encode.operations import columns, until
+from weaklink import MODELS, CasRegisterModel
+from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.encode.operations import as_op_table, take_prefix
 from weaklink.checker.linearizability.search.native import depth_first
-from weaklink.checker.linearizability.search.native.frontier import ALL, CUT, DONE, Walk
-from weaklink.checker.linearizability.search.native.tables import laid_out
+from weaklink.checker.linearizability.search.native.frontier import (
+    DONE,
+    TRUNCATE,
+    UNLIMITED,
+    NativeFrontierSearch,
+)
+from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex", "kv-append"])
-def test_a_dive_finds_an_order_exactly_where_there_is_one(
+def test_depth_first_search_agrees_with_brute_force(
     name: str, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    monkeypatch.setattr(depth_first, "SLICE", 2)
-    named = MODELS[name]()
-    ended = {depth_first.DONE: 0, depth_first.DEAD: 0}
+    monkeypatch.setattr(depth_first, "CHOICES_PER_SLICE", 2)
+    base_model = MODELS[name]()
+    outcomes = {depth_first.DONE: 0, depth_first.REFUTED: 0}
     for seed in seeds(100):
         rng = random.Random(f"dive/{name}/{seed}")
-        history = linearizability.Dice(rng, named, name).history()
-        model = named.of([item[0] for item in linearizability.items(history)])
-        found = encode(history, named, "key").tasks
-        steps = laid_out(model, columns(found[0])) if found else None
+        history = linearizability.SmallHistoryGenerator(rng, base_model, name).generate()
+        model = base_model.specialize([item[0] for item in linearizability.to_oracle_ops(history)])
+        per_key = encode_history(history, base_model, "key").ops_by_key
+        steps = tabulate_steps(model, as_op_table(per_key[0])) if per_key else None
         if steps is None:
             continue
-        it = depth_first.Dive(steps.key)
-        while (end := it.go()) == depth_first.STOPPED:
+        dfs = depth_first.NativeDepthFirstSearch(steps.tables)
+        while (end := dfs.run_slice()) == depth_first.PAUSED:
             pass
-        ended[end] += 1
-        where = str(history.ops)
-        assert linearizability.is_linearizable(model, history) == (end == depth_first.DONE), where
-        assert (it.step == steps.last) == (end == depth_first.DONE)
-        if end == depth_first.DEAD:
-            tasks = columns(found[0])
-            assert it.step == 0 or is_legal(model, until(tasks, steps.ends(it.step - 1))), where
-            assert not is_legal(model, until(tasks, steps.ends(it.step))), where
-    assert min(ended.values()) > seeds.cases / 10
+        outcomes[end] += 1
+        context = str(history.ops)
+        assert linearizability.is_linearizable(model, history) == (end == depth_first.DONE), context
+        assert (dfs.step == steps.step_count) == (end == depth_first.DONE)
+        if end == depth_first.REFUTED:
+            ops = as_op_table(per_key[0])
+            assert dfs.step == 0 or are_ops_linearizable(
+                model, take_prefix(ops, steps.return_rank(dfs.step - 1))
+            ), context
+            assert not are_ops_linearizable(model, take_prefix(ops, steps.return_rank(dfs.step))), (
+                context
+            )
+    assert min(outcomes.values()) > seeds.case_count / 10
 
 
-def test_a_climb_goes_on_from_where_a_dive_was_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_beam_search_resumes_where_depth_first_search_gave_up(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """From the choices that it had made by then, as far as it remembers them."""
     for setting, value in {"PATIENCE": 3, "BACK": 4, "CHOICES": 64}.items():
         monkeypatch.setattr(depth_first, setting, value)
-    came_on = 0
+    resumed = 0
     for seed in range(120):
-        bad = STALE if seed % 2 else None
+        bad = STALE_READ if seed % 2 else None
         shape = Shape(200, 6, cas=True, values=4, unknown=seed % 3 / 100, bad=bad, seed=seed)
-        (tasks,) = encode(generate(shape).history(), CasRegister(), "key").tasks
-        steps = laid_out(CasRegister(), tasks)
+        (ops,) = encode_history(
+            generate_register_history(shape).to_history(), CasRegisterModel(), "key"
+        ).ops_by_key
+        steps = tabulate_steps(CasRegisterModel(), ops)
         assert steps is not None
-        it = depth_first.Dive(steps.key)
-        if it.go() != depth_first.LOST:
+        dfs = depth_first.NativeDepthFirstSearch(steps.tables)
+        if dfs.run_slice() != depth_first.GAVE_UP:
             continue
-        for mark in it.marks():
-            walk = Walk(steps.key)
-            walk.begin(mark)
-            is_order = walk.run(1 << 40, walk.last, ALL, CUT, 1 << 40) == DONE
-            assert not (is_order and bad), (seed, mark.k)
-            came_on += is_order
-    assert came_on > 50
+        for checkpoint in dfs.checkpoints():
+            search = NativeFrontierSearch(steps.tables)
+            search.restore(checkpoint)
+            is_linearizable = (
+                search.run_slice(1 << 40, search.step_count, UNLIMITED, TRUNCATE, 1 << 40) == DONE
+            )
+            assert not (is_linearizable and bad), (seed, checkpoint.step)
+            resumed += is_linearizable
+    assert resumed > 50
 
 
-def test_no_mark_is_where_some_choices_of_the_step_are_forgotten(
+def test_no_checkpoint_at_step_with_discarded_choices(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """What they took is not marked as taken, and could be taken twice."""
@@ -90,12 +105,14 @@ def test_no_mark_is_where_some_choices_of_the_step_are_forgotten(
         (3, OK, "write", 1),
     ]
     history = History([Op(i, i, *line) for i, line in enumerate(lines)])
-    assert not linearizability.is_linearizable(CasRegister(), history)
-    steps = laid_out(CasRegister(), encode(history, CasRegister(), "key").tasks[0])
+    assert not linearizability.is_linearizable(CasRegisterModel(), history)
+    steps = tabulate_steps(
+        CasRegisterModel(), encode_history(history, CasRegisterModel(), "key").ops_by_key[0]
+    )
     assert steps is not None
-    it = depth_first.Dive(steps.key)
-    assert it.go() == depth_first.LOST
-    for mark in it.marks():
-        walk = Walk(steps.key)
-        walk.begin(mark)
-        assert walk.run(1 << 40, walk.last, ALL, CUT, 1 << 40) != DONE
+    dfs = depth_first.NativeDepthFirstSearch(steps.tables)
+    assert dfs.run_slice() == depth_first.GAVE_UP
+    for checkpoint in dfs.checkpoints():
+        search = NativeFrontierSearch(steps.tables)
+        search.restore(checkpoint)
+        assert search.run_slice(1 << 40, search.step_count, UNLIMITED, TRUNCATE, 1 << 40) != DONE

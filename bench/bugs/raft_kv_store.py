@@ -1,0 +1,270 @@
+"""Planted variants of the key-value store on the log: its operations, its window, its leases."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.bugs.inject import (
+    SystemPatch,
+    harmless_variant,
+    patch_node,
+    patch_state_machine,
+    safety_bug,
+)
+from weaklink.bugs.raft import patch_raft
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.workload import SeededVariant, copy_with
+from weaklink.systems.raft.kv_state_machine import (
+    APPEND,
+    READ,
+    Add,
+    AppliedRequest,
+    DeduplicationTable,
+    Extend,
+    KvCommand,
+    KvResult,
+    KvStateMachine,
+    Txn,
+)
+from weaklink.systems.raft.kv_store import KvReplica, KvWrite
+from weaklink.systems.raft.message import RaftEntry, RequestVote, RequestVoteReply
+from weaklink.systems.raft.raft import LeaderLease, RaftElection, RaftLeader, RaftNode
+
+
+def patch_lease(lease_class: type[LeaderLease]) -> SystemPatch:
+    """Replaces the leases of a store's leaders."""
+    return patch_raft(leader_type=type("PlantedLeader", (RaftLeader,), {"lease_type": lease_class}))
+
+
+# --- operations
+
+
+class AppendsTwice(KvStateMachine):
+    """Does an append as often as it is in the log; all else is done once."""
+
+    def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
+        if isinstance(entry.command, Extend):
+            applied = AppliedRequest(position, self.execute(entry.command))
+            self.dedup.add(entry.client, entry.seq, applied)
+            return applied
+        return super().apply(entry, position)
+
+
+class ReturnsLatestCount(KvReplica):
+    """Answers an increment with the number that is there when it answers."""
+
+    def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
+        key = (entry.client, entry.seq)
+        if isinstance(entry.command, Add) and key in self._pending_writes:
+            self._proposed.discard(key)
+            self._unanswered_increments[key] = entry.command.key
+            return
+        super().on_applied(entry, result)
+
+    def on_caught_up(self) -> None:
+        for (client, seq), key in self._unanswered_increments.items():
+            pending = self._pending_writes.pop((client, seq), None)
+            if pending is not None:
+                count = self.machine.values.get(key)
+                self._send_reply(
+                    pending[0], seq, AppliedRequest(self.applied_position, KvResult(count))
+                )
+        self._unanswered_increments.clear()
+        super().on_caught_up()
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._unanswered_increments: dict[tuple[str, int], Any] = {}
+
+
+class DedupWindowNotSaved(KvStateMachine):
+    """A snapshot holds the values, and not what was done for whom."""
+
+    def restore(self, chunks: Any) -> None:
+        super().restore(chunks)
+        self.dedup = DeduplicationTable()
+
+
+class HalfAppliesTxn(KvStateMachine):
+    """Now and then stops in the middle of a transaction's appends, and says that all is done."""
+
+    stop_period = 12  # a list of so many elements takes no more by a later part
+
+    def execute_txn(self, micro_ops: Any) -> KvResult:
+        stop_index = next(
+            (i for i, micro_op in enumerate(micro_ops) if i and self._should_stop_at(micro_op)),
+            len(micro_ops),
+        )
+        kept_indexes = [i for i, (f, *_) in enumerate(micro_ops) if i < stop_index or f != APPEND]
+        result = super().execute_txn([micro_ops[i] for i in kept_indexes])
+        results = dict(zip(kept_indexes, result.value, strict=True))
+        return KvResult([results.get(i, list(micro_op)) for i, micro_op in enumerate(micro_ops)])
+
+    def _should_stop_at(self, micro_op: Any) -> bool:
+        f, key, _ = micro_op
+        return (
+            f == APPEND
+            and len(self.values.get(key) or ()) % self.stop_period == self.stop_period - 1
+        )
+
+
+class ReadsBeforeApply(KvReplica):
+    """Fills in a transaction's reads from the state that the node has when it is asked."""
+
+    def _on_write(self, source: str, write: KvWrite[Any]) -> None:
+        is_applied = self.machine.dedup.find(write.client, write.seq) is not None
+        if isinstance(write.command, Txn) and source not in self.all_nodes and not is_applied:
+            get_value, keys = self.machine.values.get, self._select_early_keys(write.command.parts)
+            self._early_reads[write.client, write.seq] = {key: get_value(key) for key in keys}
+        super()._on_write(source, write)
+
+    def _select_early_keys(self, micro_ops: Any) -> list[Any]:
+        """The keys whose reads are of then."""
+        return [key for _, key, _ in micro_ops]
+
+    def _send_reply(self, to: str, seq: int, applied: AppliedRequest) -> None:
+        early_values = self._early_reads.pop((to, seq), None)
+        if early_values and isinstance(applied.result.value, list):
+            results = []
+            for f, key, value in applied.result.value:
+                if f == APPEND:
+                    early_values[key] = [*(early_values[key] or ()), value]
+                results.append([f, key, early_values.get(key, value) if f == READ else value])
+            applied = AppliedRequest(applied.position, KvResult(results))
+        super()._send_reply(to, seq, applied)
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._early_reads: dict[tuple[str, int], dict[Any, Any]] = {}
+
+
+class ReadsFirstKeyEarly(ReadsBeforeApply):
+    """Does so with the first key of a transaction that only reads."""
+
+    def _select_early_keys(self, micro_ops: Any) -> list[Any]:
+        return [micro_ops[0][1]] if all(f == READ for f, *_ in micro_ops) else []
+
+
+# --- leases
+
+
+class LeaseStartsAtReceipt(LeaderLease):
+    """Counts a lease from when the answers came, not from when the round began."""
+
+    def round_start_time(self, round_: int, now: Nanos) -> Nanos:
+        return now
+
+
+class LeaseKeptAfterTransfer(LeaderLease):
+    """Keeps the lease after another node was told to lead."""
+
+    def revoke(self) -> None:
+        """Keep the lease."""
+
+
+class LeaseTooLong(LeaderLease):
+    """Is twice as long as a voter waits, and three tenths."""
+
+    def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
+        return bool(self.duration) and now < sent_at + 5 * self.duration // 2
+
+
+class NoLeaderStickiness(RaftElection):
+    """Votes for a candidate although a leader lives."""
+
+    def is_leader_sticky(self, now: Nanos) -> bool:
+        return False
+
+    def _decide_pre_vote(self, request: RequestVote, now: Nanos) -> RequestVoteReply:
+        granted = request.term > self.raft.term and self._can_vote_for(request)
+        return RequestVoteReply(request.term if granted else self.raft.term, granted, True)
+
+
+class VotesRightAfterRestart(RaftNode[Any]):
+    """Votes at once after it has started, though it may have heard of a leader just before."""
+
+    def start(self, records: Any, now: Nanos) -> None:
+        super().start(records, now)
+        self._last_leader_contact = now - self.timeouts.leader_stickiness
+
+
+# --- correct ones
+
+
+class HalfLengthLease(LeaderLease):
+    """Lasts half as long."""
+
+    def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
+        return super().is_valid(sent_at, now + self.duration // 2)
+
+
+def disable_leases(system: Any) -> Any:
+    """Leaders have no leases."""
+    return copy_with(system, timing=replace(system.timeouts, lease=0))
+
+
+KV_PLAN, TXN_PLAN, LEASE_PLAN = "raft-kv", "raft-txn", "raft-lease"
+HANDOVER_PLAN, STICKINESS_PLAN = "raft-handover", "raft-steadfast"
+
+VARIANTS: dict[str, SeededVariant] = {
+    "append-twice": safety_bug(
+        "an append that is asked for again is done again",
+        patch_state_machine(AppendsTwice),
+        KV_PLAN,
+    ),
+    "count-at-once": safety_bug(
+        "an increment is told the number that is there when it is answered, not its own",
+        patch_node(ReturnsLatestCount),
+        KV_PLAN,
+    ),
+    "window-not-saved": safety_bug(
+        "a snapshot does not say what was done for whom",
+        patch_state_machine(DedupWindowNotSaved),
+        KV_PLAN,
+    ),
+    "txn-half-applied": safety_bug(
+        "a transaction may stop in the middle, with what it has done by then",
+        patch_state_machine(HalfAppliesTxn),
+        TXN_PLAN,
+        caught_by="transactions",
+    ),
+    "txn-reads-first": safety_bug(
+        "a transaction's reads are of when it was asked, not of when it is done: lost update",
+        patch_node(ReadsBeforeApply),
+        TXN_PLAN,
+        caught_by="transactions",
+    ),
+    "txn-reads-apart": safety_bug(
+        "a transaction that only reads has its first key from before the others: read skew",
+        patch_node(ReadsFirstKeyEarly),
+        TXN_PLAN,
+        caught_by="transactions",
+    ),
+    "lease-from-receipt": safety_bug(
+        "a leader's lease counts from when answers came, not from what they answer was sent",
+        patch_lease(LeaseStartsAtReceipt),
+        LEASE_PLAN,
+    ),
+    "lease-kept-after-transfer": safety_bug(
+        "a leader that has told another to lead still answers under its lease",
+        patch_lease(LeaseKeptAfterTransfer),
+        HANDOVER_PLAN,
+    ),
+    "lease-too-long": safety_bug(
+        "a leader's lease is longer than voters wait for it", patch_lease(LeaseTooLong), LEASE_PLAN
+    ),
+    "lease-without-stickiness": safety_bug(
+        "voters that hear of a leader vote for another",
+        patch_raft(election_type=NoLeaderStickiness),
+        STICKINESS_PLAN,
+    ),
+    "lease-forgotten": safety_bug(
+        "a voter that restarts votes at once, though it has just heard of a leader",
+        patch_raft(VotesRightAfterRestart),
+        STICKINESS_PLAN,
+    ),
+    "short-lease": harmless_variant("leases are half as long", patch_lease(HalfLengthLease)),
+    "no-lease": harmless_variant("every read waits for a round", disable_leases),
+}

@@ -1,0 +1,243 @@
+"""A hunt: one variant under many seeds, until something accuses it; it can be stopped.
+
+A trial is one run of one plan with one seed. A hunt of a variant goes through the variant's plans
+by turns, each time with a seed of its own, and ends with the first trial that is not as expected,
+or after `limit` trials. Trials are appended to a file (one a variant) as they are made,
+so that a hunt that was stopped goes on where it was.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from hashlib import blake2b
+from pathlib import Path
+from statistics import median
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.fuzz import generate_plan
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.store.run_result import RunResult
+
+# a first hit under QUICK trials asks for MANY hunts, else FEW
+QUICK_HIT_TRIALS, SEARCHES_IF_QUICK, SEARCHES_IF_SLOW = (30, 10, 3)
+
+
+class BugTrial(Struct, frozen=True, omit_defaults=True):
+    """One run. `accused_by` is the first checker that says invalid where the plan does not expect
+    that, "" where there is none: an anomaly that was to be seen and was not accuses nobody.
+    `unknown` whether some verdict was; `ok` counts the clients' ok operations."""
+
+    hunt: int
+    number: int  # of this hunt's trials, from 0
+    plan: str
+    seed: int
+    cpu_s: float
+    ok: int = 0
+    accused_by: str = ""
+    cause: str = ""
+    unknown: bool = False
+
+
+class TrialSummary(Struct, frozen=True):
+    """What the trials of a variant come to. `trials_to_hit` holds the number of trials up to and with the
+    first hit for each hunt that had one; `median` is over all hunts, None where fewer than half
+    of them hit."""
+
+    searches: int
+    trials_to_hit: tuple[int, ...]
+    median: float | None
+    trials: int
+    unknown: int
+    cpu_s: float
+    first_failure: BugTrial | None  # the first trial that accused
+    failed_trials: int = 0  # trials that did
+    failing_checkers: tuple[str, ...] = ()  # by which checkers, in order of name
+
+
+class TrialLog:
+    """The trials of one variant in a file. What another state of the code made does not count: the
+    first line says which it was, and a file of another one is put aside as NAME.old."""
+
+    def __init__(self, path: Path, code_hash: str) -> None:
+        self._path = path
+        self.trials: list[BugTrial] = []
+        if path.exists():
+            self._load(code_hash)
+        if not path.exists():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(msgspec.json.encode({"code": code_hash}) + b"\n")
+
+    def _load(self, code_hash: str) -> None:
+        trials: dict[tuple[int, int], BugTrial] = {}  # two hunts at once make some twice
+        header, *lines = self._path.read_bytes().split(b"\n")
+        if header != msgspec.json.encode({"code": code_hash}):
+            self._path.replace(self._path.with_suffix(".old"))
+            return
+        for line in lines:
+            with suppress(msgspec.MsgspecError):  # the last one, torn when the hunt was stopped
+                trial = msgspec.json.decode(line, type=BugTrial)
+                trials[trial.hunt, trial.number] = trial
+        self.trials = [*trials.values()]
+
+    def add(self, trial: BugTrial) -> None:
+        """Append a trial to the ledger."""
+        self.trials.append(trial)
+        with self._path.open("ab") as file:
+            file.write(b"\n" + msgspec.json.encode(trial))
+
+
+def search_for_bug(
+    plans: Sequence[Plan],
+    trial_log: TrialLog,
+    max_trials: int,
+    should_continue: Callable[[], bool] = lambda: True,
+    *,
+    fuzz: bool = False,
+) -> TrialSummary:
+    """Run as many hunts as the first one asks for, until `should_continue` says to stop. One that
+    `fuzz` draws each plan from these, and is the only one."""
+    search_index = 0
+    while search_index < (1 if fuzz else _count_required_searches(trial_log.trials, max_trials)):
+        completed = [
+            t for t in trial_log.trials if t.hunt == search_index and t.number < max_trials
+        ]
+        if not _is_finished(completed, max_trials):
+            if not should_continue():
+                break
+            trial_index = len(completed)
+            plan, seed = select_plan_and_seed(plans, trial_index, search_index, fuzz=fuzz)
+            trial_log.add(run_trial(plan, seed, search_index, trial_index))
+        else:
+            search_index += 1
+    return summarize_trials(trial_log.trials, max_trials)
+
+
+def select_plan_and_seed(
+    plans: Sequence[Plan], trial_index: int, search_index: int, *, fuzz: bool
+) -> tuple[Plan, int]:
+    """The plan and seed of a hunt's trial: the plans by turns, or one that is drawn."""
+    if fuzz:
+        return generate_plan(plans, trial_index), trial_index
+    return plans[trial_index % len(plans)], search_index * 1_000_000 + trial_index // len(plans) + 1
+
+
+def _is_finished(completed: Sequence[BugTrial], max_trials: int) -> bool:
+    return len(completed) >= max_trials or any(trial.accused_by for trial in completed)
+
+
+def _count_required_searches(trials: Iterable[BugTrial], max_trials: int) -> int:
+    """How many hunts to run, judging by the first."""
+    first_search = [trial for trial in trials if trial.hunt == 0 and trial.number < max_trials]
+    if not _is_finished(first_search, max_trials):
+        return 1
+    if not any(trial.accused_by for trial in first_search):
+        return 1
+    return SEARCHES_IF_QUICK if len(first_search) < QUICK_HIT_TRIALS else SEARCHES_IF_SLOW
+
+
+def summarize_trials(trials: Sequence[BugTrial], max_trials: int) -> TrialSummary:
+    """Sum up the trials of a variant; those beyond the limit were made for a larger one."""
+    trials = [trial for trial in trials if trial.number < max_trials]
+    by_search: dict[int, list[BugTrial]] = {}
+    for trial in trials:
+        by_search.setdefault(trial.hunt, []).append(trial)
+    finished = {
+        i: completed
+        for i, completed in sorted(by_search.items())
+        if _is_finished(completed, max_trials)
+    }
+    hits = tuple(
+        len(completed) for completed in finished.values() if any(t.accused_by for t in completed)
+    )
+    counts = [
+        len(ts) if any(t.accused_by for t in ts) else float("inf") for ts in finished.values()
+    ]
+    median_trials = median(counts) if counts else None
+    return TrialSummary(
+        searches=len(finished),
+        trials_to_hit=hits,
+        median=None if median_trials in (None, float("inf")) else median_trials,
+        trials=len(trials),
+        unknown=sum(trial.unknown for trial in trials),
+        cpu_s=round(sum(trial.cpu_s for trial in trials), 2),
+        first_failure=next((trial for trial in trials if trial.accused_by), None),
+        failed_trials=sum(bool(trial.accused_by) for trial in trials),
+        failing_checkers=tuple(sorted({trial.accused_by for trial in trials if trial.accused_by})),
+    )
+
+
+def run_trial(plan: Plan, seed: int, search_index: int, trial_index: int) -> BugTrial:
+    """Run a plan once in the simulator; nothing is drawn or kept."""
+    start = time.process_time()
+    trial = BugTrial(search_index, trial_index, plan.name, seed, 0.0)
+    result = run_plan(replace(plan, seed=seed, driver=DriverMode.SIM))
+    trial = _add_verdicts(trial, result)
+    if trial.accused_by == "invariants" and plan.driver_options.get("invariants") is False:
+        # one ended, and so it is called for processes
+        trial = replace(trial, accused_by="node-crashes")
+    return replace(trial, cpu_s=round(time.process_time() - start, 3))
+
+
+def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
+    violations = [
+        (name, check)
+        for name, check in result.results.items()
+        if check.verdict == Verdict.INVALID and check.expected != Verdict.INVALID
+    ]
+    name, cause = "", ""
+    if violations:  # a broken invariant ends the run: what others say of its end follows from that
+        name, check = next((v for v in violations if v[0] == "invariants"), violations[0])
+        cause = check.cause or f"{name} {check.verdict}, expected {check.expected}"
+        raised_in = (str(finding.details.get("function", "")) for finding in check.findings)
+        is_in_seeded_code = any(function.startswith("weaklink.bugs.") for function in raised_in)
+        assert not is_in_seeded_code, f"a mistake in what is planted, and no catch: {cause}"
+    ok_ops = result.results["stats"].data.get("ok", 0) if "stats" in result.results else 0
+    unknown = any(
+        check.verdict not in (Verdict.VALID, Verdict.INVALID) for check in result.results.values()
+    )
+    return replace(trial, accused_by=name, cause=cause, unknown=unknown, ok=ok_ops)
+
+
+def inject_bug(plan: Plan, plan_field: str, bug: str, options: Mapping[str, object]) -> Plan:
+    """The plan with a variant planted in its `system` or `workload` (`plan_field`)."""
+    spec: ComponentSpec = getattr(plan, plan_field)
+    system = plan.system
+    if plan_field == "system":
+        system = ComponentSpec(spec.name, {**spec.options, **options, "bug": bug})
+        return replace(plan, system=system)
+    workload = ComponentSpec(spec.name, {**spec.options, "bug": bug})
+    return replace(
+        plan, workload=workload, system=ComponentSpec(system.name, {**system.options, **options})
+    )
+
+
+def disable_invariants(plan: Plan) -> Plan:
+    """The plan without the invariants that look into its nodes."""
+    return replace(plan, driver_options={**plan.driver_options, "invariants": False})
+
+
+def hash_sources(root: Path) -> str:
+    """A hash of all code and plans that a trial's outcome depends on."""
+    digest = blake2b(digest_size=8)
+    for directory in (
+        "harness",
+        "systems",
+        "workloads",
+        "nemesis",
+        "checker",
+        "plans",
+        "bench/bugs",
+    ):
+        for path in sorted((root / directory).rglob("*")):
+            if path.suffix in (".py", ".yaml"):
+                digest.update(str(path.relative_to(root)).encode())
+                digest.update(path.read_bytes())
+    return digest.hexdigest()

@@ -1,0 +1,315 @@
+"""What the lectures claim of chains: order, recovery, reads, configuration, and many of them."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from typing import Any
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.history.node_state import NodeId
+from weaklink.papers.experiment import (
+    EXACT_COUNT,
+    LECTURE,
+    SERVICE_TIMES,
+    SIMULATION,
+    ClaimMeasurement,
+    ExperimentRun,
+    ExperimentRunner,
+    MeasurementWindow,
+    PaperClaim,
+    all_have_verdict,
+    count_ok_ops,
+    count_reads_by_node,
+    find_stale_reads,
+    join_numbers,
+    ops_per_second,
+)
+from weaklink.papers.message_counts import count_messages
+
+SEEDS = range(1, 11)
+CHAIN_LENGTHS = (3, 5, 7)
+
+
+def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
+    runs = [runner.simulate("chain-order", f"nodes={n}", trace=True) for n in CHAIN_LENGTHS]
+    paths_by_run = [_trace_entry_paths(run) for run in runs]
+    head_sent = [
+        count_messages(runner, "messages-chain", f"nodes={n}").sent_by("n1") for n in CHAIN_LENGTHS
+    ]
+    leader_sent = [
+        count_messages(runner, "messages-raft", f"nodes={n}").max_sent("Append", "Committed")
+        for n in CHAIN_LENGTHS
+    ]
+    reads = sum(count_ok_ops([run], "read") for run in runs)
+    tail_reads = sum(
+        count_reads_by_node(run)[f"n{n}"] for run, n in zip(runs, CHAIN_LENGTHS, strict=True)
+    )
+    writes = sum(len(item) for item in paths_by_run)
+    in_order = all(
+        list(nodes) == [f"n{i}" for i in range(1, n + 1)]
+        for item, n in zip(paths_by_run, CHAIN_LENGTHS, strict=True)
+        for nodes in item.values()
+    )
+    return ClaimMeasurement(
+        paper="writes enter at the head, pass every node in order, commit at the tail, which "
+        "answers; the head sends each write once, a Raft leader N−1 times",
+        ours=f"{writes:,} writes in chains of 3, 5, 7: "
+        f"{'every one' if in_order else 'NOT every one'} passed all nodes in the "
+        f"chain's order; {tail_reads:,} of {reads:,} reads answered by the "
+        f"tail; sent for a write: head {join_numbers(head_sent)}, Raft leader {join_numbers(leader_sent)}",
+        how=EXACT_COUNT,
+        holds=in_order
+        and writes > 0
+        and reads == tail_reads > 0
+        and all_have_verdict(runs, "linearizable")
+        and all(item == 1 for item in head_sent)
+        and all(m == 2 * (n - 1) for n, m in zip(CHAIN_LENGTHS, leader_sent, strict=True)),
+        note="The Raft leader sends each entry to N−1 followers, and to each that it is "
+        "committed. What passed where is read off every message of the runs.",
+    )
+
+
+def _trace_entry_paths(run: ExperimentRun) -> dict[int, list[NodeId]]:
+    """For each entry of the log, by its number: the nodes in the order in which they took it."""
+    visited: dict[int, dict[NodeId, None]] = defaultdict(dict)
+    for event in run.trace.events:
+        if event.kind == "Update" and not event.was_sent:
+            for entry in event.message.entries:
+                visited[entry.seq].setdefault(event.source)
+                visited[entry.seq].setdefault(event.target)
+    return {seq: list(nodes) for seq, nodes in visited.items()}
+
+
+def _measure_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
+    plans = ("craq-kill-head", "craq-kill-middle", "craq-kill-tail", "craq-kill-slow")
+    runs = [run for plan in plans for run in runner.simulate_seeds(plan, seeds=SEEDS)]
+    writes_by_run = [_collect_acknowledged_writes(run) for run in runs]
+    missing = sum(
+        len(acknowledged - _collect_logged_writes(dump.log))
+        for run, acknowledged in zip(runs, writes_by_run, strict=True)
+        for node, dump in run.history.node_states.items()
+        if node.startswith("n")
+    )
+    invariant_checks = sum(run.checks["invariants"].data["checked"] for run in runs)
+    kills = sum(op.f == "kill" for run in runs for op in run.history.faults) // 2
+    return ClaimMeasurement(
+        paper="committed writes are at every node, uncommitted ones at a prefix of the chain",
+        ours=f"{kills} kills of heads, middles and tails: of {sum(map(len, writes_by_run)):,} "
+        f"acknowledged writes {missing} missing at any node at the end; that a later node's log "
+        f"is a prefix of an earlier one's was checked {invariant_checks:,} times, "
+        f"{'always so' if all(not run.invariant_violation for run in runs) else 'NOT always so'}",
+        how=SIMULATION,
+        holds=missing == 0
+        and kills > 0
+        and invariant_checks > 0
+        and all_have_verdict(runs, "linearizable"),
+        note=f"{len(runs)} runs. The invariants look into the nodes while they run: a later node's "
+        "log is a prefix of an earlier one's (but at a change of the chain, until the two have "
+        "agreed), and what is committed anywhere is in every log of the chain.",
+    )
+
+
+def _collect_acknowledged_writes(run: ExperimentRun) -> set[str]:
+    """Key and value of every write that was acknowledged; values are written once."""
+    writes = set()
+    for call in run.ok_calls("write", "cas"):
+        value = call.invoke.value if call.invoke.f == "write" else call.invoke.value[1]
+        writes.add(repr((call.invoke.key, value)))
+    return writes
+
+
+def _collect_logged_writes(log: Sequence[Any]) -> set[str]:
+    """Key and value of every entry of a dumped log (see systems.craq.store)."""
+    return {repr((key, value)) for _, writes, _ in log for key, _, value in writes}
+
+
+def _measure_read_distribution(runner: ExperimentRunner) -> ClaimMeasurement:
+    craq = runner.simulate("craq-reads", trace=True)
+    plain = runner.simulate("craq-reads", "system.apportioned=false", trace=True)
+    fault_runs = [
+        run
+        for plan in ("craq-partition", "craq-hot-keys", "craq-storm")
+        for run in runner.simulate_seeds(plan, seeds=SEEDS)
+    ]
+    fractions = _compute_read_fractions(craq)
+    plain_fractions = _compute_read_fractions(plain)
+    clean_read = count_messages(runner, "messages-craq", "workload.read_ratio=1")
+    return ClaimMeasurement(
+        paper="any replica answers, and still linearizably; read throughput grows with the chain",
+        ours=f"reads answered by head, middle, tail: CRAQ {_format_percentages(fractions)}, plain chain "
+        f"{_format_percentages(plain_fractions)}; a clean read is {clean_read.total} messages at one node; "
+        f"{count_ok_ops(fault_runs, 'read'):,} reads under faults, all linearizable: "
+        f"{'yes' if all_have_verdict(fault_runs, 'linearizable') else 'NO'}",
+        how=EXACT_COUNT,
+        holds=all_have_verdict([craq, plain, *fault_runs], "linearizable")
+        and plain_fractions == [0, 0, 1]
+        and min(fractions) > 0.3
+        and clean_read.total == 2,
+        note=f"{len(fault_runs)} runs under partitions, slow links, kills and pauses. Throughput "
+        "itself is in the rows of CRAQ's figures.",
+    )
+
+
+def _compute_read_fractions(run: ExperimentRun) -> list[float]:
+    reads_by_node = count_reads_by_node(run)
+    total_reads = sum(reads_by_node.values())
+    return [reads_by_node[f"n{i}"] / total_reads for i in (1, 2, 3)]
+
+
+def _format_percentages(fractions: Sequence[float]) -> str:
+    return " / ".join(f"{fraction:.0%}" for fraction in fractions)
+
+
+def _measure_split_brain(runner: ExperimentRunner) -> ClaimMeasurement:
+    split_brain_runs = runner.simulate_seeds("toy-split-brain", seeds=SEEDS)
+    plans = ("craq-old-tail", "chain-partition", "craq-deposed", "craq-managers")
+    runs = [run for plan in plans for run in runner.simulate_seeds(plan, seeds=SEEDS)]
+    stale_counts = [
+        sum(len(find_stale_reads(run)) for run in group) for group in (split_brain_runs, runs)
+    ]
+    traced_run = runner.simulate("craq-managers", trace=True)
+    chains = _collect_chains_by_epoch(traced_run)
+    return ClaimMeasurement(
+        paper="a chain resists no partition by itself; a configuration manager, on ZooKeeper, on "
+        "a Raft-like log, decides who is in it",
+        ours=f"a pair without a manager: {stale_counts[0]:,} of {count_ok_ops(split_brain_runs, 'read'):,} reads stale "
+        f"when it is cut in two; chains with managers: {stale_counts[1]} of {count_ok_ops(runs, 'read'):,} under "
+        f"partitions, of managers too; {len(chains)} epochs followed in one such run, "
+        f"{max(map(len, chains.values()))} chain an epoch",
+        how=SIMULATION,
+        holds=all_have_verdict(split_brain_runs, "linearizable", Verdict.INVALID)
+        and stale_counts[0] > 0
+        and stale_counts[1] == 0
+        and all_have_verdict(runs, "linearizable")
+        and len(chains) > 2
+        and all(len(group) == 1 for group in chains.values()),
+        note=f"{len(split_brain_runs)} and {len(runs)} runs. Two managers elect one through the "
+        "ZooKeeper-like service, whose three servers stand on the Raft log, and change the "
+        "chain only by a write at the version that was read; nodes serve only under a lease.",
+    )
+
+
+def _collect_chains_by_epoch(run: ExperimentRun) -> dict[int, set[str]]:
+    """The chains that were granted in each epoch."""
+    chains: dict[int, set[str]] = defaultdict(set)
+    for event in run.trace.events:
+        if event.kind == "Grant" and not event.was_sent:
+            for config in event.message.layout.chains:
+                chains[config.epoch].add(" ".join(config.nodes))
+    return dict(chains)
+
+
+# --- sharding: many chains, whose keys the managers assign
+
+MOVE_PLANS = ("shard-move", "shard-storm")
+TRANSACTION_PLANS = ("shard-txn", "shard-txn-move")
+
+
+def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
+    own_replies, misrouted = _count_replies_by_chain(runner.simulate("shards", trace=True))
+    rates = [_measure_sharded_throughput(runner, chains) for chains in (1, 2, 4)]
+    move_runs = [run for plan in MOVE_PLANS for run in runner.simulate_seeds(plan, seeds=SEEDS)]
+    txn_runs = [
+        run for plan in TRANSACTION_PLANS for run in runner.simulate_seeds(plan, seeds=SEEDS)
+    ]
+    moves = sum(
+        op.f == "start-move" and isinstance(op.value, dict) and op.value.get("state") == "installed"
+        for run in [*move_runs, *txn_runs]
+        for op in run.history.faults
+    )
+    per_chain = " and ".join(f"{n:,}" for _, n in sorted(own_replies.items()))
+    return ClaimMeasurement(
+        paper="many chains, keys assigned by the configuration manager",
+        ours=f"two chains answered {per_chain} operations, each on its own keys, {misrouted} on others'; "
+        f"writes a second of 1, 2, 4 chains {' / '.join(f'{rate:,.0f}' for rate in rates)}; "
+        f"{moves} ranges moved under load, {count_ok_ops(move_runs):,} operations linearizable and "
+        f"{count_ok_ops(txn_runs):,} transactions strict serializable: "
+        f"{'none' if all_have_verdict(move_runs, 'linearizable') else 'SOME'} lost or doubled",
+        how=SERVICE_TIMES,
+        holds=misrouted == 0
+        and len(own_replies) == 2
+        and rates[1] > 1.8 * rates[0]
+        and rates[2] > 1.8 * rates[1]
+        and moves > 0
+        and all_have_verdict(move_runs, "linearizable")
+        and all_have_verdict(txn_runs, "transactions"),
+        note="Who answered is read off every message, and compared with the layout that the "
+        f"manager had given. {len(move_runs) + len(txn_runs)} runs with moves, partitions, kills, "
+        "pauses and lossy links. In the writes a second an update costs each node 5 ms, which is "
+        "chosen: that they double with the chains is what is claimed.",
+        data={"writes_per_s": rates, "moves": moves},
+    )
+
+
+def _count_replies_by_chain(run: ExperimentRun) -> tuple[Counter[int], int]:
+    """How many operations each chain answered for keys of its own, and how many were answered by a
+    node of another."""
+    layout: Any = None
+    keys: dict[tuple[str, int], Any] = {}
+    own_replies: Counter[int] = Counter()
+    misrouted = 0
+    for event in run.trace.events:
+        if event.kind == "Grant":
+            layout = event.message.layout
+        elif event.kind == "Request" and event.source[0] == "c":
+            keys[event.message.client, event.message.id] = event.message.key
+        elif event.kind == "Reply" and not event.was_sent and event.target[0] == "c":
+            chain_index = layout.chain_id_for_key(keys[event.target, event.message.id])
+            if event.source in layout.chains[chain_index].nodes:
+                own_replies[chain_index] += 1
+            else:
+                misrouted += 1
+    return own_replies, misrouted
+
+
+def _measure_sharded_throughput(runner: ExperimentRunner, chains: int) -> float:
+    overrides = (f"nodes={3 * chains}", f"system.chains={chains}")
+    run = runner.simulate("shards-throughput", *overrides, check=False)
+    assert not run.invariant_violation, run.invariant_violation
+    return ops_per_second(run, "", MeasurementWindow(2 * SECOND, run.plan.time_limit))
+
+
+CLAIMS = (
+    PaperClaim(
+        "chain-order",
+        LECTURE,
+        "lectures 8; Chain Replication 2",
+        "Writes go from the head to the tail, which commits and answers; the head sends each once.",
+        ("chain-order", "messages-chain", "messages-raft"),
+        _measure_write_order,
+    ),
+    PaperClaim(
+        "chain-recovery",
+        LECTURE,
+        "lectures 9; Chain Replication 3",
+        "Committed writes survive at every node; uncommitted ones are at a prefix of the chain.",
+        ("craq-kill-head", "craq-kill-middle", "craq-kill-tail", "craq-kill-slow"),
+        _measure_recovery,
+    ),
+    PaperClaim(
+        "craq-reads",
+        LECTURE,
+        "lectures 10; CRAQ 2.3",
+        "Any replica of CRAQ answers reads, and the result is still linearizable.",
+        ("craq-reads", "craq-partition", "craq-hot-keys", "craq-storm"),
+        _measure_read_distribution,
+    ),
+    PaperClaim(
+        "configuration-manager",
+        LECTURE,
+        "lectures 11; Chain Replication 3",
+        "Neither chain resists partitions by itself: an outside authority says who is in it.",
+        ("toy-split-brain", "craq-old-tail", "chain-partition", "craq-deposed", "craq-managers"),
+        _measure_split_brain,
+    ),
+    PaperClaim(
+        "sharding",
+        LECTURE,
+        "lectures 12; CRAQ 3",
+        "Many chains, keys assigned by the configuration manager.",
+        ("shards", "shards-throughput", *MOVE_PLANS, *TRANSACTION_PLANS),
+        _measure_sharding,
+    ),
+)

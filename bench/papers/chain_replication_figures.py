@@ -1,0 +1,336 @@
+"""The figures of Chain Replication (OSDI 2004): latency, throughput, outages.
+
+All are simulated with the paper's own times, as the paper's are.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.history.node_state import NodeId
+from weaklink.papers import plot
+from weaklink.papers.experiment import (
+    FIGURE,
+    SERVICE_TIMES,
+    SIMULATION,
+    ClaimMeasurement,
+    ExperimentRun,
+    ExperimentRunner,
+    MeasurementWindow,
+    PaperClaim,
+    ops_per_second,
+)
+
+# Section 5.1, in ms
+QUERY_MS, UPDATE_MS, FORWARD_MS, MESSAGE_MS = 5, 50, 20, 1
+
+# --- section 5.1: one operation alone
+
+
+def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
+    latencies = {
+        n: _count_latencies(runner.simulate("cr-latency", f"nodes={n}")) for n in (2, 3, 10)
+    }
+    reads, writes = ({n: by_f[f] for n, by_f in latencies.items()} for f in ("read", "write"))
+    return ClaimMeasurement(
+        paper="t = 3: an update takes 94 ms, a query 7 ms",
+        ours=f"t = 3: every one of {sum(writes[3].values())} updates {_format_latencies(writes[3])} ms, every "
+        f"one of {sum(reads[3].values())} queries {_format_latencies(reads[3])} ms (t = 2: {_format_latencies(writes[2])} and "
+        f"{_format_latencies(reads[2])}; t = 10: {_format_latencies(writes[10])} and {_format_latencies(reads[10])})",
+        how=SERVICE_TIMES,
+        holds=set(writes[3]) == {94 * MS} and set(reads[3]) == {7 * MS},
+        note="The paper's own times are put in (a query 5 ms, an update 50 ms at the head and "
+        "20 ms at each other server, a message 1 ms); that an update passes one message and one "
+        "server after the other, and a query one server, is our nodes' doing. To the nanosecond.",
+        data={"read": {n: dict(c) for n, c in reads.items()}, "write": dict(writes[3])},
+    )
+
+
+def _count_latencies(run: ExperimentRun) -> dict[str, Counter[Nanos]]:
+    """How long operations took, once the cluster has settled; not the final reads."""
+    return {
+        f: Counter(
+            call.completion.time - call.invoke.time
+            for call in run.ok_calls(f, since=2 * SECOND, until=run.plan.time_limit)
+            if call.completion
+        )
+        for f in ("read", "write")
+    }
+
+
+def _format_latencies(latencies: Counter[Nanos]) -> str:
+    return " or ".join(f"{latency / MS:g}" for latency in sorted(latencies))
+
+
+# --- figure 4: throughput
+
+UPDATE_PERCENTAGES = (0, 5, 10, 15, 20, 30, 50, 75, 100)  # per cent of updates
+CHAIN_LENGTHS = (2, 3, 10)
+SYSTEMS = {
+    "chain": ("cr-throughput-chain", plot.BLUE, "chain"),
+    "primary": ("cr-throughput-primary", plot.RED, "primary/backup"),
+    "weak": ("cr-throughput-weak", plot.GREEN, "weak chain"),
+}
+TIME_SCALES = {"primary": 10}  # times as fast as the paper's; see the plan
+
+
+def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
+    measured = {
+        (name, n): [
+            _measure_ops_per_second(runner, name, n, percent) for percent in UPDATE_PERCENTAGES
+        ]
+        for name in SYSTEMS
+        for n in CHAIN_LENGTHS
+    }
+    _plot_throughput(runner, measured)
+    never_worse = all(
+        c >= 0.98 * p
+        for n in CHAIN_LENGTHS
+        for c, p in zip(measured["chain", n], measured["primary", n], strict=True)
+    )
+    weak_speedups = [measured["weak", n][0] / measured["chain", n][0] for n in CHAIN_LENGTHS]
+    crossovers = [_find_crossover(measured["weak", n], measured["chain", n]) for n in CHAIN_LENGTHS]
+    spread = max(
+        max(measured[name, n][i] for n in CHAIN_LENGTHS)
+        / min(measured[name, n][i] for n in CHAIN_LENGTHS)
+        for name in ("chain", "primary")
+        for i in range(len(UPDATE_PERCENTAGES))
+    )
+    return ClaimMeasurement(
+        paper="chain ≥ primary/backup for all shares of updates and all t; weak is better for few "
+        "updates, the more so with larger t, and worse above 15 %; t does not change chain nor "
+        "primary/backup",
+        ours=f"chain ≥ primary/backup {'everywhere' if never_worse else 'NOT everywhere'}; without "
+        f"updates weak is {' / '.join(f'{x:.1f}' for x in weak_speedups)} times chain for t = 2 / "
+        f"3 / 10, and worse than chain above {' / '.join(f'{x:.0f}' for x in crossovers)} %; "
+        f"with t chain and primary/backup change by at most {spread - 1:.0%}",
+        how=SERVICE_TIMES,
+        holds=never_worse
+        and weak_speedups == sorted(weak_speedups)
+        and weak_speedups[0] > 1.5
+        and all(x <= 15 for x in crossovers)
+        and spread < 1.1,
+        note="The paper's own times (5.1) and its 25 clients. The paper prints this figure without "
+        "numbers: what is compared is what its text says of it; the dashed lines are how much the "
+        "busiest server can do at these times. Weak chain is CRAQ's `read_mode: eventual`, asked "
+        "at every node in turn. Primary/backup is the toy system, whose clients ask the primary "
+        "here; it runs ten times as fast as the paper's (see its plan). Weak primary/backup, which "
+        "the paper found the same as weak chain, has no system here.",
+        plots=("cr-throughput.png",),
+        data={f"{name} {n}": rates for (name, n), rates in measured.items()},
+    )
+
+
+def _measure_ops_per_second(
+    runner: ExperimentRunner, system: str, n: int, update_percent: int
+) -> float:
+    """Operations a second, of the paper's seconds."""
+    plan = SYSTEMS[system][0]
+    read_ratio = f"workload.read_ratio={1 - update_percent / 100:g}"
+    run = runner.simulate(
+        plan, f"nodes={n}", read_ratio, check=False, target_node="n1" if system == "primary" else ""
+    )
+    assert not run.invariant_violation, run.invariant_violation
+    until = run.plan.time_limit
+    return ops_per_second(run, "", MeasurementWindow(until // 6, until)) / TIME_SCALES.get(
+        system, 1
+    )
+
+
+def _find_crossover(above: list[float], below: list[float]) -> float:
+    """The share from which the first curve is under the second, between the points by a line."""
+    differences = [a - b for a, b in zip(above, below, strict=True)]
+    i = next(i for i, difference in enumerate(differences) if difference < 0)
+    fraction = differences[i - 1] / (differences[i - 1] - differences[i])
+    return UPDATE_PERCENTAGES[i - 1] + fraction * (
+        UPDATE_PERCENTAGES[i] - UPDATE_PERCENTAGES[i - 1]
+    )
+
+
+def compute_throughput_bound(system: str, n: int, update_ratio: float) -> float:
+    """Operations a second that the busiest server can do, `update_ratio` of them updates."""
+    query_ratio = 1 - update_ratio
+    if system == "weak":
+        query_ms_per_node = query_ratio * QUERY_MS / n
+        return 1000 / max(
+            update_ratio * UPDATE_MS + query_ms_per_node,
+            update_ratio * FORWARD_MS + query_ms_per_node,
+        )
+    if system == "primary":
+        return 1000 / (update_ratio * UPDATE_MS + query_ratio * QUERY_MS)
+    return 1000 / max(update_ratio * UPDATE_MS, update_ratio * FORWARD_MS + query_ratio * QUERY_MS)
+
+
+def _plot_throughput(
+    runner: ExperimentRunner, measured: Mapping[tuple[str, int], list[float]]
+) -> None:
+    with plot.open_panels(
+        runner.plot_dir / "cr-throughput.png", 3, width=900, height=330
+    ) as panels:
+        for axes, n in zip(panels, CHAIN_LENGTHS, strict=True):
+            for name, (_, color, label) in SYSTEMS.items():
+                percents = [i / 2 for i in range(201)]
+                axes.plot(
+                    percents,
+                    [compute_throughput_bound(name, n, i / 100) for i in percents],
+                    "--",
+                    color=color,
+                    lw=0.8,
+                )
+                axes.plot(
+                    UPDATE_PERCENTAGES, measured[name, n], "o", color=color, ms=4, label=label
+                )
+            axes.plot([], [], "--", color=plot.GRAY, lw=0.8, label="the busiest server's limit")
+            axes.set(xlim=(-2, 102), ylim=(0, 210 * n))
+            axes.set_xlabel("updates, % of requests")
+            axes.set_ylabel("requests a second")
+            plot.set_title(axes, f"t = {n}")
+            plot.add_legend(axes, "upper right")
+        # with ten servers 25 clients do far more queries than the others' scale shows
+        panels[-1].set(yscale="log", ylim=(15, 3000))
+        panels[-1].set_ylabel("requests a second (logarithmic)")
+        plot.use_plain_tick_labels(panels[-1].yaxis)
+
+
+# --- section 4: outages
+
+PAPER_OUTAGE_DELAYS = {"head": 2, "middle": 4, "tail": 2}
+SEEDS = range(1, 6)
+
+
+def _measure_outage(runner: ExperimentRunner) -> ClaimMeasurement:
+    phases_by_seed = [
+        {
+            role: _measure_recovery_phases(
+                runner.simulate(f"cr-outage-{role}", seed=seed, trace=True)
+            )
+            for role in PAPER_OUTAGE_DELAYS
+        }
+        for seed in SEEDS
+    ]
+    waits_by_seed = [_compute_client_waits(phases) for phases in phases_by_seed]
+    phases, waits = phases_by_seed[0], waits_by_seed[0]
+    _plot_outage(runner, waits)
+    return ClaimMeasurement(
+        paper="from the master's decision, in message delays: head 2, middle 4, tail 2",
+        ours=", ".join(f"{role} {waits[role]:g}" for role in PAPER_OUTAGE_DELAYS)
+        + f" (of the middle's {waits['middle']:g}, {phases['middle']['mended']:g} until the "
+        "successor has what it lacked)",
+        how=SIMULATION,
+        holds=all(seed_waits == PAPER_OUTAGE_DELAYS for seed_waits in waits_by_seed),
+        note="Every message takes one delay and nothing else takes time; counted is from when the "
+        f"manager sends the new chain, the same with {len(SEEDS)} seeds. *Tail*: until clients "
+        "whose updates were under way have the new tail's answer. *Head*: one delay until the new "
+        "head knows (measured), one for its word to a client that asks it (measured): the paper's "
+        "master tells all clients, our manager none, so a client that waits for the dead head asks "
+        "another node only when its own patience (a quarter of its timeout) is over. *Middle*: the "
+        "paper counts the four messages of its figure 3 (master, successor, master, predecessor, "
+        f"successor). Ours needs {phases['middle']['mended']:g} for that, since the successor asks "
+        "its predecessor itself; the fourth is the answer to the client that had waited.",
+        plots=("cr-outage.png",),
+        data=phases,
+    )
+
+
+def _compute_client_waits(phases: Mapping[str, Mapping[str, float]]) -> dict[str, float]:
+    """How many message delays a client waits at least, once each node has failed."""
+    return {
+        "head": phases["head"]["configured"] + phases["head"]["telling"],
+        "middle": phases["middle"]["answered"],
+        "tail": phases["tail"]["answered"],
+    }
+
+
+def _measure_recovery_phases(run: ExperimentRun) -> dict[str, float]:
+    """Message delays (of 1 ms) from the manager's broadcast of the chain without the killed node:
+    until all left in it are `configured`, until the last of them has what it lacked (`mended`),
+    until the first client that waited is `answered`; and what one word to a client takes."""
+    start, chain, epoch = _find_reconfiguration(run)
+    events = [event for event in run.trace.events if event.time >= start]
+    config_times = [
+        event.time
+        for event in events
+        if event.kind == "Grant"
+        and not event.was_sent
+        and event.target in chain
+        and event.message.layout.version == epoch
+        and event.message.incarnation == 0
+    ]
+    catch_up_times = [
+        event.time
+        for event in events
+        if event.kind == "Update"
+        and not event.was_sent
+        and event.message.entries
+        and event.target == chain[-1]
+    ]
+    replies = [
+        e for e in events if e.kind == "Reply" and not e.was_sent and e.message.epoch == epoch
+    ]
+    redirect_times = {id(e.message): e.time for e in events if e.kind == "Moved" and e.was_sent}
+    redirect_delay = next(
+        e.time - redirect_times[id(e.message)]
+        for e in events
+        if e.kind == "Moved" and not e.was_sent
+    )
+    return {
+        "configured": (max(config_times) - start) / MS,
+        "mended": (catch_up_times[0] - start) / MS,
+        "answered": (replies[0].time - start) / MS,
+        "telling": redirect_delay / MS,
+    }
+
+
+def _find_reconfiguration(run: ExperimentRun) -> tuple[Nanos, tuple[NodeId, ...], int]:
+    """When the manager first sends a layout with a node less, the chain and its epoch."""
+    nodes = run.plan.nodes
+    for event in run.trace.events:
+        if event.kind == "Grant" and event.was_sent:
+            (config,) = event.message.layout.chains
+            if 0 < len(config.nodes) < nodes:
+                return event.time, config.nodes, config.epoch
+    raise AssertionError("the chain has lost no node")
+
+
+def _plot_outage(runner: ExperimentRunner, waits: Mapping[str, float]) -> None:
+    with plot.open_panels(runner.plot_dir / "cr-outage.png", width=520, height=300) as (axes,):
+        for i, role in enumerate(PAPER_OUTAGE_DELAYS):
+            labels = ("paper", "ours") if i == 0 else (None, None)
+            hollow: dict[str, Any] = {"color": "white", "edgecolor": plot.BLUE, "hatch": "///"}
+            axes.bar(i - 0.2, PAPER_OUTAGE_DELAYS[role], 0.36, label=labels[0], **hollow)
+            axes.bar(i + 0.2, waits[role], 0.36, label=labels[1], color=plot.BLUE)
+        axes.set_xticks(range(3), [f"{role} fails" for role in PAPER_OUTAGE_DELAYS])
+        axes.set(ylim=(0, 5.4), ylabel="message delays until service goes on")
+        plot.set_title(axes, "Outage after the master's decision")
+        plot.add_legend(axes, "upper right")
+
+
+CLAIMS = (
+    PaperClaim(
+        "cr-latency",
+        FIGURE,
+        "Chain Replication 5.1",
+        "What an update and a query take in a chain of three, alone.",
+        ("cr-latency",),
+        _measure_latency,
+    ),
+    PaperClaim(
+        "cr-outage",
+        FIGURE,
+        "Chain Replication 3, 4",
+        "How long clients wait once the master has decided that a server is lost.",
+        tuple(f"cr-outage-{role}" for role in PAPER_OUTAGE_DELAYS),
+        _measure_outage,
+    ),
+    PaperClaim(
+        "cr-throughput",
+        FIGURE,
+        "Chain Replication figure 4",
+        "Throughput against the share of updates: chain, primary/backup, weak chain.",
+        tuple(plan for plan, _, _ in SYSTEMS.values()),
+        _measure_throughput,
+    ),
+)

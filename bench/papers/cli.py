@@ -1,0 +1,159 @@
+"""`weaklink claims`: measure what the lectures and papers claim, two rows at a time."""
+
+from __future__ import annotations
+
+import shutil
+import time
+import traceback
+from collections.abc import Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.cli.progress import show_count_progress
+from weaklink.harness.cli.terminal import echo
+from weaklink.harness.runner.process_pool import imap_unordered
+from weaklink.harness.store.run_directory import ensure_inside, write_atomic
+from weaklink.papers import report
+from weaklink.papers.experiment import ClaimRow, ExperimentRunner, PaperClaim, make_claim_row
+from weaklink.papers.registry import CLAIMS, select_claims, sort_for_execution
+
+CLAIM_TIMEOUT_S = 900.0  # seconds; a row that takes longer is given up
+
+
+def measure_claims(
+    names: Sequence[str], *, live: bool, jobs: int, results: Path, table_path: Path | None
+) -> int:
+    """Measure the rows of these names, or all, print the table, and keep what was found in
+    `results`/claims/; with `table_path` also write the page there, its plots in a folder beside it.
+    Rows of the page that were not measured now are as they were kept there.
+
+    0: every row holds; 1: one does not; 255: one broke, which is told, and the others are measured.
+    """
+    if jobs < 1:
+        raise UserError(f"--jobs: expected at least 1, got {jobs}")
+    selected = sort_for_execution(select_claims(tuple(names), live=live))
+    directory = results / "claims"
+    ensure_inside(results, directory, *directory.rglob("*"))
+    try:
+        (directory / "rows").mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise UserError(f"--results {results}: {error.strerror}") from None
+    start = time.monotonic()
+    by_name = {row.name: row for row in _measure_in_workers(selected, directory, jobs)}
+    rows = [by_name[claim.name] for claim in CLAIMS if claim.name in by_name]
+    echo(report.format_terminal_table(rows, shutil.get_terminal_size((140, 24)).columns))
+    _write_pages(_merge_saved_rows(rows, directory), directory, table_path)
+    echo(f"{time.monotonic() - start:.0f} s; figures and plots are in {directory}/")
+    if any(row.found is None for row in rows):
+        return EXIT_ERROR
+    return EXIT_OK if all(row.holds for row in rows) else EXIT_FAILED
+
+
+def list_claims() -> int:
+    """Say which rows there are, and what each runs."""
+    name_width = max(len(claim.name) for claim in CLAIMS)
+    for claim in CLAIMS:
+        suffix = " (live)" if claim.live else ""
+        echo(f"{claim.name:<{name_width}}  {claim.statement}{suffix} [{', '.join(claim.plans)}]")
+    return EXIT_OK
+
+
+def _merge_saved_rows(rows: Sequence[ClaimRow], directory: Path) -> list[ClaimRow]:
+    """These rows, and the kept rows of all other claims, in the order of the table."""
+    by_name = {row.name: row for row in rows}
+    for claim in CLAIMS:
+        path = _row_path(directory, claim.name)
+        if claim.name not in by_name and path.exists():
+            by_name[claim.name] = _load_row(path)
+    saved_count = len(by_name) - len(rows)
+    if saved_count:
+        echo(f"rows kept from before: {saved_count}")
+    return [by_name[claim.name] for claim in CLAIMS if claim.name in by_name]
+
+
+def _write_pages(rows: Sequence[ClaimRow], directory: Path, table_path: Path | None) -> None:
+    (directory / "claims.md").write_text(report.format_markdown(rows, "."))
+    (directory / "details.md").write_text(report.format_details(rows))
+    if table_path is None:
+        return
+    plot_dir = table_path.with_suffix("")
+    plot_dir.mkdir(parents=True, exist_ok=True)
+    for result in rows:
+        for name in result.found.plots if result.found else ():
+            shutil.copyfile(directory / name, plot_dir / name)
+    table_path.write_text(report.format_markdown(rows, plot_dir.name))
+    (plot_dir / "details.md").write_text(report.format_details(rows))
+
+
+def _load_row(path: Path) -> ClaimRow:
+    return msgspec.json.decode(path.read_bytes(), type=ClaimRow)
+
+
+def _measure_in_workers(
+    selected: Sequence[PaperClaim], directory: Path, jobs: int
+) -> Iterator[ClaimRow]:
+    """Measure each claim in a process of its own, `jobs` at a time, live ones alone; yields rows as
+    they are done."""
+    for claim in selected:  # what was kept is of another run
+        _row_path(directory, claim.name).unlink(missing_ok=True)
+    completed = 0
+    with show_count_progress("all", "rows measured") as progress:
+        for is_live in (False, True):
+            claims = [claim for claim in selected if claim.live == is_live]
+            names = [claim.name for claim in claims]
+            workers = 1 if is_live else jobs
+            outcomes = imap_unordered(
+                partial(_measure_and_save, directory), names, workers, lambda name: CLAIM_TIMEOUT_S
+            )
+            for index, _, outcome in outcomes:
+                result = (
+                    outcome
+                    if isinstance(outcome, ClaimRow)
+                    else make_claim_row(claims[index], None, str(outcome))
+                )
+                completed += 1
+                progress.pause()
+                echo(f"  {_format_progress(result)}", err=True)
+                progress.update(completed, len(selected))
+                yield result
+
+
+def _format_progress(row: ClaimRow) -> str:
+    status = "holds" if row.holds else "does NOT hold" if row.found else f"broke: {row.broke}"
+    return f"{row.name}: {status} ({row.took_s:.1f} s)"
+
+
+def _row_path(directory: Path, name: str) -> Path:
+    return directory / "rows" / f"{name}.json"
+
+
+def _measure_and_save(directory: Path, name: str) -> ClaimRow:
+    """One row, which is kept in its file."""
+    claim = next(claim for claim in CLAIMS if claim.name == name)
+    start, start_cpu = time.monotonic(), time.process_time()
+    try:
+        result = _measure_claim(claim, directory)
+        wall_s, cpu_s = (
+            round(time.monotonic() - start, 1),
+            round(time.process_time() - start_cpu, 1),
+        )
+        result = msgspec.structs.replace(result, took_s=wall_s, cpu_s=cpu_s)
+        write_atomic(_row_path(directory, name), msgspec.json.format(msgspec.json.encode(result)))
+    except OSError as error:  # a full disk, for one
+        return make_claim_row(claim, None, f"it could not be kept: {error}")
+    return result
+
+
+def _measure_claim(claim: PaperClaim, directory: Path) -> ClaimRow:
+    try:
+        return make_claim_row(claim, claim.measure(ExperimentRunner(directory, directory / "runs")))
+    except Exception as error:
+        log_path = directory / "rows" / f"{claim.name}.log"
+        log_path.write_text(traceback.format_exc())
+        return make_claim_row(
+            claim, None, f"{type(error).__name__}: {error} (all of it: {log_path})"
+        )

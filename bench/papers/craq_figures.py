@@ -1,0 +1,479 @@
+"""The figures of CRAQ (USENIX ATC 2009): throughput, mixed loads, latency, a lost node."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import pairwise
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.history.history import Call
+from weaklink.papers import plot
+from weaklink.papers.experiment import (
+    FIGURE,
+    LIVE,
+    SERVICE_TIMES,
+    ClaimMeasurement,
+    ExperimentRun,
+    ExperimentRunner,
+    MeasurementWindow,
+    PaperClaim,
+    compute_rate_series,
+    longest_gap_ms,
+    median_latency_ms,
+    ops_per_second,
+    select_ok_calls,
+)
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
+# --- figure 5: reads grow with the chain, writes do not
+
+THROUGHPUT_PLAN = "craq-throughput"
+CHAIN_LENGTHS = (3, 5, 7)
+THROUGHPUT_WINDOW = MeasurementWindow(100 * MS, 400 * MS)
+WRITE_ONLY_CLIENTS = 50
+PLAIN_CHAIN = "CR-3"  # plain chain replication of three nodes
+PAPER_READS = {PLAIN_CHAIN: 20_552, "CRAQ-3": 59_882, "CRAQ-5": 99_466, "CRAQ-7": 138_833}
+PAPER_WRITES = {"CRAQ-3": 5_514, "CRAQ-5": 4_999, "CRAQ-7": 4_538}
+# times the reads of the plain chain
+TARGET_SPEEDUPS = {"CRAQ-3": 2.9, "CRAQ-5": 4.8, "CRAQ-7": 6.8}
+TOLERANCE = 0.05
+
+
+def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
+    plain = runner.simulate(THROUGHPUT_PLAN, "system.apportioned=false", check=False)
+    reads = {PLAIN_CHAIN: ops_per_second(plain, "read", THROUGHPUT_WINDOW)}
+    writes: dict[str, float] = {}
+    for n in CHAIN_LENGTHS:
+        chain = f"CRAQ-{n}"
+        reads[chain] = ops_per_second(
+            runner.simulate(THROUGHPUT_PLAN, f"nodes={n}", check=False), "read", THROUGHPUT_WINDOW
+        )
+        write_only = (f"concurrency={WRITE_ONLY_CLIENTS}", f"workload.writers={WRITE_ONLY_CLIENTS}")
+        run = runner.simulate(THROUGHPUT_PLAN, f"nodes={n}", *write_only, check=False)
+        writes[chain] = ops_per_second(run, "write", THROUGHPUT_WINDOW)
+    speedups = {chain: reads[chain] / reads[PLAIN_CHAIN] for chain in TARGET_SPEEDUPS}
+    with plot.open_panels(runner.plot_dir / "craq-figure-5.png", 2, width=900) as (left, right):
+        _plot_bars(left, "reads", PAPER_READS, reads)
+        _plot_bars(right, "writes", PAPER_WRITES, writes)
+    return ClaimMeasurement(
+        paper="reads/s CR-3 20,552; CRAQ-3/5/7 59,882/99,466/138,833 (2.91/4.84/6.76 times); "
+        "writes/s 5,514/4,999/4,538",
+        ours=f"reads/s CR-3 {reads[PLAIN_CHAIN]:,.0f}; CRAQ-3/5/7 "
+        + "/".join(f"{reads[chain]:,.0f}" for chain in TARGET_SPEEDUPS)
+        + f" ({'/'.join(f'{n:.2f}' for n in speedups.values())} times); writes/s "
+        + "/".join(f"{n:,.0f}" for n in writes.values()),
+        how=SERVICE_TIMES,
+        holds=all(abs(speedups[chain] / n - 1) <= TOLERANCE for chain, n in TARGET_SPEEDUPS.items())
+        and max(writes.values()) <= 1.02 * writes["CRAQ-3"],
+        note="Given: one read costs a node 48.7 us, the paper's CR-3. That reads are so many times "
+        "as many is then the protocol's doing, and is to be within 5 % of 2.9, 4.8 and 6.8. What "
+        "a write costs a node is calibrated to CRAQ-3's 5,514 writes a second, so only that writes "
+        "do not grow with the chain is shown: the paper's even fall by 18 % from three nodes to "
+        "seven, while nothing in our costs does.",
+        plots=("craq-figure-5.png",),
+        data={"reads": reads, "writes": writes, "times": speedups},
+    )
+
+
+def _plot_bars(
+    axes: Axes, metric: str, paper: Mapping[str, float], measured: Mapping[str, float]
+) -> None:
+    bar_groups = ((-0.2, paper, "the paper", "none"), (0.2, measured, "ours", plot.BLUE))
+    for offset, heights, label, fill in bar_groups:
+        positions = [i + offset for i in range(len(paper))]
+        tops = [heights[chain] for chain in paper]
+        axes.bar(positions, tops, 0.36, facecolor=fill, edgecolor=plot.BLUE, label=label)
+        for x, top in zip(positions, tops, strict=True):
+            axes.text(x, top, f"{top:,.0f}", ha="center", va="bottom", fontsize=7)
+    axes.set_xticks(range(len(paper)), list(paper))
+    axes.set_ylabel(f"{metric} a second")
+    axes.margins(y=0.25)
+    plot.set_title(axes, f"{metric.capitalize()} of saturated chains")
+    plot.add_legend(axes, "upper left")
+
+
+# --- figures 6 and 8: reads, clean and dirty, as writes to the same object rise
+
+MIXED_PLAN = "craq-mixed"
+WRITE_RATES = (0, 10, 25, 50, 100, 150, 200, 250)  # writes a second
+PLAIN_WRITE_RATES = (0, 100, 250)
+# the paper's reads a second
+PAPER_READS_NO_WRITES, PAPER_READS_SATURATED, PAPER_READS_PLAIN = (59_882, 39_873, 20_430)
+PAPER_CLEAN_FRACTION, PAPER_DIRTY_FRACTION = 0.254, 0.423  # of ALONE, at saturation
+MIXED_TOLERANCE = 0.10
+
+
+class MixedLoadPoint(Struct, frozen=True):
+    """Reads a second at so many writes a second; `dirty` of them had to ask the tail."""
+
+    writes: int
+    reads: float
+    dirty: float = 0.0
+
+
+def _measure_point(
+    runner: ExperimentRunner, write_rate: int, *, plain: bool = False
+) -> MixedLoadPoint:
+    overrides = [f"workload.write_rate={write_rate}"]
+    if not write_rate:  # then the writers' threads are left out
+        overrides = ["workload.writers=0", "concurrency=300"]
+    if plain:
+        overrides.append("system.apportioned=false")
+    run = runner.simulate(MIXED_PLAN, *overrides, check=False, trace=not plain)
+    version_replies = sum(
+        p.kind == "Version"
+        for p in run.trace.iter_delivered(THROUGHPUT_WINDOW.since, THROUGHPUT_WINDOW.until)
+    )
+    return MixedLoadPoint(
+        write_rate,
+        ops_per_second(run, "read", THROUGHPUT_WINDOW),
+        version_replies / THROUGHPUT_WINDOW.seconds,
+    )
+
+
+def _measure_mixed_load(runner: ExperimentRunner) -> ClaimMeasurement:
+    measured = [_measure_point(runner, rate) for rate in WRITE_RATES]
+    plain = [_measure_point(runner, rate, plain=True) for rate in PLAIN_WRITE_RATES]
+    first, last = measured[0], measured[-1]
+    clean, dirty = (last.reads - last.dirty) / first.reads, last.dirty / first.reads
+    _plot_mixed_load(runner, measured, plain)
+    return ClaimMeasurement(
+        paper="reads/s of CRAQ-3 fall from 59,882 to 39,873, of CR-3 stay at 20,430; at the end "
+        "25.4 % clean and 42.3 % dirty, of the reads without writes",
+        ours=f"CRAQ-3 from {first.reads:,.0f} to {last.reads:,.0f}, CR-3 {plain[0].reads:,.0f} to "
+        f"{plain[-1].reads:,.0f}; at the end {clean:.1%} clean, {dirty:.1%} dirty",
+        how=SERVICE_TIMES,
+        holds=_is_within_tolerance(first.reads, PAPER_READS_NO_WRITES)
+        and _is_within_tolerance(last.reads, PAPER_READS_SATURATED)
+        and all(_is_within_tolerance(point.reads, PAPER_READS_PLAIN) for point in plain)
+        and _is_within_tolerance(clean, PAPER_CLEAN_FRACTION)
+        and _is_within_tolerance(dirty, PAPER_DIRTY_FRACTION)
+        and all(a.reads >= b.reads for a, b in pairwise(measured)),
+        note="Within 10 %. Of the costs one is given, a read's 48.7 us. Calibrated to figure 8 are "
+        "two: a version query costs the tail 0.19 of a read, and the answer 26 us its asker; and "
+        "the number of readers, 100 at each node: on how long messages wait depends at how many "
+        "writes a second the object is dirty nearly all the time, so where on the axis the curve "
+        "falls is our doing, and where it ends (250 writes a second) too. That the shares of the "
+        "end come out together with the reads, and that the curve falls towards twice the plain "
+        "chain's, is the protocol's. The size of objects (500 bytes) is in the costs alone.",
+        plots=("craq-figure-6-8.png",),
+        data={"craq": measured, "plain": plain},
+    )
+
+
+def _is_within_tolerance(measured: float, paper: float) -> bool:
+    return abs(measured / paper - 1) <= MIXED_TOLERANCE
+
+
+def _plot_mixed_load(
+    runner: ExperimentRunner, measured: list[MixedLoadPoint], plain: list[MixedLoadPoint]
+) -> None:
+    with plot.open_panels(runner.plot_dir / "craq-figure-6-8.png", 2, width=960) as (left, right):
+        rates = [p.writes for p in measured]
+        end = rates[-1]
+        left.plot(rates, [p.reads for p in measured], "o-", color=plot.BLUE, label="CRAQ-3, ours")
+        left.plot(
+            [p.writes for p in plain],
+            [p.reads for p in plain],
+            "s-",
+            color=plot.RED,
+            label="CR-3, ours",
+        )
+        left.plot(
+            [0, end],
+            [PAPER_READS_NO_WRITES, PAPER_READS_SATURATED],
+            "o",
+            mfc="none",
+            ms=10,
+            color=plot.BLUE,
+            label="the paper's ends",
+        )
+        left.axhline(PAPER_READS_PLAIN, color=plot.RED, ls="--", lw=1, label="CR-3, the paper's")
+        left.axhline(2 * PAPER_READS_PLAIN, color=plot.GRAY, ls=":", lw=1, label="twice CR-3")
+        left.set(ylim=(0, 70_000), ylabel="reads a second")
+        plot.set_title(left, "Reads beside writes (figure 6)")
+        baseline = measured[0].reads
+        fractions = {
+            "clean": [(p.reads - p.dirty) / baseline for p in measured],
+            "dirty": [p.dirty / baseline for p in measured],
+        }
+        colors, paper_fractions = (
+            {"clean": plot.GREEN, "dirty": plot.ORANGE},
+            {"clean": PAPER_CLEAN_FRACTION, "dirty": PAPER_DIRTY_FRACTION},
+        )
+        for kind, line in fractions.items():
+            right.plot(rates, line, "o-", color=colors[kind], label=f"{kind}, ours")
+            right.plot(
+                [end],
+                [paper_fractions[kind]],
+                "o",
+                mfc="none",
+                ms=10,
+                color=colors[kind],
+                label=f"{kind}, the paper's end",
+            )
+        right.set(ylim=(0, 1.05), ylabel="share of the reads without writes")
+        plot.set_title(right, "Clean and dirty reads (figure 8)")
+        for axes, location in ((left, "lower left"), (right, "upper right")):
+            axes.set_xlabel("writes a second to the one object")
+            plot.add_legend(axes, location)
+
+
+# --- figure 9: how long clean reads, dirty reads and writes take
+
+LATENCY_PLAN = "craq-latency"
+LATENCY_LENGTHS = (3, 6)
+LATENCY_WINDOW = MeasurementWindow(50 * MS, 1 * SECOND)
+LIVE_PLAN = "craq-latency-live"
+LIVE_WINDOW = MeasurementWindow(1 * SECOND, 3 * SECOND)
+CLEAN, DIRTY, WRITE3, WRITE6 = "clean read", "dirty read", "write, chain of 3", "write, chain of 6"
+PAPER_MS = {CLEAN: 0.49, DIRTY: 0.98, WRITE3: 2.05, WRITE6: 4.51}  # medians in ms
+LATENCY_COLORS = dict(zip(PAPER_MS, (plot.GREEN, plot.ORANGE, plot.BLUE, plot.PURPLE), strict=True))
+
+
+def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
+    three, six = (
+        runner.simulate(LATENCY_PLAN, f"nodes={n}", check=False, trace=True)
+        for n in LATENCY_LENGTHS
+    )
+    clean, dirty = split_clean_and_dirty_reads(three)
+    calls = {
+        CLEAN: clean,
+        DIRTY: dirty,
+        WRITE3: select_ok_calls(three, "write", LATENCY_WINDOW),
+        WRITE6: select_ok_calls(six, "write", LATENCY_WINDOW),
+    }
+    medians = {kind: median_latency_ms(group) for kind, group in calls.items()}
+    _plot_latency(runner, calls)
+    return ClaimMeasurement(
+        paper="medians: " + _format_medians(PAPER_MS),
+        ours="medians: " + _format_medians(medians) + f" (of {len(clean):,}, {len(dirty):,}, "
+        f"{len(calls[WRITE3])} and {len(calls[WRITE6])})",
+        how=SERVICE_TIMES,
+        holds=_has_expected_order(medians, calls),
+        note="The order is what is to hold. The network's 0.22 ms is calibrated to a clean read, "
+        "the costs are those of figures 5 and 8; that a dirty read takes twice as long, by one "
+        "more round trip, is then the protocol's. Our writes are faster than the paper's and grow "
+        "less with the chain: our tail answers the client itself, as chain replication has it, so "
+        "a write crosses the network n + 1 times; 2.05 and 4.51 ms look as if the answer came "
+        "back up the chain.",
+        plots=("craq-figure-9.png",),
+        data={"medians_ms": medians},
+    )
+
+
+def _measure_live_latency(runner: ExperimentRunner) -> ClaimMeasurement:
+    read_only = runner.run_live(LIVE_PLAN, "workload.writers=0", "concurrency=3")
+    three, six = runner.run_live(LIVE_PLAN), runner.run_live(LIVE_PLAN, "nodes=6")
+    mixed_reads = select_ok_calls(three, "read", LIVE_WINDOW)
+    calls = {
+        CLEAN: select_ok_calls(read_only, "read", LIVE_WINDOW),
+        DIRTY: [c for c in mixed_reads if c.completion and c.completion.node == "n1"],
+        WRITE3: select_ok_calls(three, "write", LIVE_WINDOW),
+        WRITE6: select_ok_calls(six, "write", LIVE_WINDOW),
+    }
+    medians = {kind: median_latency_ms(group) for kind, group in calls.items()}
+    return ClaimMeasurement(
+        paper="medians: " + _format_medians(PAPER_MS),
+        ours="medians: " + _format_medians(medians),
+        how=LIVE,
+        holds=_has_expected_order(medians, calls),
+        note="Clean are the reads of a run without writes; dirty, those that the head "
+        "answered while three clients wrote the object without a pause, so that it hardly ever "
+        "held a clean version. All processes share this machine and its disk, so only the order "
+        "is to hold: a write waits for every node's fsync.",
+        data={"medians_ms": medians},
+    )
+
+
+def _has_expected_order(medians: dict[str, float], calls: dict[str, list[Call]]) -> bool:
+    """The medians, each of enough operations to speak of one."""
+    is_ordered = medians[CLEAN] < medians[DIRTY] < medians[WRITE3] < medians[WRITE6]
+    return is_ordered and all(len(group) >= 20 for group in calls.values())
+
+
+def split_clean_and_dirty_reads(run: ExperimentRun) -> tuple[list[Call], list[Call]]:
+    """The reads that were answered at once, and those for which a node asked the tail."""
+    queried = {(p.message.client, p.message.id) for p in run.trace.iter_sent() if p.kind == "Query"}
+    counts: dict[str, int] = {}
+    dirty = set()
+    for call in run.history.calls:  # a client numbers what it does
+        client = f"c{call.invoke.process}"
+        counts[client] = counts.get(client, 0) + 1
+        if (client, counts[client]) in queried:
+            dirty.add(call.invoke.index)
+    reads = select_ok_calls(run, "read", LATENCY_WINDOW)
+    return (
+        [call for call in reads if call.invoke.index not in dirty],
+        [call for call in reads if call.invoke.index in dirty],
+    )
+
+
+def _format_medians(medians: dict[str, float]) -> str:
+    a, b, c, d = medians.values()
+    return f"clean {a:.2f}, dirty {b:.2f}, write {c:.2f} ms (3 nodes), {d:.2f} ms (6)"
+
+
+def _plot_latency(runner: ExperimentRunner, calls: dict[str, list[Call]]) -> None:
+    with plot.open_panels(runner.plot_dir / "craq-figure-9.png") as (axes,):
+        for kind, group in calls.items():
+            latencies = sorted(
+                (call.completion.time - call.invoke.time) / MS for call in group if call.completion
+            )
+            quantiles = [(i + 1) / len(latencies) for i in range(len(latencies))]
+            axes.step(latencies, quantiles, where="post", color=LATENCY_COLORS[kind], label=kind)
+            axes.plot([PAPER_MS[kind]], [0.5], "o", mfc="none", ms=9, color=LATENCY_COLORS[kind])
+        axes.plot([], [], "o", mfc="none", ms=9, color=plot.GRAY, label="the paper's medians")
+        axes.set(xlim=(0, 5), ylim=(0, 1.02), xlabel="latency in ms", ylabel="share of operations")
+        plot.set_title(axes, "Latency of few clients' operations")
+        plot.add_legend(axes, "lower right")
+
+
+# --- figures 10 to 12: what a lost node costs, reads and writes, until it is back
+
+FAILURE_PLAN = "craq-failure"
+READERS_PER_NODE, WRITERS = 30, 8  # at each node, and in all; as in the plan
+KILL_AT_S, RESTART_AT_S, END_S = 2, 4, 6  # seconds; as in the plan
+BEFORE_FAILURE, DURING_FAILURE, AFTER_RECOVERY = (
+    MeasurementWindow(1 * SECOND, KILL_AT_S * SECOND),
+    # its readers have gone to others by then
+    MeasurementWindow(KILL_AT_S * SECOND + 800 * MS, RESTART_AT_S * SECOND),
+    MeasurementWindow(RESTART_AT_S * SECOND + 500 * MS, END_S * SECOND),
+)
+COLORS = (plot.BLUE, plot.GREEN, plot.PURPLE)
+
+
+def _measure_node_failure(runner: ExperimentRunner) -> ClaimMeasurement:
+    runs_by_length = {n: _run_with_killed_node(runner, n, "n2") for n in CHAIN_LENGTHS}
+    loss_during = {n: _compute_read_loss(run, DURING_FAILURE) for n, run in runs_by_length.items()}
+    loss_after = {n: _compute_read_loss(run, AFTER_RECOVERY) for n, run in runs_by_length.items()}
+    runs_by_role = {
+        "head": _run_with_killed_node(runner, 3, "n1"),
+        "middle": runs_by_length[3],
+        "tail": _run_with_killed_node(runner, 3, "n3"),
+    }
+    downtime = MeasurementWindow(KILL_AT_S * SECOND, RESTART_AT_S * SECOND)
+    write_stalls = {
+        role: longest_gap_ms(run, "write", downtime) for role, run in runs_by_role.items()
+    }
+    _plot_node_failure(runner, runs_by_length, runs_by_role)
+    return ClaimMeasurement(
+        paper="a lost node costs about 1/C of the reads until it rejoins; writes stall until it is "
+        "detected",
+        ours="reads lost in chains of 3, 5, 7: "
+        + ", ".join(f"{loss:.1%}" for loss in loss_during.values())
+        + " (1/C: 33.3 %, 20.0 %, 14.3 %), after its return "
+        + ", ".join(f"{abs(loss):.1%}" for loss in loss_after.values())
+        + "; no write for "
+        + ", ".join(f"{stall:,.0f} ms ({role})" for role, stall in write_stalls.items()),
+        how=SERVICE_TIMES,
+        holds=all(abs(loss * n - 1) <= TOLERANCE for n, loss in loss_during.items())
+        and all(abs(loss) <= 0.02 for loss in loss_after.values())
+        and all(500 <= stall <= 1200 for stall in write_stalls.values()),
+        note="A node is killed at 2 s, started again at 4 s, and joins as the tail. Costs are ten "
+        "times those of figures 5 and 8, which changes no share. Clients whose node is gone wait "
+        "for half a second, then ask another. A node is missed after 0.5 s without news, and left "
+        "out when its lease of 0.6 s (and a tenth, and 50 ms) is surely over: so about 0.7 s, and "
+        "at the head what its clients wait before they ask again. Until then reads have the time "
+        "that writes took. What is to hold is the share, within 5 % of 1/C, and that writes are "
+        "back after 0.5 to 1.2 s; the paper detects with times of its own.",
+        plots=("craq-figure-10-12.png",),
+        data={
+            "reads_lost": loss_during,
+            "reads_lost_after": loss_after,
+            "write_wait_ms": write_stalls,
+        },
+    )
+
+
+def _run_with_killed_node(runner: ExperimentRunner, chain_length: int, node: str) -> ExperimentRun:
+    overrides = (
+        f"nodes={chain_length}",
+        f"concurrency={WRITERS + READERS_PER_NODE * chain_length}",
+        f"nemesis.0.targets={node}",
+    )
+    return runner.simulate(FAILURE_PLAN, *overrides, check=False)
+
+
+def _compute_read_loss(run: ExperimentRun, window: MeasurementWindow) -> float:
+    """The share of reads that are missing in this window."""
+    return 1 - ops_per_second(run, "read", window) / ops_per_second(run, "read", BEFORE_FAILURE)
+
+
+def _plot_node_failure(
+    runner: ExperimentRunner,
+    runs_by_length: dict[int, ExperimentRun],
+    runs_by_role: dict[str, ExperimentRun],
+) -> None:
+    with plot.open_panels(runner.plot_dir / "craq-figure-10-12.png", 2, width=960) as (left, right):
+        for (n, run), color in zip(runs_by_length.items(), COLORS, strict=True):
+            line = compute_rate_series(run, "read", 100 * MS, END_S * SECOND)
+            left.plot(*zip(*line, strict=True), color=color, label=f"CRAQ-{n}")
+            baseline = ops_per_second(run, "read", BEFORE_FAILURE)
+            left.hlines(baseline * (n - 1) / n, KILL_AT_S, RESTART_AT_S, color=color, ls="--", lw=1)
+        left.plot([], [], "--", color=plot.GRAY, lw=1, label="less 1/C (the paper)")
+        left.set(ylim=(0, 19_000), ylabel="reads a second")
+        plot.set_title(left, "Reads while the middle n2 is gone (figure 10)")
+        for (role, run), color in zip(runs_by_role.items(), COLORS, strict=True):
+            line = compute_rate_series(run, "write", 200 * MS, END_S * SECOND)
+            right.plot(*zip(*line, strict=True), color=color, label=f"the {role} is lost")
+        right.set(ylim=(0, 190), ylabel="writes a second")
+        plot.set_title(right, "Writes of a chain of 3 (figures 11 and 12)")
+        for axes in (left, right):
+            axes.axvspan(KILL_AT_S, RESTART_AT_S, color=plot.FAULT_BAND, lw=0, label="node down")
+            axes.set(xlim=(0, END_S), xlabel="seconds")
+            plot.add_legend(axes, "upper left" if axes is right else "upper right")
+
+
+CLAIMS = (
+    PaperClaim(
+        name="craq-figure-5",
+        kind=FIGURE,
+        source="CRAQ, figure 5",
+        statement="Reads grow with the length of a CRAQ chain, and not with that of a plain one; writes "
+        "do not grow.",
+        plans=(THROUGHPUT_PLAN,),
+        measure=_measure_throughput,
+    ),
+    PaperClaim(
+        name="craq-figure-6-8",
+        kind=FIGURE,
+        source="CRAQ, figures 6 and 8",
+        statement="As writes to one object rise, reads fall from three times those of a plain chain "
+        "towards twice: dirty reads cost the tail less than reads.",
+        plans=(MIXED_PLAN,),
+        measure=_measure_mixed_load,
+    ),
+    PaperClaim(
+        name="craq-figure-9",
+        kind=FIGURE,
+        source="CRAQ, figure 9",
+        statement="A clean read is faster than a dirty one, that than a write, and a write waits for "
+        "the whole chain.",
+        plans=(LATENCY_PLAN,),
+        measure=_measure_latency,
+    ),
+    PaperClaim(
+        name="craq-figure-9-live",
+        kind=FIGURE,
+        source="CRAQ, figure 9",
+        statement="The same order with real processes.",
+        plans=(LIVE_PLAN,),
+        measure=_measure_live_latency,
+        live=True,
+    ),
+    PaperClaim(
+        name="craq-figure-10-12",
+        kind=FIGURE,
+        source="CRAQ, figures 10 to 12",
+        statement="A lost node costs its share of the reads until it rejoins, and writes stall until it "
+        "is detected.",
+        plans=(FAILURE_PLAN,),
+        measure=_measure_node_failure,
+    ),
+)

@@ -1,0 +1,249 @@
+"""Live rows: real processes lose nodes under load.
+
+All share this machine's cores, so what counts is who waits and who goes on, and for about how long.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.papers import plot
+from weaklink.papers.experiment import (
+    FIGURE,
+    LIVE,
+    ClaimMeasurement,
+    ExperimentRun,
+    ExperimentRunner,
+    MeasurementWindow,
+    PaperClaim,
+    compute_rate_series,
+    median_latency_ms,
+    ops_per_second,
+)
+
+BIN_WIDTH: Nanos = 200 * MS  # of the plots
+MAX_STALL: Nanos = 2 * SECOND  # a stall is to be shorter; detection and lease take 0.8 s
+
+
+def _measure_chain_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
+    run = runner.run_live("live-kill")
+    stalls = run.checks["availability"].data["without_ok"]
+    kills = [f"kill {label}" for label in ("head", "middle", "tail")]
+    _plot_throughput(runner, "live-kill.png", run, {"reads": ("read",), "writes": ("write",)})
+    reads, writes = (
+        {label: stalls[label][f"{f}_longest_ns"] for label in kills if label in stalls}
+        for f in ("read", "write")
+    )
+    return ClaimMeasurement(
+        paper="reads go on, writes stall for the detection time and return",
+        ours="; ".join(
+            f"{label}: writes stall {_format_seconds(writes[label])} s, reads {_format_seconds(reads[label])} s"
+            for label in kills
+            if label in writes
+        ),
+        how=LIVE,
+        holds=len(writes) == 3
+        and all(reads[label] < writes[label] < MAX_STALL for label in kills)
+        and all(
+            run.verdict(name) == "valid"
+            for name in ("linearizable", "node-crashes", "faults-applied")
+        ),
+        note="The longest time without an ok answer around each kill (the machine's own pauses are "
+        "in it). A node is taken for lost after 0.5 s, and the next chain begins when its lease "
+        "(0.6 s and what clocks may differ) is over. Reads of the other nodes go on, but those "
+        "of keys with an update under way when the tail is lost; the offered 300 operations a "
+        "second are reads while the writers wait. The history is linearizable.",
+        plots=("live-kill.png",),
+        data=stalls,
+    )
+
+
+# --- one slow replica
+
+SLOW_REPLICA_PLANS = {"chain": "slow-replica-chain", "Raft": "slow-replica-raft"}
+SHORT_RUN_OVERRIDES = (
+    "time_limit=8s",
+    "recovery_time=1s",
+    "nemesis.0.at=3s",
+    "nemesis.0.duration=4s",
+)
+
+
+def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
+    runs = {
+        name: runner.run_live(plan, *SHORT_RUN_OVERRIDES)
+        for name, plan in SLOW_REPLICA_PLANS.items()
+    }
+    latencies_ms = {
+        name: (_median_write_ms(run, 1, 3), _median_write_ms(run, 3.5, 6.5))
+        for name, run in runs.items()
+    }
+    return ClaimMeasurement(
+        paper="one slow node slows every write of a chain; a majority's does not wait for it",
+        ours="median write before and while one of three is slow by 50 ms a message: "
+        + "; ".join(f"{name} {a:.1f} → {b:.1f} ms" for name, (a, b) in latencies_ms.items()),
+        how=LIVE,
+        holds=latencies_ms["chain"][1] > latencies_ms["chain"][0] + 80
+        and latencies_ms["Raft"][1] < latencies_ms["Raft"][0] + 25
+        and all(
+            run.verdict("node-crashes") == run.verdict("faults-applied") == "valid"
+            for run in runs.values()
+        ),
+        note="The plans of the row slow-replica, shortened, on real processes: the links of one "
+        "replica pass proxies that hold every message back for 50 ms. Of Raft's writes those "
+        "count that were asked of the other two.",
+        data={name: {"before_ms": a, "during_ms": b} for name, (a, b) in latencies_ms.items()},
+    )
+
+
+def _median_write_ms(run: ExperimentRun, since_s: float, until_s: float) -> float:
+    calls = run.ok_calls("write", since=round(since_s * SECOND), until=round(until_s * SECOND))
+    is_chain = run.plan.system.name == "craq"
+    return median_latency_ms(
+        [c for c in calls if c.completion and (is_chain or c.completion.node != "n3")]
+    )
+
+
+# --- ZooKeeper's figure 8
+
+READ_FUNCTIONS = ("getData", "exists", "getChildren", "sync")
+WRITE_FUNCTIONS = ("create", "delete", "setData")
+
+
+def _measure_zookeeper_failover(runner: ExperimentRunner) -> ClaimMeasurement:
+    run = runner.run_live("live-zookeeper")
+    faults = {
+        fault.target: fault for fault in find_fault_intervals(run.history) if fault.kind == "kill"
+    }
+    _plot_throughput(
+        runner, "live-zookeeper.png", run, {"reads": READ_FUNCTIONS, "writes": WRITE_FUNCTIONS}
+    )
+    baseline = _total_ops_per_second(run, SECOND, 3 * SECOND)
+    fractions = {
+        role: _total_ops_per_second(run, fault.start + SECOND, fault.end) / baseline
+        for role, fault in faults.items()
+    }
+    dips = {
+        role: _total_ops_per_second(run, fault.start, fault.start + SECOND // 2) / baseline
+        for role, fault in faults.items()
+    }
+    stalls = {
+        role: _find_longest_stall(run, WRITE_FUNCTIONS, fault.start)
+        for role, fault in faults.items()
+    }
+    return ClaimMeasurement(
+        paper="a lost follower costs about its share of the reads; after the leader's loss an "
+        "election under 200 ms, then throughput returns",
+        ours="; ".join(
+            f"{role} killed: {dips[role]:.0%} of the throughput in the first half second, then "
+            f"{fractions[role]:.0%} until it is back; longest time without a write "
+            f"{_format_seconds(stalls[role])} s"
+            for role in ("follower", "leader")
+            if role in faults
+        ),
+        how=LIVE,
+        holds=set(faults) == {"follower", "leader"}
+        and all(fraction > 0.5 for fraction in fractions.values())
+        and dips["follower"] > dips["leader"]
+        and stalls["follower"] < stalls["leader"] < MAX_STALL
+        and all(
+            run.verdict(name) == "valid" for name in ("zookeeper", "node-crashes", "faults-applied")
+        ),
+        note=f"Five servers, ten clients, three writes in ten; {baseline:,.0f} operations a second "
+        "before anything is lost, which is what this machine and the clients on it can do: so "
+        "nothing is said here of a server's own share, which our clients make up for at the "
+        "servers that are left. What a leader's loss takes has the time in it until it "
+        "is missed (an election timeout, 0.3 to 0.6 s), which the paper's 200 ms have not.",
+        plots=("live-zookeeper.png",),
+        data={
+            "before": baseline,
+            "after": fractions,
+            "first half second": dips,
+            "stalls_ns": stalls,
+        },
+    )
+
+
+def _total_ops_per_second(run: ExperimentRun, since: Nanos, until: Nanos) -> float:
+    return ops_per_second(run, (*READ_FUNCTIONS, *WRITE_FUNCTIONS), MeasurementWindow(since, until))
+
+
+def _find_longest_stall(run: ExperimentRun, fs: Sequence[str], since: Nanos) -> Nanos:
+    """The longest time between two ok answers, among the gaps that begin within a second after
+    `since`."""
+    times = sorted(call.completion.time for call in run.ok_calls(*fs) if call.completion)
+    return max(
+        (b - a for a, b in pairwise(times) if since - BIN_WIDTH <= a <= since + SECOND), default=0
+    )
+
+
+def _plot_throughput(
+    runner: ExperimentRunner,
+    filename: str,
+    run: ExperimentRun,
+    functions_by_label: Mapping[str, Sequence[str]],
+) -> None:
+    colors = {"reads": plot.BLUE, "writes": plot.RED}
+    end = run.plan.time_limit
+    with plot.open_panels(runner.plot_dir / filename, width=720, height=320) as (axes,):
+        peak = 0.0
+        for label, fs in functions_by_label.items():
+            line = compute_rate_series(run, fs, BIN_WIDTH, end)
+            axes.plot(*zip(*line, strict=True), "-", color=colors[label], lw=1.2, label=label)
+            peak = max(peak, *(rate for _, rate in line))
+        for fault in find_fault_intervals(run.history):
+            if fault.kind == "kill" and fault.start < end:
+                axes.axvspan(
+                    fault.start / SECOND, fault.end / SECOND, color="#E9A4A0", alpha=0.35, lw=0
+                )
+                axes.annotate(
+                    f"{fault.target} is gone",
+                    (fault.start / SECOND, peak * 1.16),
+                    xytext=(3, 0),
+                    textcoords="offset points",
+                    fontsize=8.5,
+                )
+        axes.set(xlim=(0, end / SECOND), ylim=(0, peak * 1.4))
+        axes.set_xlabel("time, s")
+        axes.set_ylabel(f"ok answers a second (every {BIN_WIDTH // MS} ms)")
+        plot.set_title(axes, f"{run.plan.nodes} live nodes, {run.plan.concurrency} clients")
+        plot.add_legend(axes, "upper right")
+
+
+def _format_seconds(nanos: Any) -> str:
+    return f"{nanos / SECOND:.2f}"
+
+
+CLAIMS = (
+    PaperClaim(
+        "live-recovery",
+        FIGURE,
+        "Chain Replication 5.3; CRAQ figures 10-12",
+        "Head, middle and tail are killed under load: reads go on, writes stall and return.",
+        ("live-kill",),
+        _measure_chain_recovery,
+        live=True,
+    ),
+    PaperClaim(
+        "live-slow-replica",
+        FIGURE,
+        "lectures 13; Raft vs chain",
+        "One slow replica of a chain and of a majority, with real processes.",
+        tuple(SLOW_REPLICA_PLANS.values()),
+        _measure_slow_replica,
+        live=True,
+    ),
+    PaperClaim(
+        "live-zookeeper",
+        FIGURE,
+        "ZooKeeper figure 8",
+        "Throughput of real servers while a follower and the leader fail.",
+        ("live-zookeeper",),
+        _measure_zookeeper_failover,
+        live=True,
+    ),
+)

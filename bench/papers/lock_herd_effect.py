@@ -1,0 +1,109 @@
+"""The lock recipes counted: requests and watch events until each of n clients has had the lock."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
+from weaklink.papers import plot
+from weaklink.papers.experiment import (
+    EXACT_COUNT,
+    FIGURE,
+    ClaimMeasurement,
+    ExperimentRunner,
+    PaperClaim,
+)
+
+CLIENT_COUNTS = (10, 30, 100, 300, 1000)
+# clients for whom one server must do: what they send and hear is the same
+SINGLE_SERVER_THRESHOLD = 1000
+PLANS = {"simple": "lock-simple", "scalable": "lock-scalable"}
+PAPER_COUNTS = {"simple": {100: 15_050, 1000: 1_500_500}, "scalable": {100: 597, 1000: 5_997}}
+COLORS = {"simple": plot.RED, "scalable": plot.BLUE}
+FORMULAS = {"simple": "1.5 n² + 0.5 n", "scalable": "6 n − 3"}
+
+
+def count_lock_messages(runner: ExperimentRunner, kind: str, clients: int) -> dict[str, Any]:
+    """The figures of the checker `expected_message_count`, which counts the messages that clients sent and
+    received."""
+    run = runner.simulate(
+        PLANS[kind],
+        f"concurrency={clients}",
+        f"nodes={3 if clients < SINGLE_SERVER_THRESHOLD else 1}",
+    )
+    outcome = run.checks["messages"]
+    assert not run.invariant_violation, run.invariant_violation
+    return {"kind": kind, "verdict": outcome.verdict, **outcome.data}
+
+
+def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
+    counts = [count_lock_messages(runner, kind, n) for kind in PLANS for n in CLIENT_COUNTS]
+    measured = {(c["kind"], c["n"]): c["messages"] for c in counts}
+    _plot_lock_messages(runner, measured)
+    matches_formula = all(
+        measured[kind, n] == expected_message_count(kind, n)
+        for kind in PLANS
+        for n in CLIENT_COUNTS
+    )
+    matches_paper = all(
+        measured[kind, n] == m
+        for kind, paper_counts in PAPER_COUNTS.items()
+        for n, m in paper_counts.items()
+    )
+    return ClaimMeasurement(
+        paper="simple: 15,050 (n = 100), 1,500,500 (n = 1,000); sequential: 597, 5,997",
+        ours="; ".join(
+            f"{name}: " + ", ".join(f"{measured[kind, n]:,}" for n in (100, 1000))
+            for kind, name in (("simple", "simple"), ("scalable", "sequential"))
+        ),
+        how=EXACT_COUNT,
+        holds=matches_formula and matches_paper and all(c["verdict"] == "valid" for c in counts),
+        note="Requests and watch events, no replies, of the recipes as they are, on three "
+        "simulated servers (n = 1,000: on one, which changes nothing of what is counted); every n "
+        "of the plot equals its formula exactly (docs/why/herd.md has each term).",
+        plots=("lock-counts.png",),
+        data=counts,
+    )
+
+
+def _plot_lock_messages(runner: ExperimentRunner, measured: dict[tuple[str, int], int]) -> None:
+    with plot.open_panels(runner.plot_dir / "lock-counts.png") as (axes,):
+        for kind, color in COLORS.items():
+            line = range(5, 2001, 5)
+            axes.plot(
+                line, [expected_message_count(kind, n) for n in line], "--", color=color, lw=1
+            )
+            name = "simple lock" if kind == "simple" else "sequential lock"
+            label = f"{name}, counted (dashed: {FORMULAS[kind]})"
+            points = [(n, measured[kind, n]) for n in CLIENT_COUNTS]
+            axes.plot(*zip(*points, strict=True), "o", color=color, ms=6, label=label)
+            for n, m in points:
+                offset, alignment = ((-7, 6), "right") if kind == "simple" else ((7, -11), "left")
+                axes.annotate(
+                    f"{m:,}",
+                    (n, m),
+                    xytext=offset,
+                    textcoords="offset points",
+                    ha=alignment,
+                    fontsize=8,
+                )
+        axes.set(xscale="log", yscale="log", xlim=(5, 2000), ylim=(20, 6_000_000))
+        axes.set_xticks(CLIENT_COUNTS, [f"{n:,}" for n in CLIENT_COUNTS])
+        plot.use_plain_tick_labels(axes.yaxis)
+        axes.minorticks_off()
+        axes.set_xlabel("clients that want the lock at the same time")
+        axes.set_ylabel("requests and watch events")
+        plot.set_title(axes, "Messages until every client has had the lock")
+        plot.add_legend(axes, "upper left")
+
+
+CLAIMS = (
+    PaperClaim(
+        name="lock-counts",
+        kind=FIGURE,
+        source="ZooKeeper 2.4 (the recipes); lectures",
+        statement="n clients at once cost a simple lock O(n²) messages, a sequential one O(n).",
+        plans=tuple(PLANS.values()),
+        measure=_measure_lock_messages,
+    ),
+)

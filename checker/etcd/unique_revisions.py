@@ -1,0 +1,72 @@
+"""Revisions: the numbers of a database's changes, which clients keep with what they have read.
+
+A cache or watch by revisions relies on one promise: a revision of a key stands for one value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+
+from weaklink.checker.base.op_queries import ok_calls, sort_by_completion, value_key
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_process,
+    make_edge,
+    result_with_counts,
+)
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.history import Call, History
+
+READ_OP = "read"
+WRITE_OPS = ("write", "cas", "add")
+REVISION_REUSED = ConsistencyRule(
+    FindingCode.REVISION_REUSED,
+    "revision given twice",
+    "one revision of a key had two different values",
+)
+
+
+class UniqueRevisionChecker:
+    """The checker `revisions`: invalid where two operations that came out ok say the same revision
+    (`position`) of a key, and another value."""
+
+    name = "revisions"
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """`data` counts the revisions that were seen, and those given twice. Unknown where no
+        operation says its revision."""
+        first_seen: dict[Hashable, Call] = {}
+        violations: dict[Hashable, Violation] = {}
+        for call in sort_by_completion(
+            call for call in ok_calls(history.calls, READ_OP, *WRITE_OPS) if call.position
+        ):
+            key_revision = value_key(call.invoke.key), call.position
+            other = first_seen.setdefault(key_revision, call)
+            if value_key(_value_after(call)) != value_key(_value_after(other)):
+                violations.setdefault(key_revision, _explain_reused_revision(other, call))
+        no_revision = FindingCode.MISSING_FIELD.finding(
+            "no operation says its revision", field="position"
+        )
+        unknown_reason = None if first_seen else no_revision
+        return result_with_counts(
+            history, violations.values(), {"revisions": len(first_seen)}, unknown_reason
+        )
+
+
+def _value_after(call: Call) -> object:
+    """The value that a key had after a call."""
+    value = call.result if call.invoke.f == READ_OP else call.invoke.value
+    return value[1] if call.invoke.f == "cas" else value
+
+
+def _explain_reused_revision(first: Call, second: Call) -> Violation:
+    revision, key = format_zxid(second.position), second.invoke.key
+    message = (
+        f"revision {revision} of key {key} was {_value_after(first)} to {format_process(first)}, "
+        f"and is {_value_after(second)} to {format_process(second)}"
+    )
+    edges = [make_edge(first, second, "ww", f"revision {revision}")]
+    return Violation(REVISION_REUSED, message, second, (first,), edges)

@@ -1,0 +1,144 @@
+"""Faults: did each fault really happen? A run whose faults never took hold proves nothing."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.history.history import History
+
+INSTALLED = "installed"
+
+# What a driver must have counted while a fault of this kind (of clocks and disks: with this start
+# op) was in force; before that, the words for having counted none of it. The others are proved
+# where they start: a node that was killed or stopped is known to have been.
+# `unused`: links that a program does without, whatever happens to them; `synced`: files that had
+# nothing to lose, since their program had synced them, as it should.
+_NO_PACKET_EFFECT = "delayed, lost, doubled and reordered no message"
+REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
+    "partition": ("dropped no message", "dropped", "unused"),
+    "packet": (_NO_PACKET_EFFECT, "delayed", "lost", "duplicated", "reordered", "unused"),
+    "restore": ("restored no node", "restored"),
+    "bump-clock": ("moved no clock", "moved_ms"),
+    "strobe-clock": ("moved no clock", "moved_ms"),
+    "slow-disk": ("slowed no sync", "slowed"),
+    "lose-unsynced": ("lost no record: all was synced at every kill", "lost", "synced"),
+    "torn-write": ("tore no record: all was synced at every kill", "torn", "synced"),
+    "fill-disk": ("refused no write", "refused"),
+    "corrupt": ("damaged no record", "damaged"),
+}
+
+
+class FaultsAppliedChecker:
+    """The checker `faults-applied`: valid where every package of faults took hold at least once and
+    did something, else unknown: also where one is only ever healed, since the run was over before
+    its first start. `expected` are kinds that must have been asked for. Where none `must` take
+    hold, it is valid in any case, and has the figures."""
+
+    name = "faults-applied"
+
+    def __init__(self, expected_kinds: Sequence[str] = (), *, required: bool = True) -> None:
+        self._expected_kinds, self._required = tuple(expected_kinds), required
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Figures for each package: asked, installed, and what the drivers counted."""
+        packages = sorted(_events_by_package(history).items())
+        kinds = {kind for (kind, _), _ in packages}
+        problems = [
+            _not_scheduled_finding(kind) for kind in self._expected_kinds if kind not in kinds
+        ]
+        data = {}
+        for (kind, package), fault_events in packages:
+            data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
+            problems += filter(None, [_check_package(kind, fault_events, Counter(metrics))])
+        if problems and self._required:
+            cause = "; ".join(problem.message for problem in problems)
+            return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
+        return CheckResult(Verdict.VALID, None, data)
+
+
+def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEvent]]:
+    """What the nemesis did, by kind and package. An op without a report names no package: it is
+    counted with the first of its kind."""
+    packages: dict[tuple[str, str], list[NemesisEvent]] = {}
+    for event in sorted(nemesis_events(history), key=_lacks_report):
+        if kind := find_fault_kind(event.f):
+            name = kind.name, event.package
+            if _lacks_report(event):
+                name = next((name for name in packages if name[0] == kind.name), (kind.name, ""))
+            packages.setdefault(name, []).append(event)
+    return packages
+
+
+def _lacks_report(event: NemesisEvent) -> bool:
+    return event.completed_at is None or not event.state
+
+
+def _is_start(event: NemesisEvent) -> bool:
+    return (kind := find_fault_kind(event.f)) is not None and event.f in kind.start_ops
+
+
+def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
+    reported = [event for event in fault_events if not _lacks_report(event)]
+    counts: Counter[str] = Counter()
+    for event in reported:
+        counts.update(
+            {name: int(n) for name, n in event.evidence.items() if type(n) in (int, float)}
+        )
+    installed = sum(_is_start(event) and event.state == INSTALLED for event in reported)
+    metrics = {"asked": sum(map(_is_start, fault_events)), "installed": installed}
+    return metrics | dict(sorted(counts.items()))
+
+
+def _not_scheduled_finding(kind: str) -> Finding:
+    return FindingCode.FAULT_NOT_SCHEDULED.finding(f"no {kind} was ever asked for", fault=kind)
+
+
+def _check_package(
+    kind: str, fault_events: Sequence[NemesisEvent], counts: Counter[str]
+) -> Finding | None:
+    """Why a package's faults prove nothing, or None."""
+    starts = list(filter(_is_start, fault_events))
+    if not starts:
+        return _not_scheduled_finding(kind)  # an end op alone: it heals what never began
+    if not counts["installed"]:
+        reasons = (
+            ", ".join(filter(None, dict.fromkeys(map(_failure_reason, starts))))
+            or "no reason given"
+        )
+        message = (
+            f"{kind} was asked for {_format_times(len(starts))} and never took hold ({reasons})"
+        )
+        return FindingCode.FAULT_NOT_APPLIED.finding(message, fault=kind, requested=len(starts))
+    if counts["to be wiped"] and not counts["wiped"]:
+        message = f"{kind} was to wipe disks, and wiped none"
+        return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=kind)
+    for fault in (kind, *sorted({event.f for event in starts})):
+        no_effect_text, *counters = REQUIRED_EVIDENCE.get(fault, ("",))
+        if counters and not any(counts[name] for name in counters):
+            if all(_is_start(event) or _lacks_report(event) for event in fault_events):
+                message = f"{fault} was never healed, so nothing proves that it did anything"
+                return FindingCode.FAULT_NOT_HEALED.finding(message, fault=fault)
+            applied = counts["installed"]
+            message = f"{fault} was installed {_format_times(applied)} but {no_effect_text}"
+            return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=fault, applied=applied)
+    return None
+
+
+def _failure_reason(start: NemesisEvent) -> str:
+    if start.completed_at is None:
+        return "it never came back"
+    return start.reason if start.state else "it says nothing"
+
+
+def _format_times(count: int) -> str:
+    """A number of times.
+
+    >>> _format_times(1), _format_times(3)
+    ('once', '3 times')
+    """
+    return "once" if count == 1 else f"{count} times"

@@ -1,0 +1,104 @@
+"""Turns a valid verdict into unknown if the history shows less than the plan requires."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from collections.abc import Sequence
+
+from weaklink.checker.base.intervals import Interval, merge_intervals
+from weaklink.checker.run.recovery import READ_OPS
+from weaklink.harness.analysis.fault_intervals import (
+    QuorumLoss,
+    find_fault_intervals,
+    find_quorum_losses,
+)
+from weaklink.harness.contracts.checker import CheckBudget, Checker, CheckResult, Verdict
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.history import History
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import Thresholds
+
+
+def _describe_timeouts(history: History) -> list[str]:
+    """Whether time was too short: most operations that were not ok had no answer in time."""
+    errors = [call.last_op.error for call in history.calls if call.completion and not call.is_ok]
+    timeouts = sum(error == "timeout" for error in errors)
+    return [f"{timeouts} had no answer in time"] if timeouts > len(errors) / 2 else []
+
+
+def _mostly_lacks_quorum(span: Interval, no_quorum: Sequence[QuorumLoss]) -> bool:
+    """Whether no majority was up for most of a time: no correct system need serve then."""
+    start, end = span
+    return 2 * sum(max(0, min(end, m.end) - max(start, m.start)) for m in no_quorum) > end - start
+
+
+class ThresholdChecker:
+    """A checker whose valid verdict counts only above a plan's `thresholds`.
+
+    `fs` are the operations that must have come out ok, `nodes` those that must have answered reads.
+    Invalid stays invalid: a contradiction needs no more evidence than itself.
+    """
+
+    def __init__(
+        self,
+        checker: Checker,
+        thresholds: Thresholds,
+        required_ops: Sequence[str],
+        nodes: Sequence[NodeId],
+    ) -> None:
+        self.checker = checker
+        self.name = checker.name
+        self._thresholds = thresholds
+        self._required_ops = tuple(required_ops)
+        self._nodes = tuple(nodes)
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """The inner checker's result, or `unknown: too little observed: ...`."""
+        result = self.checker.check(history, budget)
+        if result.verdict != Verdict.VALID:
+            return result
+        shortfalls = self.find_shortfalls(history)
+        if not shortfalls:
+            return result
+        shortfalls += _describe_timeouts(history)
+        message = f"too little observed: {'; '.join(shortfalls)}"
+        succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
+        finding = FindingCode.TOO_FEW_OPERATIONS.finding(message, succeeded=dict(succeeded))
+        return CheckResult.unknown(finding, result.data)
+
+    def find_shortfalls(self, history: History) -> list[str]:
+        """What is below the requirement, each in words."""
+        ok_ops = [call.last_op for call in history.calls if call.is_ok]
+        by_f = Counter(op.f for op in ok_ops)
+        by_node = Counter(op.node for op in ok_ops if op.f in READ_OPS)
+        limits = self._thresholds
+        shortfalls = [
+            f"{by_f[f]} of {limits.min_ok_ops} ok operations {f!r}"
+            for f in sorted(self._required_ops)
+            if by_f[f] < limits.min_ok_ops
+        ]
+        if any(f in READ_OPS for f in self._required_ops):
+            shortfalls += [
+                f"{by_node[node]} of {limits.reads_per_node} ok reads answered by {node}"
+                for node in self._nodes
+                if by_node[node] < limits.reads_per_node
+            ]
+        return shortfalls + self._find_fault_shortfalls(history)
+
+    def _find_fault_shortfalls(self, history: History) -> list[str]:
+        """Kinds of fault during which too little came out ok."""
+        faults = find_fault_intervals(history)
+        no_quorum = find_quorum_losses(faults, self._nodes)
+        min_ok = self._thresholds.min_ok_ops_during_faults
+        ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
+        shortfalls = []
+        for kind in dict.fromkeys(fault.kind for fault in faults):
+            spans = [(fault.start, fault.end) for fault in faults if fault.kind == kind]
+            count = sum(
+                bisect_right(ok_times, end) - bisect_left(ok_times, start)
+                for start, end in merge_intervals(spans)
+            )
+            if count < min_ok and not all(_mostly_lacks_quorum(span, no_quorum) for span in spans):
+                shortfalls.append(f"{count} of {min_ok} ok operations during {kind}")
+        return shortfalls

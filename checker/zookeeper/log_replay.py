@@ -1,0 +1,445 @@
+"""Replays the log, and compares every reply with the tree as it was at the reply's zxid.
+
+Z3  replaying the writes in the order of their zxids gives every reply, Stat and error code.
+Z9  no ephemeral znode is there after its session's close, and the session's later requests are
+    refused. (And no session expires within its timeout of a write: checker.zookeeper.guarantee.)
+Z10 the number of a sequential znode is never given again.
+Z11 a multi is one zxid, all or nothing.
+
+A reply that differs is named by what explains it: the last three are ways to break the first.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from operator import itemgetter
+from typing import Any
+
+from weaklink.checker.base.op_queries import call_zxid, index_max_before
+from weaklink.checker.base.violation import ConsistencyRule, Violation, make_edge
+from weaklink.checker.zookeeper import reply_diff
+from weaklink.checker.zookeeper.committed_log import ZXID_INDEX_MASK, CommittedEntry
+from weaklink.checker.zookeeper.reply_diff import ReplyDifference, created_path, zip_sub_op_results
+from weaklink.checker.zookeeper.request import (
+    READ,
+    SYNC,
+    TREE_ERRORS,
+    WRITE,
+    ZooKeeperCall,
+    format_request_origin,
+    last_completion_line,
+)
+from weaklink.checker.zookeeper.tree_model import (
+    ModelZnode,
+    ReplayTree,
+    create_flags,
+    creates_ephemeral,
+    is_valid_path,
+    list_sub_ops,
+    make_znode,
+    split_path,
+    update_paths,
+)
+from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex, matches_entry
+from weaklink.harness.contracts.checker import DependencyEdge
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.op import error_code
+
+UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
+MAX_SHOWN_CAUSES = 3  # requests that are shown beside a reply that differs
+
+REPLY_DIFFERS = ConsistencyRule(
+    FindingCode.REPLY_DIFFERS_FROM_LOG,
+    "reply differs from the state",
+    "a reply does not match what the log says",
+    "Z3",
+)
+UNCOMMITTED_READ = ConsistencyRule(
+    FindingCode.UNCOMMITTED_READ,
+    "state never committed",
+    "a client read data that was never committed",
+    "Z7",
+)
+REQUEST_AFTER_SESSION_END = ConsistencyRule(
+    FindingCode.REQUEST_AFTER_SESSION_END,
+    "request after its session's end",
+    "a request was served after its session had ended",
+    "Z9",
+)
+EPHEMERAL_OUTLIVED_SESSION = ConsistencyRule(
+    FindingCode.EPHEMERAL_OUTLIVED_SESSION,
+    "ephemeral outlived its session",
+    "an ephemeral znode outlived its session",
+    "Z9",
+)
+SEQUENCE_NUMBER_WRONG = ConsistencyRule(
+    FindingCode.SEQUENCE_NUMBER_WRONG,
+    "sequence number wrong",
+    "a sequential znode got the wrong number",
+    "Z10",
+)
+SEQUENCE_NUMBER_REUSED = ConsistencyRule(
+    FindingCode.SEQUENCE_NUMBER_REUSED,
+    "sequence number reused",
+    "two sequential znodes got the same number",
+    "Z10",
+)
+MULTI_NOT_ATOMIC = ConsistencyRule(
+    FindingCode.MULTI_NOT_ATOMIC, "torn multi", "only a part of a multi took effect", "Z11"
+)
+
+
+class LogReplayChecker:
+    """Replays the updates, and holds each reply against the tree at its zxid. `close_zxids` says at
+    which zxid a session ended."""
+
+    def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
+        self._with_zxid, self._log, self._write_by_zxid = (
+            index.with_zxid,
+            index.log,
+            index.write_by_zxid,
+        )
+        self._tree, self._uncertain = tree, UncertainPaths(index, tree)
+        self.close_zxids: dict[str, int] = {}
+        self.compared_count = 0
+        self._multis: dict[int, CommittedEntry] = {}  # by zxid, refused ones too
+        # path: the last refused multi that named it
+        self._rejected_multi_by_path: dict[str, int] = {}
+        self._uncommitted: set[int] = set()  # zxids that were reported
+        self._last_by_session = {
+            req.session: req for req in index.requests if req.session is not None
+        }
+
+    def run(self) -> Iterator[Violation]:
+        """Yield how replies differ from the tree, in the order of the zxids."""
+        reads = [req for req in self._with_zxid if req.kind == READ]
+        work: list[tuple[int, CommittedEntry | ZooKeeperCall]] = [
+            (e.index, e) for e in self._iter_updates()
+        ]
+        work += [(self._log.order_index(call_zxid(req)), req) for req in reads]
+        for _, item in sorted(work, key=itemgetter(0)):
+            yield from (
+                self._replay_update(item)
+                if isinstance(item, CommittedEntry)
+                else self._check_read(item)
+            )
+        for req in reads:
+            if req.session in self.close_zxids and call_zxid(req) >= (
+                ended := self.close_zxids[req.session]
+            ):
+                message = _format_after_session_end(
+                    f"{format_request_origin(req)} was answered from", call_zxid(req), ended
+                )
+                yield Violation(
+                    REQUEST_AFTER_SESSION_END, message, req, notes=self._log.format_entries(ended)
+                )
+
+    def _iter_updates(self) -> Iterator[CommittedEntry]:
+        """The updates of the log; and where it does not reach, those that clients were told of."""
+        log = self._log
+        yield from (entry for entry in log.entries if entry.type in UPDATE_TYPES)
+        for z, req in self._write_by_zxid.items():
+            if not log.covers(z) and not log.is_superseded(z):
+                error = None if req.is_ok else req.code or "refused"
+                yield CommittedEntry(
+                    log.order_index(z), z >> 32, z, req.session, req.seq, *req.update, error=error
+                )
+
+    def _replay_update(self, entry: CommittedEntry) -> Iterator[Violation]:
+        req, paths = self._find_request(entry), update_paths(entry.type, entry.value)
+        self._uncertain.advance_to(entry.index)
+        if entry.type == "multi":
+            self._multis[entry.position] = entry
+        if entry.error is not None:
+            if str(error_code(entry.error)) not in TREE_ERRORS or entry.type == "put":
+                return  # refused before it came to the tree, or for a version that nobody was told
+        elif entry.type == "closeSession":
+            self.close_zxids.setdefault(str(entry.value), entry.position)
+        elif entry.session in self.close_zxids:
+            yield self._explain_late_update(entry, req, self.close_zxids[entry.session])
+        first = self._log.find_request_entry(entry.session, entry.seq) or entry
+        if first is not entry and self._log.covers(entry.position) and entry.type != "closeSession":
+            return  # a request that the log has twice is done only once
+        if self._uncertain.is_outcome_uncertain(entry, paths):
+            if entry.error is None:
+                self._uncertain.adopt_result(entry, req.result if req and req.is_ok else None)
+            return
+        outcome = self._tree.apply(
+            entry.type, entry.value, entry.position, entry.session, entry.time
+        )
+        if outcome.code is not None and entry.type == "multi":
+            self._rejected_multi_by_path |= dict.fromkeys(paths, entry.position)
+        if req is None or req.is_indeterminate:
+            return
+        yield from self._check_reply(
+            req, reply_diff.diff_update(req, entry.type, entry.value, outcome)
+        )
+        if req.f == entry.type == "create" and req.is_ok and outcome.code is None:
+            actual, expected = created_path(req.result), outcome.result[0]
+            if actual and actual != expected and is_valid_path(actual):  # go on with what is there
+                self._tree.force_create(actual, self._tree.znodes[expected])
+                self._tree.remove_subtree(expected)
+                self._tree.last_modified[actual] = entry.position, entry.type
+
+    def _check_read(self, req: ZooKeeperCall) -> Iterator[Violation]:
+        position, path = call_zxid(req), req.path
+        if position & ZXID_INDEX_MASK and self._log.is_superseded(position):
+            if position not in self._uncommitted:
+                self._uncommitted.add(position)
+                message = f"{format_request_origin(req)} was answered from zxid {format_zxid(position)}, which is not in the log"
+                yield Violation(UNCOMMITTED_READ, message, req)
+            return
+        self._uncertain.advance_to(self._log.order_index(position))
+        if path is not None and not self._uncertain.is_uncertain(path):
+            yield from self._check_reply(req, reply_diff.diff_read(req, path, self._tree))
+
+    def _find_request(self, entry: CommittedEntry) -> ZooKeeperCall | None:
+        """The request that an update is of, if the history has it."""
+        req = self._write_by_zxid.get(entry.position)
+        return req if req and (entry.type == "put" or matches_entry(req, entry)) else None
+
+    def _explain_late_update(
+        self, entry: CommittedEntry, req: ZooKeeperCall | None, close_zxid: int
+    ) -> Violation:
+        """An update of a session that the log had closed."""
+        update = " ".join((entry.type, *update_paths(entry.type, entry.value)))
+        subject = (
+            f"{update} of session {entry.session}" if req is None else format_request_origin(req)
+        )
+        message = _format_after_session_end(
+            f"{subject} was carried out at", entry.position, close_zxid
+        )
+        culprit = req or self._last_by_session.get(entry.session or "")
+        line, notes = (
+            last_completion_line(culprit) if culprit else 0,
+            self._log.format_entries(close_zxid, entry.position),
+        )
+        return Violation(REQUEST_AFTER_SESSION_END, message, culprit, detected_at=line, notes=notes)
+
+    # --- what explains a difference
+
+    def _check_reply(
+        self, req: ZooKeeperCall, differences: Iterable[ReplyDifference]
+    ) -> list[Violation]:
+        """Count a reply as compared, and explain the first of its differences that is sure."""
+        self.compared_count += 1
+        for difference in differences:
+            if (
+                difference.kind != reply_diff.CHILDREN
+                or difference.paths[0] not in self._uncertain.parents
+            ):
+                return [self._explain_difference(req, difference)]
+        return []
+
+    def _explain_difference(self, req: ZooKeeperCall, difference: ReplyDifference) -> Violation:
+        position, touched = call_zxid(req), self._tree.last_modified
+        changed = [touched[path][0] for path in difference.paths if path in touched]
+        cited = {z for z in changed if self._log.entry_at(z)}
+        rule, reason, causes = REPLY_DIFFERS, "", [*changed, *difference.zxids]
+        if difference.kind == reply_diff.SEQUENCE_NUMBER:
+            rule, causes, created = SEQUENCE_NUMBER_WRONG, [], created_path(req.result)
+            if created in touched and (created_at := touched[created][0]) < position:
+                rule, causes = SEQUENCE_NUMBER_REUSED, [created_at]
+                reason = f": {created} had been given at zxid {format_zxid(created_at)}"
+        elif path := self._find_outlived_ephemeral(difference):
+            rule, causes = (
+                EPHEMERAL_OUTLIVED_SESSION,
+                [*difference.zxids[:1]] if req.path == path else [],
+            )
+            ended = format_zxid(touched[path][0])
+            reason = f": {path} was ephemeral, and its session had ended at zxid {ended}"
+        elif multi := self._find_partial_multi(req, difference):
+            rule, cited = MULTI_NOT_ATOMIC, {multi.position}
+            causes = [multi.position] if self._find_request(multi) else []
+            status = "is all or nothing" if multi.error is None else "had been refused"
+            reason = f": the multi at zxid {format_zxid(multi.position)}, which {status}, was done in part"
+        elif (last := max(changed, default=0)) not in (0, position):
+            reason = f"; what it is about had last changed at zxid {format_zxid(last)}"
+        writes = map(self._write_by_zxid.get, dict.fromkeys(causes))
+        related = [cause for cause in writes if cause and cause is not req][:MAX_SHOWN_CAUSES]
+        where = "at its zxid" if req.kind == WRITE else "at the zxid of its answer,"
+        message = f"{format_request_origin(req)} {difference.message}, {where} {format_zxid(position)}{reason}"
+        notes = self._log.format_entries(
+            *sorted(cited | {position} if req.kind == WRITE else cited)
+        )
+        return Violation(
+            rule,
+            message,
+            req,
+            related,
+            [_make_cause_edge(cause, req) for cause in related],
+            notes=notes,
+        )
+
+    def _find_outlived_ephemeral(self, difference: ReplyDifference) -> str | None:
+        """A znode that the reply takes to be there, though it went with its session."""
+        if difference.is_about_absence:
+            return None
+        absent = (path for path in difference.paths if path not in self._tree.znodes)
+        touched = self._tree.last_modified
+        return next((p for p in absent if p in touched and touched[p][1] == "closeSession"), None)
+
+    def _find_partial_multi(
+        self, req: ZooKeeperCall, difference: ReplyDifference
+    ) -> CommittedEntry | None:
+        """The multi that was done only in part, where that explains a difference: what it did has
+        its zxid, so that a Stat tells whether there is anything of it."""
+        position, reported = call_zxid(req), difference.zxids
+        for z in reported:
+            entry = self._multis.get(z) or (self._log.entry_at(z) if z > position else None)
+            if entry and entry.type == "multi" and (entry.error is not None or z > position):
+                return entry
+        for path in difference.paths:
+            last, type_ = self._tree.last_modified.get(path, (0, ""))
+            rejected = self._rejected_multi_by_path.get(path, 0)
+            is_own = rejected == position  # then it is only refused otherwise than it had to be
+            if rejected > last and not reported and not is_own:
+                return self._multis[rejected]
+            if type_ == "multi" and (reported or req.kind != WRITE):  # else nothing shows the znode
+                named = update_paths(type_, self._multis[last].value)
+                if last not in reported or sum(path in (p, split_path(p)[0]) for p in named) > 1:
+                    return self._multis[last]
+        return None
+
+
+def _format_after_session_end(subject: str, position: int, close_zxid: int) -> str:
+    return f"{subject} zxid {format_zxid(position)}, though its session had ended at zxid {format_zxid(close_zxid)}"
+
+
+def _make_cause_edge(cause: ZooKeeperCall, req: ZooKeeperCall) -> DependencyEdge:
+    """An edge from what had been done to the reply that does not fit it."""
+    cause_at, position = format_zxid(cause.position), format_zxid(req.position)
+    if call_zxid(cause) > call_zxid(req):
+        return make_edge(cause, req, "wr", f"{cause_at} is after {position}")
+    return make_edge(
+        cause, req, "zxid" if req.kind == WRITE else "wr", f"{cause_at} is part of {position}"
+    )
+
+
+class UncertainPaths:
+    """Paths that may be other than the replay says: `znodes` wholly, `parents` in their children
+    (names, pzxid, cversion, numChildren). `all_uncertain`: nothing is known at all.
+
+    Where no node's log reaches, a write without an answer may have been done at any zxid after all
+    that had been answered before its call, or never; and a session may have ended unseen. What it
+    could have touched is unsure from there on, and not judged: so no correct history is accused,
+    and less is judged.
+    """
+
+    def __init__(self, history_index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
+        self.znodes: set[str] = set()
+        self.parents: set[str] = set()
+        self.all_uncertain = False
+        self._has_foreign_ops, self._log, self._tree = (
+            bool(history_index.foreign_ops),
+            history_index.log,
+            tree,
+        )
+        self._last_gap = 0  # the last index reached, or passed, that no log covers
+        self._in_gap = False  # whether that is where the replay is
+
+        def log_index(req: ZooKeeperCall | None) -> int:
+            return history_index.log.order_index(call_zxid(req))
+
+        with_zxid = sorted(history_index.with_zxid, key=log_index)
+        self._last_seen_alive = {
+            req.session: log_index(req) for req in with_zxid if req.is_ok and req.kind != SYNC
+        }
+        newest = index_max_before(with_zxid, log_index)
+        # Each unknown write, with the index after which it must be.
+        self._unplaced = sorted(
+            ((log_index(newest(req)), req) for req in history_index.unplaced_writes),
+            key=itemgetter(0),
+        )
+        self._possible_count = 0  # how many of these may have been done by now
+        self._still_mutable: set[str] = set()  # what they may yet change, while no log reaches
+
+    def advance_to(self, index: int) -> None:
+        """The replay has come to this index, which is to be judged next."""
+        gap = self._log.last_gap(index)
+        was_in_gap, self._in_gap = self._in_gap, gap == index
+        if gap <= self._last_gap:
+            return
+        self._last_gap, self.all_uncertain = gap, self._has_foreign_ops
+        # in a new gap, each of them may be done anew
+        first = self._possible_count if was_in_gap else 0
+        self._possible_count = bisect_left(self._unplaced, gap, key=itemgetter(0))
+        for _, req in self._unplaced[first : self._possible_count]:
+            self._mark_possible_effects(req)
+        ephemerals = self._tree.ephemerals
+        for session in [s for s in ephemerals if self._last_seen_alive.get(s, 0) < gap]:
+            for path in ephemerals.pop(session):  # it stays unsure until it is made anew
+                self.znodes.add(path)
+                self.parents.add(split_path(path)[0])
+
+    def is_uncertain(self, path: str) -> bool:
+        """Whether this znode may be other than the replay says, or be there though it does not."""
+        while not (self.all_uncertain or path in self.znodes):
+            if path in self._tree.znodes or path == "/":
+                return False
+            if (path := split_path(path)[0]) in self.parents:
+                break
+        return True
+
+    def is_outcome_uncertain(self, entry: CommittedEntry, paths: Iterable[str]) -> bool:
+        """Whether an update of these paths may end otherwise than the replay says. An ephemeral of
+        a session that nobody was told of may go at any time."""
+        if entry.session is None and creates_ephemeral(entry.type, entry.value):
+            return True
+        return any(
+            p in self.parents or self.is_uncertain(p) or self.is_uncertain(split_path(p)[0])
+            for p in paths
+        )
+
+    def adopt_result(self, entry: CommittedEntry, response: Any) -> None:
+        """Take over what the answer to such an update says of its znodes."""
+        for type_, value, result in zip_sub_op_results(entry.type, entry.value, response):
+            flags = create_flags(value) if type_ == "create" else ""
+            path = created_path(result) if "s" in flags else value[0]
+            if path is None:
+                self.parents.add(split_path(value[0])[0])
+                continue
+            if type_ == "check":
+                continue
+            self._tree.last_modified[path] = entry.position, entry.type
+            if type_ == "delete":
+                self._tree.remove_subtree(path)
+            elif type_ == "create":
+                self._assume_exists(split_path(path)[0])
+                owner = entry.session if "e" in flags else None
+                self._tree.force_create(
+                    path, make_znode(value[1], owner, entry.position, entry.time)
+                )
+            else:
+                self.znodes.add(path)
+                continue
+            # All is known of it now, unless an unknown write may yet change that.
+            if not (self._in_gap and path in self._still_mutable):
+                self.znodes.discard(path)
+                self.parents.discard(path)
+            self.parents.add(split_path(path)[0])
+            if "e" in flags and entry.session is None:
+                self.znodes.add(path)
+
+    def _mark_possible_effects(self, req: ZooKeeperCall) -> None:
+        """All that an unknown write may change, now or later. A close changes nothing here: a
+        session of which nothing more is heard may have ended anyway."""
+        for type_, value in list_sub_ops(*req.update):
+            path, parent = value[0], split_path(value[0])[0]
+            if type_ != "check" and not (type_ == "create" and "s" in create_flags(value)):
+                self.znodes.add(path)
+                self._still_mutable.add(path)
+            if type_ not in ("check", "setData"):
+                self.parents.add(parent)
+                self._still_mutable.add(parent)
+
+    def _assume_exists(self, path: str) -> None:
+        """A znode is there since another was made below it, whoever made it: so what is below goes
+        with it when it goes."""
+        if path not in self._tree.znodes:
+            self._assume_exists(split_path(path)[0])
+            self._tree.force_create(path, ModelZnode())
+            self.znodes.add(path)
+            self.parents.update((path, split_path(path)[0]))

@@ -1,0 +1,237 @@
+"""The search for one legal order of all requests, for histories whose answers name no zxid.
+
+It is Wing and Gong's, with a memo. A configuration is how far each chain has come, and the state.
+A link can come next if all that it needs is in the order, and only links of unknown outcome are
+before it in its chain. These are then left out for good. Two rules keep the search small:
+
+- *Eager observers.* A read, or a refused update, at the very front of its chain that is legal now
+  is taken now. In any order that goes on from here it can be moved to this place: nothing else
+  changes by that, nothing was left out for it, and whatever must come before it has.
+- *Gone.* Where a value was written once, that write has been passed (or left out) and the value is
+  not there any more, a read that is still to come can never see it.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from weaklink.checker.base.op_queries import MalformedHistoryError
+from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
+from weaklink.checker.linearizability.encode.operations import FOREVER
+from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE
+from weaklink.checker.zookeeper.request import (
+    ZooKeeperCall,
+    format_request_origin,
+    prepare_for_plot,
+)
+from weaklink.checker.zookeeper.session_order import (
+    SessionChains,
+    SessionStep,
+    StoreSnapshot,
+    session_key,
+)
+from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
+from weaklink.harness.base.durations import format_duration
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.history import formatting
+
+MAX_CONFIGS = 2_000_000  # configurations; about 1 GB
+MAX_SHOWN_REQUESTS = 5  # requests beside the one that cannot be placed
+
+NO_VALID_ORDER = ConsistencyRule(
+    FindingCode.NO_VALID_ORDER,
+    "no order explains it",
+    "a client got an answer that no order of the requests explains",
+)
+
+OrderConfig = tuple[tuple[int, ...], StoreSnapshot]  # how far each chain has come, and the state
+
+
+def check_by_search(
+    index: ZooKeeperHistoryIndex,
+    budget: CheckBudget,
+    max_configs: int = MAX_CONFIGS,
+    *,
+    real_time: bool = True,
+) -> CheckResult:
+    """Whether all requests have one legal order. After `max_configs` configurations it is unknown.
+
+    The order must respect that of each session, which is sequential consistency (Lamport 1979).
+    With `real_time`, an update or a sync must also come after all that had returned before its
+    call, which is ZooKeeper's guarantee. Then the anomaly shows the shortest prefix of the history
+    that has no order. Neither model composes, so all znodes or registers are judged as one object.
+    """
+    if foreign := ", ".join(index.foreign_ops):
+        message = f"the history has {foreign}, which are no requests of the service"
+        return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
+    data = {"operations": len(index.requests), "algorithm": "search"}
+    try:
+        stuck = _search_order(
+            SessionChains(index.requests, real_time=real_time), budget, max_configs
+        )
+        if not stuck:
+            return CheckResult(Verdict.VALID, None, data)
+        culprit, *others = (
+            _find_first_violation(index.requests, stuck, budget) if real_time else stuck
+        )
+    except MalformedHistoryError as error:
+        return CheckResult.unknown(error.finding())
+    except _OrderSearchLimitError as exc:
+        message = f"{exc.limit}: no order of the requests found, none excluded"
+        return CheckResult.unknown(replace(exc.limit, message=message), data)
+    explanation = f"{_format_outcome(culprit)}; none keeps each session's own order"
+    explanation += ", and real time among updates" if real_time else ""
+    violation = Violation(
+        NO_VALID_ORDER,
+        explanation,
+        culprit,
+        [req for req in others if req.invoke_line != culprit.invoke_line][:MAX_SHOWN_REQUESTS],
+    )
+    result = result_from_violations(
+        index.history, [prepare_for_plot(violation, index.requests)], data
+    )
+    return replace(result, cause=result.anomalies[0].description)
+
+
+class _OrderSearchLimitError(Exception):
+    """The search reached a limit."""
+
+    def __init__(self, limit: Finding) -> None:
+        super().__init__(limit)
+        self.limit = limit
+
+
+def _search_order(
+    chains: SessionChains, budget: CheckBudget, max_configs: int = MAX_CONFIGS
+) -> list[ZooKeeperCall]:
+    """Nothing if there is a legal order of all that certainly took effect and some of what may
+    have. Else the requests that were due where the search came furthest, the first to return first.
+    """
+    best: OrderConfig = (0,) * len(chains.chains), chains.initial
+    if not chains.next_required(best[0]):
+        return []
+    visited, stack = {best}, [_iter_successors(chains, *best)]
+    while stack:
+        config = next(stack[-1], None)
+        if config is None:
+            stack.pop()
+        elif config not in visited:
+            if len(visited) % CONFIGS_PER_SLICE == 0 and (limit := budget.exceeded_limit()):
+                raise _OrderSearchLimitError(limit)
+            if len(visited) >= max_configs:
+                message = f"limit of {max_configs:,} configurations"
+                raise _OrderSearchLimitError(
+                    FindingCode.SEARCH_LIMIT.finding(message, limit=max_configs)
+                )
+            if not chains.next_required(config[0]):
+                return []
+            visited.add(config)
+            if sum(config[0]) > sum(best[0]):
+                best = config
+            stack.append(_iter_successors(chains, *config))
+    return sorted(
+        (step.request for step in chains.next_required(best[0])),
+        key=lambda req: (req.return_time, req.invoke_line),
+    )
+
+
+def _iter_successors(
+    chains: SessionChains, fronts: tuple[int, ...], state: StoreSnapshot
+) -> Iterator[OrderConfig]:
+    """The configurations after what can come next: what certainly took effect first, and of that
+    what was called first."""
+    if any(
+        _is_value_unreachable(chains, step, fronts, state) for step in chains.next_required(fronts)
+    ):
+        return
+    moves: list[tuple[SessionStep, OrderConfig]] = []
+    for c, chain in enumerate(chains.chains):
+        for i in range(fronts[c], len(chain)):
+            step = chain[i]
+            is_enabled = all(fronts[d] >= count for d, count in step.dependencies)
+            if is_enabled and (next_state := chains.apply_step(state, step)) is not None:
+                successor = (*fronts[:c], i + 1, *fronts[c + 1 :]), next_state
+                if i == fronts[c] and step.is_required and step.is_read_only:
+                    yield successor
+                    return
+                moves.append((step, successor))
+            if step.is_required:
+                break
+    moves.sort(key=lambda move: (not move[0].is_required, move[0].request.call_time))
+    yield from (successor for _, successor in moves)
+
+
+def _is_value_unreachable(
+    chains: SessionChains, step: SessionStep, fronts: tuple[int, ...], state: StoreSnapshot
+) -> bool:
+    """Whether the value that a link has seen can never be there again."""
+    seen = chains.observed_value(step)
+    if seen is None or seen[1] is None or len(writers := chains.writers.get(seen, ())) > 1:
+        return False
+    return all(fronts[c] > i for c, i in writers) and not chains.has_value(state, seen)
+
+
+def _find_first_violation(
+    requests: Sequence[ZooKeeperCall], stuck: list[ZooKeeperCall], budget: CheckBudget
+) -> list[ZooKeeperCall]:
+    """The request whose answer completes the shortest violating prefix, the one before it in its
+    session, and those in its way. Where the budget does not allow that, the first that is `stuck`.
+
+    A prefix of a history that has an order has one too: whatever returned by some time comes before
+    any update that is called later. So halving finds it.
+    """
+    return_times = sorted({req.return_time for req in requests if not req.is_indeterminate})
+    stuck_at: dict[int, list[ZooKeeperCall]] = {}
+
+    def has_no_order(time: int) -> bool:
+        stuck_at[time] = _search_order(
+            SessionChains(_truncate_requests(requests, time), real_time=True), budget
+        )
+        return bool(stuck_at[time])
+
+    try:
+        end = return_times[
+            bisect_left(return_times, True, hi=len(return_times) - 1, key=has_no_order)
+        ]
+        front = stuck_at.get(end, [])
+        culprit = min(
+            (req for req in requests if req.return_time == end),
+            key=lambda req: (req not in front, req.invoke_line),
+        )
+    except _OrderSearchLimitError:
+        culprit, front = stuck[0], stuck
+    earlier = [
+        req
+        for req in requests
+        if session_key(req) == session_key(culprit)
+        and req.return_time <= culprit.call_time
+        and req.invoke_line < culprit.invoke_line
+    ]
+    return [culprit, *earlier[-1:], *front]
+
+
+def _truncate_requests(requests: Sequence[ZooKeeperCall], time: int) -> list[ZooKeeperCall]:
+    """What was known at a time (ns)."""
+    return [
+        req
+        if req.return_time <= time
+        else replace(req, completion=None, completion_line=-1, return_time=FOREVER)
+        for req in requests
+        if req.call_time <= time
+    ]
+
+
+def _format_outcome(req: ZooKeeperCall) -> str:
+    """A request and what came of it, without its Stat."""
+    outcome = formatting.describe_call(req).outcome if req.f == "read" else "was acknowledged"
+    if req.is_failed:
+        outcome = f"was refused with {req.code}"
+    elif req.f == "exists":
+        outcome = "found no znode" if req.result is None else "found the znode"
+    elif req.f in ("getData", "getChildren"):
+        outcome = f"returned {formatting.format_value(req.result[0])}"
+    return f"{format_request_origin(req)} {outcome} at {format_duration(req.return_time)}"

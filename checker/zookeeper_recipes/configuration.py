@@ -1,0 +1,256 @@
+"""The checker `config`: a client reads a configuration whole, and never an older one afterwards.
+
+Configurations of a key are numbered in the order in which they were asked for, one after the other;
+a read says what it found in each part. A history is valid if and only if, for each key,
+
+- C1 all parts of a read are of one configuration;
+- C2 that one was asked for before the read returned, and did not certainly fail; none of them is
+  nothing, as before the first;
+- C3 it is no older than what had been read, or made ready, in the read's session before;
+- C4 nor older than the last that was ready at or before the read's zxid;
+- C5 and it was ready by then.
+
+A configuration of unknown outcome may have become ready or not; nothing is asked of its zxid.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Any
+
+from msgspec import UNSET
+
+from weaklink.checker.base.op_queries import (
+    as_int,
+    call_zxid,
+    filter_calls,
+    find_regressions,
+    group_by,
+    group_by_key,
+    is_list,
+    ok_calls,
+    result_list,
+    sort_by_completion,
+)
+from weaklink.checker.base.violation import (
+    ConsistencyRule,
+    Violation,
+    format_at_zxid,
+    format_process,
+    make_edge,
+    result_with_counts,
+    zxid_edge,
+)
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.history import formatting
+from weaklink.harness.history.formatting import format_zxid
+from weaklink.harness.history.history import Call, History
+
+CONFIG_MIXED = ConsistencyRule(
+    FindingCode.CONFIG_MIXED,
+    "mixed configuration",
+    "a client read a mix of different configurations",
+)
+UNWRITTEN_CONFIG = ConsistencyRule(
+    FindingCode.UNWRITTEN_VALUE,
+    "configuration from nowhere",
+    "a client read a configuration that nobody had written",
+)
+STALE_CONFIG = ConsistencyRule(
+    FindingCode.NON_MONOTONIC_READ, "older configuration", "a client read an outdated configuration"
+)
+CONFIG_NOT_READY = ConsistencyRule(
+    FindingCode.CONFIG_NOT_READY,
+    "configuration not ready yet",
+    "a client read a configuration before it was ready",
+)
+
+MAX_SHOWN_CONFIGS = 3  # configurations of a mix that are drawn
+
+
+class ConfigRecipeChecker:
+    """The checker `config`."""
+
+    name = "config"
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Invalid with the first broken rule in words; `data` counts configurations that became
+        ready, those of unknown outcome, reads, and each broken rule. Unknown where nothing was
+        read, where values, zxids or sessions are missing, or where two of a key were written at a
+        time."""
+        calls = filter_calls(history.calls, "configure", "read")
+        violations = [
+            violation for key_calls in group_by_key(calls) for violation in _check_key(key_calls)
+        ]
+        writes = filter_calls(calls, "configure")
+        data: dict[str, Any] = {
+            "ready": sum(call.is_ok for call in writes),
+            "unknown": sum(call.is_indeterminate for call in writes),
+            "reads": len(ok_calls(calls, "read")),
+        }
+        return result_with_counts(history, violations, data, _find_unknown_reason(calls))
+
+
+def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
+    """Return the reason why the history cannot be checked, or None."""
+    oks = [call for call in calls if call.is_ok]
+    reads = filter_calls(oks, "read")
+    if not reads:
+        return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+            "no configuration was read", operation="read"
+        )
+    if not all(is_list(call.result) for call in reads):
+        return FindingCode.MISSING_FIELD.finding("a read does not say what it found", field="value")
+    if any(call.position is None for call in oks):
+        return FindingCode.MISSING_FIELD.finding("an operation says no zxid", field="position")
+    if any(call.last_op.session is UNSET for call in reads):
+        return FindingCode.MISSING_FIELD.finding("a read says no session", field="session")
+    if not all(map(_has_sequential_writes, group_by_key(calls))):
+        return FindingCode.MALFORMED_HISTORY.finding(
+            "configurations were not asked for one after the other, by number"
+        )
+    return None
+
+
+def _has_sequential_writes(calls: Sequence[Call]) -> bool:
+    """Whether configurations were asked for one at a time, in the order of their numbers."""
+    writes = filter_calls(calls, "configure")
+    return all(
+        first.completion is not None
+        and first.end_time <= second.invoke.time
+        and _config_number(first) < _config_number(second)
+        for first, second in pairwise(writes)
+    )
+
+
+def _config_number(call: Call) -> int:
+    """The configuration that was written, or that a whole read found."""
+    return call.result[0] if call.invoke.f == "read" else as_int(call.invoke.value) or 0
+
+
+def _check_key(calls: Sequence[Call]) -> Iterator[Violation]:
+    """C1 and C2 for each read; the other rules for those that keep these."""
+    writes = {_config_number(call): call for call in filter_calls(calls, "configure")}
+    consistent_reads: list[Call] = []
+    for read in filter(result_list, filter_calls(calls, "read")):
+        if None in read.result:
+            yield _explain_empty_part(read, writes)
+        elif violation := next(_find_unwritten_values(read, writes), None):
+            yield violation
+        elif len(set(read.result)) > 1:
+            yield _explain_mixed_read(read, writes)
+        else:
+            consistent_reads.append(read)
+    if _has_sequential_writes(calls):
+        yield from _check_session_order(consistent_reads, writes)
+        yield from _check_zxid_order(consistent_reads, writes)
+
+
+def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Violation]:
+    """C2: the parts of a read that it cannot have seen."""
+    for value in read.result:
+        if as_int(value) is None or (call := writes.get(value)) is None:
+            related, reason = [], "which nobody asked for"
+        elif call.is_failed:
+            related, reason = [call], f"which {format_process(call)} was told had not been written"
+        elif call.invoke.time > read.end_time:
+            related, reason = [call], f"which {format_process(call)} asked for only later"
+        else:
+            continue
+        message = (
+            f"{format_process(read)} read configuration {value} of key {read.invoke.key}, {reason}"
+        )
+        yield Violation(
+            UNWRITTEN_CONFIG,
+            message,
+            read,
+            related,
+            [make_edge(c, read, "wr", str(value)) for c in related],
+        )
+
+
+def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
+    """A part that nobody had written yet: the first configuration was being written."""
+    parts = list(read.result)
+    part = parts.index(None) + 1
+    message = (
+        f"{format_process(read)} read {formatting.format_value(parts)} of key {read.invoke.key}, where part "
+        f"{part} had never been written, so no configuration was ready"
+    )
+    related = tuple(call for call in writes.values() if call.invoke.time <= read.end_time)[:1]
+    edges = tuple(make_edge(read, call, "rw", f"part {part} is nothing yet") for call in related)
+    return Violation(CONFIG_NOT_READY, message, read, related, edges)
+
+
+def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
+    seen = list(read.result)
+    numbers = sorted(set(seen))[-MAX_SHOWN_CONFIGS:]
+    newest_write, newest = writes[numbers[-1]], numbers[-1]
+    parts = " and ".join(f"{seen.count(n)} of {n}" for n in numbers)
+    message = (
+        f"{format_process(read)} read {seen} of key {read.invoke.key}: of {len(seen)} parts {parts}, so "
+        f"{format_process(newest_write)} was writing {newest} meanwhile, and the reader did not begin again"
+    )
+    edges = [make_edge(writes[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
+    old_part = next(i for i, value in enumerate(seen) if value != newest)
+    edges.append(make_edge(read, newest_write, "rw", f"part {old_part + 1} is not {newest} yet"))
+    return Violation(CONFIG_MIXED, message, read, tuple(writes[n] for n in numbers), edges)
+
+
+def _check_session_order(
+    consistent_reads: Sequence[Call], writes: dict[int, Call]
+) -> Iterator[Violation]:
+    """C3: reads older than the newest configuration that their session had seen before."""
+    acked = [call for call in writes.values() if call.is_ok]
+    with_session = sort_by_completion(
+        call for call in (*consistent_reads, *acked) if call.last_op.session is not UNSET
+    )
+    for calls in group_by(with_session, lambda call: call.last_op.session).values():
+        for earlier, call in find_regressions(calls, _config_number):
+            if call.invoke.f == "read" and earlier.end_time <= call.invoke.time:
+                yield _explain_stale_read(
+                    call, earlier, writes, f"its session had seen {_config_number(earlier)} before"
+                )
+
+
+def _explain_stale_read(
+    read: Call, earlier: Call, writes: dict[int, Call], reason: str
+) -> Violation:
+    old, new = _config_number(read), _config_number(earlier)
+    message = (
+        f"{format_process(read)} read configuration {old} of key {read.invoke.key}, though {reason}"
+    )
+    edges = [
+        make_edge(writes[old], read, "wr", str(old)),
+        make_edge(read, earlier, "rw", f"before {new}"),
+    ]
+    edges.append(make_edge(earlier, read, "rt", f"{new} was seen"))
+    return Violation(STALE_CONFIG, message, read, (writes[old], earlier), edges)
+
+
+def _check_zxid_order(
+    consistent_reads: Sequence[Call], writes: dict[int, Call]
+) -> Iterator[Violation]:
+    """C4 and C5."""
+    ready = [call for call in writes.values() if call.is_ok and call.position]
+    ready.sort(key=call_zxid)
+    for read in filter(call_zxid, consistent_reads):
+        i = bisect_right(ready, call_zxid(read), key=call_zxid)
+        if i and _config_number(new := ready[i - 1]) > _config_number(read):
+            at, since = format_zxid(read.position), format_zxid(new.position)
+            reason = f"at its zxid {at} {_config_number(new)} had been ready since zxid {since}"
+            yield _explain_stale_read(read, new, writes, reason)
+        elif i < len(ready) and _config_number(write := ready[i]) <= _config_number(read):
+            message = (
+                f"{format_process(read)} read configuration {_config_number(read)} of key {read.invoke.key} "
+                f"{format_at_zxid(read)}, though {format_process(write)} made {_config_number(write)} ready only "
+                f"{format_at_zxid(write)}"
+            )
+            edges = (
+                make_edge(write, read, "wr", str(_config_number(read))),
+                zxid_edge(read, write, "ww"),
+            )
+            yield Violation(CONFIG_NOT_READY, message, read, (write,), edges)

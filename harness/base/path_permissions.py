@@ -1,0 +1,31 @@
+"""Check that a path is safe to execute code from."""
+
+from __future__ import annotations
+
+import os
+
+
+def is_private_path(path: str) -> bool:
+    """Return True if no other user can replace the file or directory at `path`.
+
+    The path and each parent must belong to this user or to root, and must not be writable by
+    others, except for sticky parents such as /tmp. In a user namespace root is not mapped, so the
+    owner of `/` counts as root for the parents.
+
+    harness/drivers/live/hosts/ssh_bootstrap.py has a copy, because that script must be self-contained.
+    """
+    if not hasattr(os, "getuid"):
+        return True
+    target = current = os.path.realpath(path)
+    trusted_owners = {0, os.getuid()}
+    while True:
+        status = os.stat(current)
+        is_writable_by_others = status.st_mode & 0o022 and not (
+            status.st_mode & 0o1000 and current != target
+        )
+        if is_writable_by_others or status.st_uid not in trusted_owners:
+            return False
+        trusted_owners.add(os.stat("/").st_uid)
+        if current == os.path.dirname(current):
+            return True
+        current = os.path.dirname(current)

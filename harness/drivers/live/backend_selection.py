@@ -1,0 +1,127 @@
+"""Select the hosts and the network fabric of a live run."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.driver import DriverConfig
+from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.nemesis import CUT, LINK_EFFECTS, LOSS
+from weaklink.harness.contracts.system import all_node_ids
+from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.hosts.local import LocalHosts, RunReaper
+from weaklink.harness.drivers.live.hosts.namespaces import (
+    NamespaceHosts,
+    loopback_nat_unavailable_reason,
+)
+from weaklink.harness.drivers.live.hosts.simulated import SimulatedFabric, SimulatedHosts
+from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.nftables_fabric import (
+    NftablesFabric,
+    format_netem_required,
+    netem_unavailable_reason,
+    nft_unavailable_reason,
+)
+from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
+from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
+from weaklink.harness.drivers.live.options import LiveOptions, NetworkBackend
+
+
+def select_hosts(
+    config: DriverConfig,
+    directory: Path,
+    options: LiveOptions,
+    reaper: RunReaper,
+    failed: asyncio.Future[None],
+) -> HostGroup:
+    """Return a host for each node and manager, as the plan's `hosts` specifies.
+
+    `hosts` is "local", "namespaces", or a list of ssh:// addresses that are assigned round-robin.
+    Local external programs get their own network namespaces where possible, so that they can be
+    partitioned like separate machines. State machines do not need them.
+
+    `failed` completes when a host is lost.
+    """
+    requested, names = config.hosts, all_node_ids(config.system)
+    shares_network = (
+        not isinstance(config.system, ExternalSystem)
+        or options.network_backend == NetworkBackend.PROXY
+        or options.base_port
+    )
+    if requested == "local" and (shares_network or (reason := loopback_nat_unavailable_reason())):
+        return LocalHosts(names, directory, reaper, "" if shares_network else reason)
+    if requested in ("local", "namespaces"):
+        return NamespaceHosts(names, directory, reaper, options.network)
+    assert not isinstance(requested, str), f"unknown hosts {requested!r}"
+    from weaklink.harness.drivers.live.hosts.ssh import SshHosts
+
+    return SshHosts(requested, names, directory, reaper, config.spec.name, options, failed)
+
+
+async def select_fabric(
+    config: DriverConfig,
+    hosts: HostGroup,
+    options: LiveOptions,
+    secret: bytes,
+    failed: asyncio.Future[None],
+) -> NetworkFabric:
+    """Return the network fabric for hosts that are already open.
+
+    State machines on separate hosts connect directly if the kernels support all link faults of
+    the plan, and through proxies otherwise. External programs cannot use proxies. On a single
+    machine, they can use TCP relays if they learn their peers' addresses from the plan.
+
+    `secret` authenticates the run's connections. `failed` completes when the fabric breaks.
+
+    Raises:
+        InfrastructureError: If the fabric that the plan needs is not available.
+    """
+    if hosts.kind == SimulatedHosts.kind:
+        return SimulatedFabric()
+    names, is_external = all_node_ids(config.system), isinstance(config.system, ExternalSystem)
+    backend = options.network_backend
+    can_relay = (
+        is_external and config.system.capabilities.supports_relays and backend != NetworkBackend.NFT
+    )
+    if can_relay and hosts.kind == "local":
+        return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
+    if backend == NetworkBackend.AUTO:
+        backend = (
+            NetworkBackend.PROXY
+            if hosts.kind == "local" and not is_external
+            else NetworkBackend.NFT
+        )
+    if backend == NetworkBackend.NFT:
+        effects: frozenset[str] = getattr(config.nemesis, "disturbs", LINK_EFFECTS)
+        reason = await nft_unavailable_reason(hosts) if effects else ""
+        netem_effects = sorted(effects - {CUT, LOSS})
+        no_netem_reason = (
+            await netem_unavailable_reason(hosts) if netem_effects and not reason else ""
+        )
+        if can_relay and no_netem_reason and hosts.kind == "namespaces":
+            return TcpRelayFabric(str(config.seed), hosts.controller_host.address)
+        # If the nemesis does not declare its effects, an unsupported one is skipped when it occurs.
+        if no_netem_reason and (
+            hasattr(config.nemesis, "disturbs") or options.network_backend == NetworkBackend.AUTO
+        ):
+            alternative = "" if is_external else ", or `network_backend: proxy`"
+            reason = format_netem_required(netem_effects, no_netem_reason) + alternative
+        if not reason:
+            return NftablesFabric(
+                names,
+                hosts,
+                options.base_port,
+                match_ports=not is_external,
+                no_netem_reason=no_netem_reason,
+            )
+        if options.network_backend == NetworkBackend.NFT or is_external:
+            if isinstance(hosts, LocalHosts) and hosts.fallback_reason:
+                reason = f"nodes cannot have networks of their own: {hosts.fallback_reason}"
+            raise InfrastructureError(
+                f"hosts: {hosts.kind}: links cannot be disturbed here: {reason}",
+                code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
+            )
+    return ProxyFabric(names, hosts, options.base_port, str(config.seed), secret, failed)

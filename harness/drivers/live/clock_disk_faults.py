@@ -1,0 +1,123 @@
+"""Faults of a live node's clock and disk: what is written into its control files, and the proof.
+
+`HostCall` calls a function on the node's host (Host.call); `ClockReader` asks the node what its clock shows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.contracts.nemesis import (
+    DISK_FULL,
+    ActionResult,
+    BumpClock,
+    ClockAction,
+    CorruptRecord,
+    DiskAction,
+    FillDisk,
+    ResetClock,
+    SlowDisk,
+    StrobeClock,
+)
+from weaklink.harness.drivers.live import clocks
+from weaklink.harness.drivers.live.control_channel import ClockReading
+from weaklink.harness.drivers.live.disks import wal as log
+
+HostCall = Callable[..., Awaitable[Any]]
+ClockReader = Callable[[], Awaitable[ClockReading]]
+
+MAX_STROBE_SAMPLES = 12  # times that a strobing clock is read, to see it here and there
+RESET_TOLERANCE = 20 * MS  # a clock that was reset is no further off than this
+
+
+async def reset_faults(call: HostCall, wal_path: Path) -> None:
+    """Reset a node's clock and disk, whatever faults an older run left in its folder."""
+    await call(
+        clocks.write_clock_fault, str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE)), 0, 0, 0
+    )
+    await call(log.set_sync_delay, str(wal_path), 0)
+    await call(log.set_disk_full, str(wal_path), False)
+
+
+async def apply_clock_fault(
+    action: ClockAction, call: HostCall, wal_path: Path, read_clock: ClockReader | None
+) -> ActionResult:
+    """Move a node's clock. The proof is what it says itself, before and after; that of a node which
+    is down or paused (`read_clock` is None) can only be reset, and what it showed is not known."""
+    before = await read_clock() if read_clock else None
+    path = str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE))
+    offset = action.delta if isinstance(action, BumpClock) else 0
+    delta, period = (action.delta, action.period) if isinstance(action, StrobeClock) else (0, 0)
+    await call(clocks.write_clock_fault, path, offset, delta, period)
+    if read_clock is None or before is None:
+        return ActionResult(True)
+    if isinstance(action, StrobeClock):
+        shift = await _sample_max_offset(read_clock, period)
+    else:
+        shift = _compute_offset(await read_clock()) - _compute_offset(before)
+    if isinstance(action, ResetClock):
+        residual = abs(_compute_offset(before) + shift)
+        reason = f"its clock is still {residual // MS} ms off" if residual > RESET_TOLERANCE else ""
+        return ActionResult(
+            not reason, reason, _make_offset_evidence("off_ms", _compute_offset(before))
+        )
+    if abs(shift) < MS:
+        await call(clocks.write_clock_fault, path, 0, 0, 0)
+        return ActionResult(False, "its clock shows no difference")
+    return ActionResult(True, "", _make_offset_evidence("moved_ms", shift))
+
+
+def _compute_offset(reading: ClockReading) -> Nanos:
+    return reading.observed - reading.unskewed
+
+
+def _make_offset_evidence(key: str, offset: Nanos) -> dict[str, int]:
+    return {key: abs(offset) // MS} if abs(offset) >= MS else {}
+
+
+async def _sample_max_offset(read_clock: ClockReader, period: Nanos) -> Nanos:
+    """The largest offset of a strobing clock, from several readings during two periods."""
+    offsets = []
+    for _ in range(MAX_STROBE_SAMPLES):
+        offsets.append(_compute_offset(await read_clock()))
+        if abs(offsets[-1]) >= MS:
+            break
+        await asyncio.sleep(min(period / 5, SECOND) / SECOND)
+    return max(offsets, key=abs)
+
+
+async def apply_disk_fault(action: DiskAction, call: HostCall, wal_path: Path) -> ActionResult:
+    """Do this to a node's disk; the proof is what its disk layer counted."""
+    if isinstance(action, SlowDisk):
+        await call(log.set_sync_delay, str(wal_path), action.delay)
+    elif isinstance(action, FillDisk):
+        await call(log.set_disk_full, str(wal_path), True)
+    elif isinstance(action, CorruptRecord):
+        try:
+            return ActionResult(
+                True,
+                "",
+                await call(log.corrupt_record, str(wal_path), action.position, action.last),
+            )
+        except InfrastructureError as error:
+            return ActionResult(False, f"{action.node}: {error}")
+    elif action.fault == DISK_FULL:
+        return ActionResult(True, "", await call(log.set_disk_full, str(wal_path), False))
+    else:
+        return ActionResult(True, "", await call(log.set_sync_delay, str(wal_path), 0))
+    return ActionResult(True)
+
+
+async def discard_unsynced_records(
+    call: HostCall, wal_path: Path, rng: Random, *, torn: bool
+) -> dict[str, int]:
+    """Take from a killed node all that it had not synced, or a part of that."""
+    fraction = rng.random() if torn else 0.0
+    lost: dict[str, int] = await call(log.discard_unsynced, str(wal_path), torn, fraction)
+    return lost

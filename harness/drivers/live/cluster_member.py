@@ -1,0 +1,115 @@
+"""A node of a live cluster, and the controller's knowledge of its process."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Callable, Mapping
+from typing import Any, Unpack
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorFields, InfrastructureError
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.hosts.host import ControlPipe, Host, ProcessHandle, ProcessSpec
+from weaklink.harness.history import antithesis_assertions
+from weaklink.harness.history.node_state import NodeId
+
+
+class ClusterMember:
+    """A node, its host, and the state of its process. Paths refer to the node's host."""
+
+    def __init__(self, name: NodeId, host: Host) -> None:
+        self.name = name
+        self.host = host
+        self.directory = host.node_directory(name)
+        self.log_path = f"{self.directory}/node.log"
+        self.wal_path = f"{self.directory}/wal"
+        self.data_dir = f"{self.directory}/data"  # The data directory of an external program.
+        self.stop_signal = signal.SIGTERM  # Requests a graceful shutdown.
+        self.process: ProcessHandle | None = None
+        self.paused = False
+        self.incarnation = 0
+        self.killed = False  # A fault stopped the process, so its exit is not a crash.
+        self.write_rejected = False  # Its full disk rejected a write.
+        self.out_of_space = False  # It exited because a fault had filled its disk.
+        self.peak_mb = 0.0
+        self.sync_count = 0
+        self._inspected_log_size = 0
+        self._log_start = 0  # Earlier incarnations wrote the bytes before this offset.
+        self._response: asyncio.Future[Any] | None = None
+
+    def is_active(self) -> bool:
+        """Return whether the node is up and not paused."""
+        return self.process is not None and not self.paused
+
+    async def start(
+        self, environment: Mapping[str, str], pipe: ControlPipe | None = None, **task_fields: Any
+    ) -> ProcessHandle:
+        """Start the node's next incarnation.
+
+        Raises:
+            InfrastructureError: If the host cannot start the process.
+        """
+        self.incarnation += 1
+        self._log_start = self._inspected_log_size
+        self.killed = self.paused = self.out_of_space = self.write_rejected = False
+        variables = {
+            **environment,
+            **antithesis_assertions.assertion_output_env(self.directory, self.incarnation),
+        }
+        task = ProcessSpec(
+            name=self.name,
+            directory=self.directory,
+            log_path=self.log_path,
+            environment=variables,
+            **task_fields,
+        )
+        self.process = await self.host.start(task, pipe)
+        return self.process
+
+    async def request(self, send: Callable[[], None], timeout_s: float) -> Any:
+        """Send a request to the node, and return the value that is passed to `resolve_request`.
+
+        Raises:
+            InfrastructureError: If the node is down, or exits before it responds.
+            TimeoutError: If the node does not respond in time.
+        """
+        if self.process is None:
+            raise await self.make_error(ErrorCode.NODE_CRASHED, "ended by itself")
+        response = self._response = asyncio.get_running_loop().create_future()
+        send()
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await response
+        finally:
+            self._response = None
+
+    def resolve_request(self, response: object) -> None:
+        """Complete the pending request, if there is one."""
+        if self._response is not None and not self._response.done():
+            self._response.set_result(response)
+
+    def fail_request(self, error: InfrastructureError) -> bool:
+        """Fail the pending request, and return whether there was one."""
+        if self._response is None or self._response.done():
+            return False
+        self._response.set_exception(error)
+        return True
+
+    async def make_error(
+        self, code: ErrorCode, event: str, **fields: Unpack[ErrorFields]
+    ) -> InfrastructureError:
+        """Return an error that reports `event`, with the last lines of the node's log."""
+        try:
+            lines, fields["fatal_error"], self._inspected_log_size = await self.host.call(
+                host_files.inspect_log, self.log_path, self._log_start
+            )
+        except InfrastructureError as error:
+            lines = f"({error})"
+        fields |= {"node": self.name, "log_path": self.log_path, "log_tail": lines}
+        return InfrastructureError(f"node {self.name} {event}", code=code, **fields)
+
+    async def update_peak_memory(self) -> None:
+        """Update the node's peak memory use."""
+        if self.process is not None:
+            self.peak_mb = max(self.peak_mb, await self.process.peak_memory_mb())

@@ -1,0 +1,225 @@
+"""The agent: the remote end of a run, one process on each host for as long as the run lasts.
+
+It does what the controller asks through its standard input, and answers through its standard
+output. When that input ends, or nothing comes for a while, the controller is gone: the agent ends
+everything that it started, undoes what it was told to undo, and goes; its reaper does so where the
+agent itself is killed. Started by harness.drivers.live.hosts.ssh as
+`python -P -m weaklink.harness.drivers.live.hosts.remote_agent NAME FOLDER`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+import sys
+import time
+import traceback
+from collections.abc import Coroutine
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import uvloop
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
+from weaklink.harness.drivers.live.control_channel import ControlChannel
+from weaklink.harness.drivers.live.hosts import agent_protocol, unshare
+from weaklink.harness.drivers.live.hosts.host import ControlPipe
+from weaklink.harness.drivers.live.hosts.local import LocalHost, LocalProcess, RunReaper
+
+LOG_FILE_NAME = "agent.log"
+
+
+class HostAgent:
+    """The processes on this host, and the controller's requests about them."""
+
+    def __init__(self, name: str, directory: Path) -> None:
+        self._directory = directory
+        self._reaper = RunReaper()
+        # Whoever is killed may be in the middle of making a file.
+        self._cleanup_command = (
+            "sh",
+            "-c",
+            'rm -rf "$0" || { sleep 1; rm -rf "$0"; }',
+            str(directory),
+        )
+        self._reaper.register_cleanup(self._cleanup_command)
+        self._host = LocalHost(directory, self._reaper, name=name)
+        self._processes: dict[int, LocalProcess] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._last_received_at = time.monotonic()
+        self._closed = False
+        self.disconnected = asyncio.Event()  # the controller is gone
+        self.channel = ControlChannel(
+            agent_protocol.ToAgent, self._on_request, self.disconnected.set
+        )
+
+    async def serve(self) -> None:
+        """Answer until the controller is gone; then leave nothing."""
+        self.channel.send(_make_hello())
+        while not self.disconnected.is_set():
+            self.channel.send(agent_protocol.AgentHeartbeat())
+            if time.monotonic() - self._last_received_at > agent_protocol.HEARTBEAT_TIMEOUT_S:
+                _log(f"no word from the controller in {agent_protocol.HEARTBEAT_TIMEOUT_S:.0f} s")
+                break
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(
+                    self.disconnected.wait(), agent_protocol.HEARTBEAT_INTERVAL_S
+                )
+        await self.close()
+
+    async def close(self) -> None:
+        """End everything; nothing is left but this process when it returns."""
+        if self._closed:
+            return
+        self._closed = True
+        await self._host.close()
+        shutil.rmtree(self._directory, ignore_errors=True)
+        self._reaper.cancel_cleanup(self._cleanup_command)
+        self._reaper.close()
+
+    def _on_request(self, request: Any) -> None:
+        self._last_received_at = time.monotonic()
+        if isinstance(
+            request,
+            agent_protocol.PipeData | agent_protocol.SignalProcess | agent_protocol.ClosePipe,
+        ):
+            process = self._processes.get(request.process_id)
+            if process is None:
+                return
+            if isinstance(request, agent_protocol.PipeData):
+                process.channel.send(request.value)
+            elif isinstance(request, agent_protocol.SignalProcess):
+                process.signal(request.signal)
+            else:
+                process.channel.close()
+        elif isinstance(request, agent_protocol.RegisterCleanup):
+            self._host.register_cleanup(request.command)
+        elif not isinstance(request, agent_protocol.AgentHeartbeat):
+            self._spawn_task(self._respond(request))
+
+    def _spawn_task(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _respond(self, request: Any) -> None:
+        """Carry out a request and say what came of it."""
+        response: agent_protocol.AgentResponse | agent_protocol.AgentErrorResponse
+        try:
+            value = await self._execute(request)
+            response = agent_protocol.AgentResponse(
+                request.request_id, msgspec.Raw(msgspec.msgpack.encode(value))
+            )
+        except TimeoutError:
+            info = ErrorInfo(ErrorCode.COMMAND_TIMEOUT, "time is up")
+            response = agent_protocol.AgentErrorResponse(request.request_id, info, timed_out=True)
+        except InfrastructureError as error:
+            response = agent_protocol.AgentErrorResponse(request.request_id, error.info)
+        except OSError as error:
+            info = ErrorInfo(ErrorCode.HOST_CALL_FAILED, str(error), {"errno": error.errno})
+            response = agent_protocol.AgentErrorResponse(request.request_id, info)
+        except Exception as error:
+            _log(traceback.format_exc())
+            info = ErrorInfo(ErrorCode.INTERNAL_ERROR, f"the agent broke: {error!r}")
+            response = agent_protocol.AgentErrorResponse(request.request_id, info)
+        self.channel.send(response)
+
+    async def _execute(self, request: Any) -> Any:
+        match request:
+            case agent_protocol.StartProcess():
+                return await self._start_process(request)
+            case agent_protocol.SetProcessState():
+                return await self._processes[request.process_id].set_state(request.state)
+            case agent_protocol.ReapProcess():
+                return await self._processes.pop(request.process_id).reap()
+            case agent_protocol.RunHostCommand():
+                result = await self._host.run(
+                    request.command, input=request.input, timeout_s=request.timeout_s
+                )
+                return result.exit_code, result.stdout, result.stderr
+            case agent_protocol.CallFunction():
+                module, _, name = request.function.partition(":")
+                args = [msgspec.msgpack.decode(arg) for arg in request.args]
+                return await self._host.call(getattr(import_module(module), name), *args)
+            case agent_protocol.CloseAgent():
+                await self.close()
+        return None
+
+    async def _start_process(self, request: agent_protocol.StartProcess) -> int:
+        if self._closed:
+            raise InfrastructureError("the run is over", code=ErrorCode.RUN_CLOSED)
+        process_id = request.process_id
+        pipe = ControlPipe(
+            msgspec.Raw, lambda value: self.channel.send(agent_protocol.PipeData(process_id, value))
+        )
+        process = await self._host.start(request.spec, pipe if request.has_control_pipe else None)
+        self._processes[process_id] = process
+        self._spawn_task(self._report_exit(process_id, process))
+        return process.pid
+
+    async def _report_exit(self, process_id: int, process: LocalProcess) -> None:
+        await process.exited.wait()
+        self.channel.send(agent_protocol.AgentProcessExited(process_id))
+
+
+class _StdinProtocol(asyncio.Protocol):
+    """Standard input: hands its data, and its end, to the channel."""
+
+    def __init__(self, channel: ControlChannel) -> None:
+        self.data_received = channel.data_received  # type: ignore[method-assign]
+        self._channel = channel
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._channel.connection_lost(exc)
+
+
+def _make_hello() -> agent_protocol.AgentHello:
+    fields = os.environ.get("SSH_CONNECTION", "").split()
+    controller, port = (fields[0], int(fields[3])) if len(fields) == 4 else ("", 0)
+    return agent_protocol.AgentHello(controller, port)
+
+
+def _log(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
+    sys.stderr.flush()
+
+
+async def _main(name: str, directory: Path, output_fd: int) -> None:
+    agent = HostAgent(name, directory)
+    loop = asyncio.get_running_loop()
+    for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        loop.add_signal_handler(signum, agent.disconnected.set)
+    os.write(output_fd, agent_protocol.MAGIC)
+    transport, _ = await loop.connect_write_pipe(asyncio.Protocol, os.fdopen(output_fd, "wb", 0))
+    agent.channel.connection_made(transport)
+    await loop.connect_read_pipe(lambda: _StdinProtocol(agent.channel), os.fdopen(0, "rb", 0))
+    await agent.serve()
+
+
+def main() -> None:
+    """Serve until the controller is gone."""
+    os.environ.pop("PYTHONPATH", None)  # it names our modules, which are not for a plan's commands
+    directory = Path(sys.argv[2])
+    directory.mkdir(mode=0o700)
+    unshare.isolate_ipc(directory)
+    output_fd, stderr_fd = os.dup(1), os.dup(2)
+    log_fd = os.open(directory / LOG_FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    os.dup2(log_fd, 1)  # whatever is printed must not get into the answers
+    os.dup2(log_fd, 2)
+    try:
+        uvloop.new_event_loop().run_until_complete(_main(sys.argv[1], directory, output_fd))
+    except BaseException:
+        os.write(stderr_fd, traceback.format_exc().encode())
+        shutil.rmtree(directory, ignore_errors=True)
+        os._exit(1)
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,64 @@
+"""Temporary directories that are removed even if their owner is killed with SIGKILL."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+# Waits for the end of its input, which comes when the owner dies. The owner's other processes are
+# being killed at that time and may still write, so it pauses first and retries.
+_CLEANUP_SCRIPT = """
+trap '' HUP INT TERM
+read -r _
+for _ in 1 2 3 4 5 6 7 8 9 10; do
+  sleep 1
+  chmod -R u+rwx "$0"
+  rm -rf "$0" && break
+done
+"""
+
+
+class ScratchDirectory:
+    """A new temporary directory. Call `close`, or use it as a context manager."""
+
+    def __init__(self, prefix: str = "weaklink-", parent: str | None = None) -> None:
+        self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=parent)).absolute()
+        try:
+            self._cleaner = subprocess.Popen(
+                ["/bin/sh", "-c", _CLEANUP_SCRIPT, self.path],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                cwd="/",
+                env={"PATH": os.pathsep.join([os.defpath, *os.get_exec_path()])},
+                start_new_session=True,
+            )
+        except OSError:
+            self.path.rmdir()
+            raise
+
+    def __enter__(self) -> Path:
+        return self.path
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Remove the directory and its contents."""
+        remove_tree(self.path)
+        with self._cleaner:
+            self._cleaner.kill()
+
+
+def remove_tree(directory: Path) -> None:
+    """Remove a directory, including subdirectories whose permissions lock out their owner."""
+    for parent, names, _ in os.walk(directory):
+        for path in (Path(parent, name) for name in names):
+            if not (path.is_symlink() or os.access(path, os.R_OK | os.W_OK | os.X_OK)):
+                with suppress(OSError):
+                    path.chmod(0o700)
+    shutil.rmtree(directory, ignore_errors=True)

@@ -1,0 +1,327 @@
+"""Uploading to a remote host: a Python is found there, and what it lacks is sent: the project and
+two compiled packages.
+
+They go in archives. An archive's name is the hash of what is in it, and it is unpacked in a folder
+of that name in ~/.cache/weaklink there (or under XDG_CACHE_HOME), so that it is sent once. The
+packages are one (they are large, and the same for months), the project with the user's own modules
+another (small, and new after every edit).
+"""
+
+from __future__ import annotations
+
+import ast
+import hashlib
+import io
+import json
+import shlex
+import sys
+import sysconfig
+import uuid
+import zipfile
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+import paramiko
+from msgspec import Struct
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError, UserError, truncate_middle
+from weaklink.harness.base.log import log_command
+from weaklink.harness.drivers.live.hosts import ssh_bootstrap
+from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S
+
+PROJECT_PACKAGE = "weaklink"
+# rooms of it that no node or agent imports
+EXCLUDED_DIRECTORIES = ("checker", "workloads", "plans", "papers", "harness/report/templates")
+# compiled for one version of Python on one kind of machine
+COMPILED_PACKAGES = ("msgspec", "uvloop")
+EXCLUDED_SUFFIXES = (".pyc", ".pyi", ".pyx", ".pxd", ".pxi")  # files that none needs
+SITE_DIRECTORY_NAMES = {"site-packages", "dist-packages"}  # where modules are that pip put there
+MIN_PYTHON_VERSION = (3, 11)  # Python there
+UPLOAD_TIMEOUT_S = 120.0  # seconds without progress in sending
+_ZIP_TIMESTAMP = (1980, 1, 1, 0, 0, 0)
+
+
+class CodeArchive(Struct, frozen=True):
+    """A zip file to unpack in a folder of its own; `name` holds the hash of its contents."""
+
+    name: str
+    files: tuple[tuple[str, Path], ...]  # where each stands in the archive, and where it is here
+
+    def to_zip_bytes(self) -> bytes:
+        """The zip file; equal files give equal bytes."""
+        buffer = io.BytesIO()
+        with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=6) as zip_file:
+            for arcname, path in self.files:
+                zip_file.writestr(zipfile.ZipInfo(arcname, _ZIP_TIMESTAMP), path.read_bytes(), 8)
+        return buffer.getvalue()
+
+
+def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
+    """The compiled packages, and the project with what a system "module:Factory" of the user's own
+    is made of. Raises UserError where such a module cannot be found."""
+    packages = [file for name in COMPILED_PACKAGES for file in _module_files(name)]
+    excluded = tuple(f"{PROJECT_PACKAGE}/{directory}/" for directory in EXCLUDED_DIRECTORIES)
+    project = [file for file in _module_files(PROJECT_PACKAGE) if not file[0].startswith(excluded)]
+    if ":" in system:
+        project += _user_module_files(system.partition(":")[0])
+    return _make_archive("packages", packages), _make_archive("project", project)
+
+
+def build_full_archive() -> CodeArchive:
+    """The project and the user's own modules that this process has imported: all of a run."""
+    imported = [name for name, module in sys.modules.items() if getattr(module, "__spec__", None)]
+    top_level = [name for name in imported if "." not in name and _is_user_module(name)]
+    return _make_archive(
+        "run",
+        [
+            *_module_files(PROJECT_PACKAGE),
+            *(file for name in top_level for file in _user_module_files(name)),
+        ],
+    )
+
+
+def extension_suffix() -> str:
+    """The Python that the compiled packages are for, as the ending of their files says it."""
+    return str(sysconfig.get_config_var("EXT_SUFFIX"))
+
+
+def _make_archive(prefix: str, files: Iterable[tuple[str, Path]]) -> CodeArchive:
+    ordered = tuple(sorted(dict(files).items()))
+    digest = hashlib.sha256()
+    for arcname, path in ordered:
+        body = path.read_bytes()
+        digest.update(b"%s\0%d\0" % (arcname.encode(), len(body)) + body)
+    return CodeArchive(f"{prefix}-{digest.hexdigest()[:24]}", ordered)
+
+
+def _module_files(name: str) -> list[tuple[str, Path]]:
+    """The files of a top-level module or package, each with its place below sys.path."""
+    spec = find_spec(name)
+    if spec is not None and spec.submodule_search_locations:
+        return [
+            (f"{name}/{path.relative_to(directory).as_posix()}", path)
+            for directory in map(Path, spec.submodule_search_locations)
+            for path in _walk_files(directory)
+        ]
+    if spec is not None and spec.origin and Path(spec.origin).is_file():
+        return [(Path(spec.origin).name, Path(spec.origin))]
+    raise UserError(f"system: no module named {name!r}; PYTHONPATH says where to look")
+
+
+def _walk_files(directory: Path) -> Iterator[Path]:
+    for path in sorted(directory.iterdir()):
+        if path.is_dir():
+            if path.name != "__pycache__":
+                yield from _walk_files(path)
+        elif path.suffix not in EXCLUDED_SUFFIXES:
+            yield path
+
+
+def _user_module_files(module: str) -> list[tuple[str, Path]]:
+    """The files of the user's own module or package, and of the modules it imports that are not
+    installed."""
+    visited, pending, sources = {PROJECT_PACKAGE}, [module.partition(".")[0]], []
+    while pending:
+        name = pending.pop()
+        if name in visited:
+            continue
+        visited.add(name)
+        files = _module_files(name)
+        sources += files
+        for _, path in files:
+            if path.suffix == ".py":
+                pending += [other for other in _imported_modules(path) if _is_user_module(other)]
+    return sources
+
+
+def _imported_modules(path: Path) -> Sequence[str]:
+    """The top-level modules that a file imports."""
+    modules: dict[str, None] = {}
+    for node in ast.walk(ast.parse(path.read_bytes())):
+        if isinstance(node, ast.Import):
+            modules.update((alias.name.partition(".")[0], None) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            modules[node.module.partition(".")[0]] = None
+    return list(modules)
+
+
+def _is_user_module(name: str) -> bool:
+    """Whether a module is neither Python's own nor installed from a package."""
+    if name in sys.stdlib_module_names or name == "__main__":
+        return False
+    spec = find_spec(name)
+    if spec is None:
+        return False
+    locations = [*(spec.submodule_search_locations or ()), spec.origin or ""]
+    stdlib = sysconfig.get_path("stdlib")  # whose modules are not all in the names above
+    return not any(
+        SITE_DIRECTORY_NAMES & {*Path(location).parts} or location.startswith(stdlib)
+        for location in locations
+    )
+
+
+class RemoteInstallation(Struct, frozen=True):
+    """The Python there, and the folders that it finds our modules in."""
+
+    python: str
+    paths: tuple[str, ...]
+
+
+def install_archives(
+    host: str, transport: paramiko.Transport, archives: Sequence[CodeArchive], python: str
+) -> RemoteInstallation:
+    """Make the host ready to run our modules. Raises InfrastructureError."""
+    command, report = _find_python(host, transport, archives, python)
+    if report["suffix"] != extension_suffix():  # then what is there by itself must do
+        archives = [archive for archive in archives if not archive.name.startswith("packages")]
+    missing = [archive for archive in archives if archive.name not in report["there"]]
+    if missing:
+        token = uuid.uuid4().hex[:8]
+        _upload_archives(host, transport, missing, report["cache"], token)
+        report = _run_bootstrap(host, transport, command, archives, token) or report
+    still_missing = [archive.name for archive in archives if archive.name not in report["there"]]
+    if still_missing:
+        cache = report["cache"]
+        raise InfrastructureError(
+            f"{host}: {cache} could not be filled ({report['why']}): make room there",
+            code=ErrorCode.UPLOAD_FAILED,
+            host=host,
+            output=report["why"],
+        )
+    return RemoteInstallation(
+        command, tuple(f"{report['cache']}/{archive.name}" for archive in archives)
+    )
+
+
+def run_ssh_command(
+    host: str,
+    transport: paramiko.Transport,
+    command: str,
+    stdin: str,
+    timeout_s: float = SSH_TIMEOUT_S,
+) -> tuple[int, str, str]:
+    """The exit code, output and complaints of a command that is given this text."""
+    log_command(host, ["sh", "-c", command])
+    try:
+        channel = transport.open_session(timeout=SSH_TIMEOUT_S)
+        channel.settimeout(timeout_s)
+        channel.exec_command(command)
+        with suppress(OSError):  # it may be over already; then it says why
+            channel.sendall(stdin.encode())
+            channel.shutdown_write()
+        out = channel.makefile("rb").read()
+        err = channel.makefile_stderr("rb").read()
+        code = channel.recv_exit_status()
+        channel.close()
+    except (paramiko.SSHException, OSError, EOFError) as error:
+        problem = f"`{command.split()[0]}` could not be run ({error or 'no answer'})"
+        raise InfrastructureError(
+            f"{host}: {problem}: check that commands may be run there",
+            code=ErrorCode.COMMAND_FAILED,
+            host=host,
+        ) from None
+    return code, out.decode(errors="replace"), err.decode(errors="replace")
+
+
+def _find_python(
+    host: str, transport: paramiko.Transport, archives: Sequence[CodeArchive], python: str
+) -> tuple[str, dict[str, Any]]:
+    """A Python that can run what we send, and what it says of itself."""
+    local_python = f"python{sys.version_info[0]}.{sys.version_info[1]}"
+    unsuitable = []
+    for command in [python] if python else [local_python, "python3"]:
+        report = _run_bootstrap(host, transport, command, archives, "")
+        if report is None:
+            continue
+        is_compatible = report["suffix"] == extension_suffix() or report["has_packages"]
+        if tuple(report["version"]) >= MIN_PYTHON_VERSION and is_compatible:
+            return command, report
+        unsuitable.append(
+            f"{command} is {'.'.join(map(str, report['version']))} ({report['suffix']})"
+        )
+    hint = f"install {local_python} there, or name another by `python` in the plan's options"
+    if not unsuitable:
+        raise InfrastructureError(
+            f"{host}: there is no {python or 'python3'}: {hint}",
+            code=ErrorCode.REMOTE_PYTHON_UNSUITABLE,
+            host=host,
+        )
+    requirement = (
+        f"{extension_suffix()} is needed, or 3.11 and newer with msgspec and uvloop installed"
+    )
+    raise InfrastructureError(
+        f"{host}: its Python does not fit: {', '.join(unsuitable)}, but {requirement}: {hint}",
+        code=ErrorCode.REMOTE_PYTHON_UNSUITABLE,
+        host=host,
+    )
+
+
+def _run_bootstrap(
+    host: str,
+    transport: paramiko.Transport,
+    command: str,
+    archives: Sequence[CodeArchive],
+    token: str,
+) -> dict[str, Any] | None:
+    """Ask this Python what it is, after it has unpacked what was sent; None where it cannot be
+    run."""
+    names = [archive.name for archive in archives]
+    script = f"{Path(ssh_bootstrap.__file__).read_text()}\nmain({names!r}, {token!r})\n"
+    timeout_s = UPLOAD_TIMEOUT_S if token else SSH_TIMEOUT_S
+    code, out, err = run_ssh_command(
+        host, transport, f"{shlex.quote(command)} -", script, timeout_s
+    )
+    lines = [line for line in out.splitlines() if line.startswith(ssh_bootstrap.REPORT_PREFIX)]
+    if lines:
+        report: dict[str, Any] = json.loads(lines[-1][len(ssh_bootstrap.REPORT_PREFIX) :])
+        return report
+    if code == 0 or (code not in (126, 127) and err.strip()):
+        last_line = (err.strip() or out.strip() or "it said nothing").splitlines()[-1]
+        raise InfrastructureError(
+            f"{host}: {command} did not do what it should: {truncate_middle(last_line)}",
+            code=ErrorCode.COMMAND_FAILED,
+            host=host,
+            output=truncate_middle(last_line),
+        )
+    return None
+
+
+def _upload_archives(
+    host: str,
+    transport: paramiko.Transport,
+    archives: Sequence[CodeArchive],
+    cache: str,
+    token: str,
+) -> None:
+    """Upload archives by sftp."""
+    try:
+        client = paramiko.SFTPClient.from_transport(transport)
+        assert client is not None
+        client.get_channel().settimeout(UPLOAD_TIMEOUT_S)
+    except (paramiko.SSHException, EOFError, OSError):
+        hint = "add `Subsystem sftp internal-sftp` to its sshd_config"
+        raise InfrastructureError(
+            f"{host}: its SSH server has no sftp, which files are sent by: {hint}",
+            code=ErrorCode.UPLOAD_FAILED,
+            host=host,
+        ) from None
+    with client:
+        for archive in archives:
+            path = f"{cache}/{archive.name}.{token}.zip"
+            try:
+                with client.open(path, "wb") as file:
+                    file.set_pipelined(True)
+                    file.write(archive.to_zip_bytes())
+            except (paramiko.SSHException, EOFError, OSError) as error:
+                with suppress(OSError, EOFError, paramiko.SSHException):
+                    client.remove(path)
+                raise InfrastructureError(
+                    f"{host}: {path} could not be sent: {error}",
+                    code=ErrorCode.UPLOAD_FAILED,
+                    host=host,
+                    output=str(error),
+                ) from None

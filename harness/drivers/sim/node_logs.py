@@ -1,0 +1,39 @@
+"""The node logs of a simulated run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.history.node_state import NodeId
+
+
+class SimNodeLogs:
+    """Records what each node reported and which faults it met, for <folder>/<node>/node.log.
+
+    Without a folder, nothing is recorded. `clock` returns the time since the start of the run.
+    """
+
+    def __init__(self, directory: Path | None, clock: Callable[[], Nanos]) -> None:
+        self._directory = directory
+        self._clock = clock
+        self._lines: dict[NodeId, list[str]] = {}
+
+    def record(self, node: NodeId, event: str, data: Mapping[str, Any]) -> None:
+        """Add a line with the time in seconds, the event, and `key=value` for each datum."""
+        if self._directory is None:
+            return
+        details = "".join(f" {key}={value}" for key, value in data.items())
+        line = f"{self._clock() / SECOND:14.6f} {event}{details}\n"
+        self._lines.setdefault(node, []).append(line)
+
+    def save(self) -> None:
+        """Write each node's log to its file."""
+        if self._directory is None:
+            return
+        for node, lines in sorted(self._lines.items()):
+            directory = self._directory / node
+            directory.mkdir(parents=True, exist_ok=True)
+            (directory / "node.log").write_text("".join(lines), encoding="utf-8")

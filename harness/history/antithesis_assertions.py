@@ -1,0 +1,144 @@
+"""Assertions of Antithesis' SDKs: the lines of JSON that a node writes to the file which a variable
+names.
+
+An SDK writes an assertion the first time that it is true, and the first time that it is false. It
+also declares assertions that have not been reached yet, where it knows of them. The format is the
+same in every language: https://antithesis.com/docs/using_antithesis/sdk/fallback/
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, Literal, get_args
+
+from msgspec import Struct
+
+from weaklink.harness.base.errors import truncate_middle
+
+SDK_OUTPUT_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
+# in a node's folder; one for each start, since some SDKs empty theirs
+ASSERTION_FILE_GLOB = "assertions-*.jsonl"
+
+ALWAYS, ALWAYS_OR_UNREACHABLE = "always", "always_or_unreachable"
+SOMETIMES, REACHABLE, UNREACHABLE = "sometimes", "reachable", "unreachable"
+# How far a run got with an assertion, best first.
+AssertionCoverage = Literal["seen", "never true", "never reached"]
+COVERAGE_ORDER: tuple[AssertionCoverage, ...] = get_args(AssertionCoverage)
+SEEN, NEVER_TRUE, NEVER_REACHED = COVERAGE_ORDER
+_KINDS = {  # by the SDKs' `assert_type` and `must_hit`
+    ("always", True): ALWAYS,
+    ("always", False): ALWAYS_OR_UNREACHABLE,
+    ("sometimes", True): SOMETIMES,
+    ("sometimes", False): SOMETIMES,
+    ("reachability", True): REACHABLE,
+    ("reachability", False): UNREACHABLE,
+}
+# Go's SDK fails this one itself, since Antithesis needs cgo. It says nothing about the program.
+_SDK_INTERNAL_ASSERTION = "Go application under test compiled with CGO enabled"
+_LINE_PREFIX = '{"antithesis_'  # of every line
+_FALSE_CONDITION = re.compile(r'"condition":\s*false')
+_NOT_A_FAILURE = re.compile(r'"hit":\s*false|"assert_type":\s*"sometimes"')
+_MAX_TEXT_LENGTH = 2_000  # characters that are kept of a text
+
+
+class AssertionReport(Struct, frozen=True):
+    """What a node said of one assertion. `holds` is None where it only declared it. `where` is its
+    place in the source, and `details` are JSON; both may be empty."""
+
+    kind: str
+    message: str
+    holds: bool | None = None
+    where: str = ""
+    details: str = ""
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether it shows a bug. A `sometimes` that is false does not."""
+        return self.holds is False and self.kind != SOMETIMES
+
+
+def assertion_output_env(directory: str, incarnation: int) -> dict[str, str]:
+    """The variable for a node that starts for this time, and the file in its folder that it names.
+
+    >>> assertion_output_env("/run/n1", 2)
+    {'ANTITHESIS_SDK_LOCAL_OUTPUT': '/run/n1/assertions-2.jsonl'}
+    """
+    return {
+        SDK_OUTPUT_VARIABLE: f"{directory}/{ASSERTION_FILE_GLOB.replace('*', str(incarnation))}"
+    }
+
+
+def parse_assertion_line(line: str) -> AssertionReport | None:
+    """The assertion in a line; None for the other things that SDKs write. What a killed process has
+    left of a line before it is skipped.
+
+    Raises ValueError for a line that cannot be read and may be a failed assertion.
+    """
+    for text in (line, line[max(0, line.rfind(_LINE_PREFIX)) :]):
+        try:
+            payload = json.loads(text, strict=False)  # which takes NaN and tabs, as SDKs write them
+            return (
+                _parse_assertion(payload["antithesis_assert"])
+                if "antithesis_assert" in payload
+                else None
+            )
+        except (ValueError, RecursionError, TypeError, KeyError, AttributeError):
+            continue
+    if (
+        "antithesis_assert" in line
+        and _FALSE_CONDITION.search(line)
+        and not _NOT_A_FAILURE.search(line)
+    ):
+        raise ValueError(_sanitize_text(line))
+    return None
+
+
+def merge_coverage(
+    coverage: dict[str, AssertionCoverage], other: Mapping[str, AssertionCoverage]
+) -> None:
+    """Add how far another run got with each assertion; both are by their messages."""
+    for message, state in other.items():
+        coverage[message] = min(state, coverage.get(message, state), key=COVERAGE_ORDER.index)
+
+
+def find_uncovered_assertions(coverage: Mapping[str, AssertionCoverage]) -> dict[str, list[str]]:
+    """The messages of the assertions that were never true, and of those never reached.
+
+    >>> find_uncovered_assertions({"a": SEEN, "b": NEVER_TRUE})
+    {'never true': ['b']}
+    """
+    by_state: dict[str, list[str]] = {NEVER_TRUE: [], NEVER_REACHED: []}
+    for message, state in sorted(coverage.items()):
+        by_state.get(state, []).append(message)
+    return {state: messages for state, messages in by_state.items() if messages}
+
+
+def _parse_assertion(payload: dict[str, Any]) -> AssertionReport | None:
+    kind = _KINDS[payload["assert_type"], bool(payload["must_hit"])]
+    if payload["message"] == _SDK_INTERNAL_ASSERTION:
+        return None
+    holds = {REACHABLE: True, UNREACHABLE: False}.get(kind, bool(payload.get("condition")))
+    details = json.dumps(payload["details"], ensure_ascii=False) if payload.get("details") else ""
+    location = _format_location(payload.get("location") or {})
+    return AssertionReport(
+        kind,
+        _sanitize_text(payload["message"]),
+        holds if payload["hit"] else None,
+        _sanitize_text(location),
+        _sanitize_text(details),
+    )
+
+
+def _format_location(location: dict[str, Any]) -> str:
+    """Java and .NET know no location without their instrumentors: then the line is 0 or less."""
+    line, function = location.get("begin_line"), location.get("function")
+    if not isinstance(line, int) or line <= 0:
+        return ""
+    return f"{location.get('file')}:{line}" + (f", in {function}" if function else "")
+
+
+def _sanitize_text(value: object) -> str:
+    """Text that a history can hold: JSON may have halves of characters."""
+    return truncate_middle(str(value), _MAX_TEXT_LENGTH).encode(errors="replace").decode()

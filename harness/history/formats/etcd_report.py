@@ -1,0 +1,478 @@
+"""The reports of etcd's robustness tests: what is in them, and how they are read and written.
+
+A report is a folder with `client-N/operations.json` and `client-N/watch.json`. Each is a sequence
+of JSON objects, on one line each or indented. The format has grown since 2023 and newer versions
+leave out what is zero, so nearly every field has a default. Unknown fields are ignored, except
+among the options of a request: these may change what the right answer is.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from array import array
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
+
+import msgspec
+from msgspec import Meta, Raw, Struct, field
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import UserError
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import FAIL, JSON_DECODE_ERRORS, OK
+
+T = TypeVar("T")
+
+REPORT_DIR = "etcd-report"  # in the folder of a run
+WORKLOAD_NAME = "etcd-robustness"  # whose runs have one
+WATCH_F = "follow"  # the f of a watch in our histories
+OPERATIONS_FILE, WATCHES_FILE = "operations.json", "watch.json"
+PUT: Final = "put-operation"
+DELETE: Final = "delete-operation"
+RANGE: Final = "range-operation"
+COMPACTED_ERROR = "mvcc: required revision has been compacted"
+FUTURE_REVISION_ERROR = "mvcc: required revision is a future revision"
+MAX_OBJECT_BYTES = 1 << 30  # bytes of one object: a watch has all its responses in one
+_BLOCK_BYTES = 1 << 20
+# bytes that are read at least: the next operations are mostly needed next
+_READ_AHEAD_BYTES = 1 << 14
+_MAX_OPEN_FILES = 200  # files
+_OBJECT_START = re.compile(rb"\n\{")  # within an indented object, no line begins with a brace
+
+Int64 = Annotated[int, Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
+
+
+class _ReportStruct(Struct, frozen=True, gc=False, rename="pascal", omit_defaults=True):
+    """A part of a report, whose fields have Go's names."""
+
+
+class ValueOrHash(_ReportStruct, frozen=True):
+    """A value, or the hash of a long one."""
+
+    value: str = ""
+    hash: int = 0
+
+
+class EtcdKeyValue(_ReportStruct, frozen=True):
+    """A key as it was read. Older reports have no `version`, and a previous value has no `key`."""
+
+    key: str = ""
+    value: ValueOrHash = ValueOrHash()
+    mod_revision: int = 0
+    version: int = 0
+
+
+class RangeRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
+    """A read of the key `start`, or of all from there to `end`; at `revision`, or else now."""
+
+    start: str = ""
+    end: str = ""
+    limit: int = 0
+    revision: Int64 = 0
+    keys_only: bool = False
+
+
+class PutRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
+    """A write, which ties the key to a lease or to none."""
+
+    key: str = ""
+    value: ValueOrHash = ValueOrHash()
+    lease: int = field(default=0, name="LeaseID")
+
+
+class DeleteRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
+    """The removal of one key."""
+
+    key: str = ""
+
+
+class TxnOperation(_ReportStruct, frozen=True):
+    """One operation within a transaction: `type` says which of the others counts."""
+
+    type: Literal["put-operation", "delete-operation", "range-operation"]
+    range: RangeRequest = RangeRequest()
+    put: PutRequest = PutRequest()
+    delete: DeleteRequest = DeleteRequest()
+
+
+class TxnCondition(_ReportStruct, frozen=True, forbid_unknown_fields=True):
+    """That a key has this version, if one is given; else this revision, which is 0 for no key."""
+
+    key: str = ""
+    expected_revision: int = 0
+    expected_version: int = 0
+
+
+class TxnRequest(_ReportStruct, frozen=True):
+    """A transaction. A plain put or delete is one without conditions."""
+
+    conditions: tuple[TxnCondition, ...] | None = None
+    success: tuple[TxnOperation, ...] | None = field(default=None, name="OperationsOnSuccess")
+    failure: tuple[TxnOperation, ...] | None = field(default=None, name="OperationsOnFailure")
+
+    def branch(self, failed: bool) -> tuple[TxnOperation, ...]:
+        """The steps that are taken where a condition has failed, or where none has."""
+        return (self.failure if failed else self.success) or ()
+
+
+class LeaseGrantRequest(_ReportStruct, frozen=True):
+    """The request for a lease. Where it got no answer, the id is 0."""
+
+    lease: int = field(default=0, name="LeaseID")
+
+
+class LeaseRevokeRequest(_ReportStruct, frozen=True):
+    """The request to end a lease, and so to delete its keys."""
+
+    lease: int = field(default=0, name="LeaseID")
+
+
+class CompactRequest(_ReportStruct, frozen=True):
+    """The request to forget all revisions before this one."""
+
+    revision: Int64 = 0
+
+
+# None: defragment, which changes nothing
+RequestBody = (
+    RangeRequest | TxnRequest | LeaseGrantRequest | LeaseRevokeRequest | CompactRequest | None
+)
+
+
+class EtcdRequest(_ReportStruct, frozen=True):
+    """A request: `type` says which of the other fields has it."""
+
+    type: Literal["range", "txn", "leaseGrant", "leaseRevoke", "compact", "defragment"]
+    range: RangeRequest | None = None
+    txn: TxnRequest | None = None
+    lease_grant: LeaseGrantRequest | None = None
+    lease_revoke: LeaseRevokeRequest | None = None
+    compact: CompactRequest | None = None
+
+    def __post_init__(self) -> None:
+        if self.request is None and self.type != "defragment":
+            raise ValueError(f"a request of type {self.type} does not say what it asks")
+
+    @property
+    def request(self) -> RequestBody:
+        """What was asked."""
+        return self.txn or self.range or self.lease_grant or self.lease_revoke or self.compact
+
+
+class RangeResponse(_ReportStruct, frozen=True):
+    """The answer to a range or to a step: `count` is of all keys, also those beyond a limit."""
+
+    kvs: tuple[EtcdKeyValue, ...] | None = field(default=None, name="KVs")
+    count: int = 0
+    deleted: int = 0
+
+
+class TxnResponse(_ReportStruct, frozen=True):
+    """The answer to a transaction: whether a condition failed, and the result of each step."""
+
+    failure: bool = False
+    results: tuple[RangeResponse, ...] | None = None
+
+
+class EtcdResponse(_ReportStruct, frozen=True):
+    """An answer, with the store's `revision` after the request. `client_error` is a refusal. With
+    `error` nobody knows whether the request took effect. With `persisted` it did, but the answer is
+    lost; older reports call that `partial_response`."""
+
+    txn: TxnResponse | None = None
+    range: RangeResponse | None = None
+    lease_grant: LeaseGrantRequest | None = None
+    lease_revoke: LeaseRevokeRequest | None = None
+    compact: CompactRequest | None = None
+    revision: Int64 = 0
+    client_error: str = ""
+    error: str = ""
+    persisted: bool = False
+    persisted_revision: Int64 = 0
+    partial_response: bool = False
+    member: str | int = field(default="", name="MemberID")
+
+
+class EtcdOperation(_ReportStruct, frozen=True, kw_only=True):
+    """A request and its answer, with the times (ns) of both."""
+
+    client_id: int = 0
+    input: EtcdRequest
+    call: Int64 = 0
+    output: EtcdResponse
+    returned: Int64 = field(default=0, name="Return")
+
+
+class EtcdWatchEvent(_ReportStruct, frozen=True):
+    """A change that a watch was told of. The oldest reports have no `is_create`."""
+
+    type: Literal["put-operation", "delete-operation"]
+    key: str = ""
+    value: ValueOrHash = ValueOrHash()
+    revision: Int64 = 0
+    is_create: bool | None = None
+    prev_value: EtcdKeyValue | None = None
+
+
+class WatchResponse(_ReportStruct, frozen=True):
+    """Events, or the notice that all events up to `revision` have been sent."""
+
+    events: tuple[EtcdWatchEvent, ...] | None = None
+    is_progress_notify: bool = False
+    revision: Int64 = 0
+    time: int = 0
+    error: str = ""
+
+
+class WatchRequest(_ReportStruct, frozen=True):
+    """What a watch asked for: a key or a prefix, from `revision` on, or else from now."""
+
+    key: str = ""
+    revision: Int64 = 0
+    with_prefix: bool = False
+    with_progress_notify: bool = False
+    with_prev_kv: bool = field(default=False, name="WithPrevKV")
+
+    def covers_key(self, key: str) -> bool:
+        """Whether changes of this key are asked for."""
+        return key.startswith(self.key) if self.with_prefix else key == self.key
+
+
+class _WatchRecord(_ReportStruct, frozen=True):
+    request: WatchRequest
+    responses: list[Raw] | None = None
+
+
+class ReportLocation(Struct, frozen=True):
+    """Where an operation or a watch is written down, and whose it is."""
+
+    file: str
+    line: int
+    client: str
+
+
+class _JsonObjectSource(Protocol):
+    """Objects of JSON, each with its place."""
+
+    def __len__(self) -> int: ...
+
+    def read_json(self, index: int) -> bytes: ...
+
+    def locate(self, index: int) -> ReportLocation: ...
+
+
+class EtcdReport:
+    """The operations and watches of all clients, by number. Each is decoded when it is asked for:
+    a million would not fit into memory. Raises UserError for one that cannot be read."""
+
+    def __init__(self, operations: _JsonObjectSource, watches: _JsonObjectSource) -> None:
+        self.operations, self.watches = operations, watches
+
+    def read_operation(self, index: int) -> EtcdOperation:
+        """The operation of this number."""
+        return _decode_object(
+            _OPERATION_DECODER, self.operations.read_json(index), self.operations, index
+        )
+
+    def read_watch(self, index: int) -> tuple[WatchRequest, Iterator[WatchResponse]]:
+        """What the watch of this number asked for, and its responses."""
+        watch = _decode_object(_WATCH_DECODER, self.watches.read_json(index), self.watches, index)
+        texts = watch.responses or ()
+        return watch.request, (
+            _decode_object(_RESPONSE_DECODER, text, self.watches, index) for text in texts
+        )
+
+
+_OPERATION_DECODER = msgspec.json.Decoder(EtcdOperation)
+_WATCH_DECODER = msgspec.json.Decoder(_WatchRecord)
+_RESPONSE_DECODER = msgspec.json.Decoder(WatchResponse)
+
+
+def is_etcd_report(path: Path) -> bool:
+    """Whether this is the folder of a report."""
+    return any(_find_client_files(path, OPERATIONS_FILE) or _find_client_files(path, WATCHES_FILE))
+
+
+@contextmanager
+def open_report(directory: Path) -> Iterator[EtcdReport]:
+    """The report in a folder. Nothing else in there is read, such as the members' data. Raises
+    UserError."""
+    with (
+        closing(_FileObjectSource(directory, OPERATIONS_FILE)) as ops,
+        closing(_FileObjectSource(directory, WATCHES_FILE)) as watches,
+    ):
+        yield EtcdReport(ops, watches)
+
+
+def report_from_history(history: History) -> EtcdReport:
+    """The report of a run of the workload `etcd-robustness`."""
+    return EtcdReport(*_split_operations_and_watches(history))
+
+
+def write_report(history: History, directory: Path) -> None:
+    """Write the report of such a run, with a client for each process. Raises OSError."""
+    for name, source in zip(
+        (OPERATIONS_FILE, WATCHES_FILE), _split_operations_and_watches(history), strict=True
+    ):
+        for index, call in enumerate(source.calls):
+            client_dir = directory / f"client-{call.invoke.process}"
+            client_dir.mkdir(parents=True, exist_ok=True)
+            with (client_dir / name).open("ab") as file:
+                file.write(source.read_json(index) + b"\n")
+
+
+def _decode_object(
+    decoder: msgspec.json.Decoder[T], text: bytes | Raw, source: _JsonObjectSource, index: int
+) -> T:
+    try:
+        return decoder.decode(text)
+    except JSON_DECODE_ERRORS as error:
+        location = source.locate(index)
+        raise UserError(
+            f"{location.file}:{location.line}: {error}", code=ErrorCode.INVALID_HISTORY
+        ) from None
+
+
+def _find_client_files(directory: Path, name: str) -> list[Path]:
+    """The files of this name, in the order of their clients' numbers."""
+    return sorted(directory.glob(f"client-*/{name}"), key=lambda path: (len(str(path)), path))
+
+
+class _FileObjectSource:
+    """The objects in all files of one name. Only where each begins is kept in memory."""
+
+    def __init__(self, directory: Path, name: str) -> None:
+        self._paths = _find_client_files(directory, name)
+        self._descriptors: dict[int, int] = {}  # descriptors, by the number of the file
+        # what was read last of each, from where
+        self._read_ahead: dict[int, tuple[int, bytes]] = {}
+        self._first_indices: list[int] = []  # the number of each file's first object
+        self._starts, self._ends = array("q"), array("q")
+        for file_index, path in enumerate(self._paths):
+            self._first_indices.append(len(self._starts))
+            if not path.is_file():  # a pipe would make us wait
+                raise UserError(f"{path}: not a file", code=ErrorCode.INVALID_HISTORY)
+            starts: list[int] = []
+            size, last_byte = 0, b"\n"
+            for block in self._iter_blocks(file_index):
+                if not starts and block.strip():  # whatever comes first is meant to be an object
+                    starts.append(size + len(block) - len(block.lstrip()))
+                candidates = (
+                    size + match.start() for match in _OBJECT_START.finditer(last_byte + block)
+                )
+                starts += [start for start in candidates if start > starts[0]]
+                size, last_byte = size + len(block), block[-1:]
+            self._starts.extend(starts)
+            self._ends.extend([*starts, size][1:])
+
+    def __len__(self) -> int:
+        return len(self._starts)
+
+    def read_json(self, index: int) -> bytes:
+        file_index, start = bisect_right(self._first_indices, index) - 1, self._starts[index]
+        size = self._ends[index] - start
+        if size > MAX_OBJECT_BYTES:
+            raise UserError(
+                f"{self._paths[file_index]}: an object is over {MAX_OBJECT_BYTES >> 20:,} MB long",
+                code=ErrorCode.INVALID_HISTORY,
+            )
+        offset, buffer = self._read_ahead.get(file_index, (0, b""))
+        if not offset <= start <= offset + len(buffer) - size:
+            if size > _READ_AHEAD_BYTES:
+                return self._read(file_index, start, size)
+            offset, buffer = self._read_ahead[file_index] = (
+                start,
+                self._read(file_index, start, _READ_AHEAD_BYTES),
+            )
+        return buffer[start - offset : start - offset + size]
+
+    def locate(self, index: int) -> ReportLocation:
+        file_index = bisect_right(self._first_indices, index) - 1
+        lines = sum(
+            block.count(b"\n") for block in self._iter_blocks(file_index, self._starts[index])
+        )
+        path = self._paths[file_index]
+        return ReportLocation(str(path), lines + 1, path.parent.name.removeprefix("client-"))
+
+    def close(self) -> None:
+        self._read_ahead.clear()
+        while self._descriptors:
+            os.close(self._descriptors.popitem()[1])
+
+    def _iter_blocks(self, file_index: int, end: int = 1 << 62) -> Iterator[bytes]:
+        offset = 0
+        while block := self._read(file_index, offset, min(_BLOCK_BYTES, end - offset)):
+            offset += len(block)
+            yield block
+
+    def _read(self, file_index: int, start: int, size: int) -> bytes:
+        try:
+            if file_index not in self._descriptors:
+                if len(self._descriptors) == _MAX_OPEN_FILES:
+                    self.close()
+                self._descriptors[file_index] = os.open(self._paths[file_index], os.O_RDONLY)
+            return os.pread(self._descriptors[file_index], size, start)
+        except OSError as error:
+            raise UserError(
+                f"{self._paths[file_index]}: {error.strerror or error}",
+                code=ErrorCode.INVALID_HISTORY,
+            ) from None
+
+
+class _HistoryObjectSource:
+    """Operations of a history as objects of a report. Their values are Input and Output, and those
+    of a watch Request and Responses, whose times count from its call."""
+
+    def __init__(self, calls: Sequence[Call]) -> None:
+        self.calls = calls
+
+    def __len__(self) -> int:
+        return len(self.calls)
+
+    def read_json(self, index: int) -> bytes:
+        invocation, completion = self.calls[index].invoke, self.calls[index].completion
+        if invocation.f == WATCH_F:
+            received = completion.value if completion and completion.type == OK else ()
+            responses = [
+                response | {"Time": invocation.time + response["Time"]} for response in received
+            ]
+            return msgspec.json.encode({"Request": invocation.value, "Responses": responses})
+        output: Any = {"Error": "no answer"}
+        if completion is not None:
+            output = completion.value if completion.type == OK else {"Error": str(completion.error)}
+        times = {
+            "Call": invocation.time,
+            "Return": completion.time if completion else invocation.time + 1,
+        }
+        line = {
+            "ClientId": invocation.process,
+            "Input": invocation.value,
+            "Output": output,
+            **times,
+        }
+        return msgspec.json.encode(line)
+
+    def locate(self, index: int) -> ReportLocation:
+        invocation, completion = self.calls[index].invoke, self.calls[index].completion
+        node_suffix = f" through {completion.node}" if completion and completion.node else ""
+        return ReportLocation(
+            "history.jsonl",
+            (completion or invocation).index + 1,
+            f"{invocation.process}{node_suffix}",
+        )
+
+
+def _split_operations_and_watches(
+    history: History,
+) -> tuple[_HistoryObjectSource, _HistoryObjectSource]:
+    """Operations and watches. What certainly did not happen is left out: a report has no way to
+    say so."""
+    calls = [call for call in history.calls if not call.completion or call.completion.type != FAIL]
+    return (
+        _HistoryObjectSource([call for call in calls if call.invoke.f != WATCH_F]),
+        _HistoryObjectSource([call for call in calls if call.invoke.f == WATCH_F]),
+    )

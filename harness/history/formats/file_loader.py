@@ -1,0 +1,759 @@
+"""Histories that others recorded: Jepsen's EDN and logs, tables, spans, and our own files.
+
+Jepsen's meanings are kept. What failed did not happen, and says no more; what never completed may
+have happened.
+"""
+
+from __future__ import annotations
+
+import re
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from itertools import count
+from operator import attrgetter, eq
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec import UNSET, Struct
+from msgspec.structs import asdict, replace
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import (
+    HistoryError,
+    SourceLocation,
+    UserError,
+    suggest_spelling,
+    truncate_middle,
+)
+from weaklink.harness.history.formats.column_mapping import ColumnMapping
+from weaklink.harness.history.formats.edn import EdnKeyword, EdnReader, loads
+from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
+from weaklink.harness.history.formats.tabular import EventRow, is_csv, read_csv, table_to_events
+from weaklink.harness.history.history import (
+    History,
+    json_decode_error,
+    load_line_by_line,
+    try_load_columnar,
+    validate_op_types,
+)
+from weaklink.harness.history.integer_encoding import encode_events, pack_columns
+from weaklink.harness.history.op import (
+    FAIL,
+    INFO,
+    INVOKE,
+    JSON_DECODE_ERRORS,
+    NEMESIS,
+    OK,
+    OP_TYPES,
+    WATCH,
+    Op,
+)
+
+FORMATS = ("jsonl", "edn", "log", "csv", "spans")
+# of Jepsen's causal and kafka workloads
+DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?")
+
+_JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
+_JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
+_VALUELESS_OPS = frozenset({"acquire", "release"})  # of a lock
+
+
+class _LenientOp(Struct):
+    """An op as other people's JSON may have it: without index and time."""
+
+    type: str
+    process: int | str | None = None
+    f: str | None = None
+    value: Any = UNSET
+    error: Any = UNSET
+    key: Any = UNSET
+    node: Any = UNSET
+    session: Any = UNSET
+    seq: Any = UNSET
+    position: Any = UNSET
+    observed: Any = UNSET
+    time: int | None = None
+    index: int | None = None
+
+
+_LENIENT_DECODER = msgspec.json.Decoder(_LenientOp)
+_ARRAY_DECODER = msgspec.json.Decoder(list[msgspec.Raw])
+
+
+def load_file(
+    path: Path | str,
+    format: str | None = None,
+    *,
+    split_key: bool = False,
+    columns: str | Path | ColumnMapping | None = None,
+) -> History:
+    """Read the history in a file.
+
+    `format` is jsonl (or one array), edn (a vector or one map a line, key-value lines too), log
+    (jepsen.log, also as JSON, or history.txt), csv or spans (OpenTelemetry's); None finds out.
+    `columns` says which column or attribute holds what, as `weaklink check --columns` does.
+    `split_key` takes values `[k v]` apart into key and value, as jepsen.independent writes them; it
+    is never guessed. Where no operation has a time, or all have the same, they are ordered as they
+    stand in the file.
+
+    Raises HistoryError naming file and line for anything that cannot be read, and UserError for a
+    missing file or an unknown format.
+    """
+    path = Path(path)
+    if path.is_char_device():  # some never end
+        raise UserError(f"{path}: is a device, not a history", code=ErrorCode.INVALID_HISTORY)
+    try:
+        data = path.read_bytes()
+    except OSError as error:
+        raise UserError(
+            f"{path}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
+        ) from error
+    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):  # as Excel and PowerShell write
+        with suppress(UnicodeError):
+            data = data.decode("utf-16").encode()
+    data = data.removeprefix(BOM_UTF8)
+    if not data or data.isspace():
+        raise HistoryError(f"{path}:1: the file is empty", path=str(path), line=1)
+    if format is None:
+        format = detect_format(data, str(path))
+    if format not in FORMATS:
+        raise UserError(
+            f"unknown format {format!r}: {suggest_spelling(format, FORMATS)}",
+            code=ErrorCode.INVALID_HISTORY,
+        )
+    if format in ("csv", "spans"):
+        read = read_csv if format == "csv" else read_spans
+        mapping = columns if isinstance(columns, ColumnMapping) else ColumnMapping(columns or "")
+        events, assumptions = table_to_events(
+            read(_decode_text(data, str(path)), str(path)), mapping
+        )
+        history = _history_from_rows(events, str(path), split_key)
+        history.assumptions = tuple(assumptions)
+        history.value_format = "text" if "values" in mapping.settings else "cells"
+        return history
+    if columns:
+        raise UserError(
+            f"{path}: --columns is for CSV and spans, and this file is neither",
+            code=ErrorCode.INVALID_HISTORY,
+        )
+    if format == "log":
+        return read_jepsen_log(_decode_text(data, str(path)), str(path), split_key)
+    rows: Iterable[EventRow]
+    if format == "jsonl":
+        history, rows = _load_json(path, data, split_key), _iter_json_rows(data, str(path))
+    else:
+        rows = list(_iter_edn_rows(_decode_text(data, str(path)), str(path)))
+        history = _history_from_rows(
+            rows, str(path), split_key, values_include_keys=_all_values_include_keys(rows)
+        )
+        _require_value_field(history, rows, str(path))
+    if any(name.encode() in data for name in DETAIL_FIELDS):
+        history.details = _extract_details(history, list(rows))
+    return history
+
+
+def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, dict[str, Any]]:
+    """The fields named in DETAILS of each op that has some. Where calls were supplied, rows are the
+    answers."""
+    indices: Sequence[int] = range(len(rows))
+    if len(history) > len(rows):
+        indices = [i for i, op in enumerate(history) if op.type != INVOKE]
+    details = {
+        i: {name: _keywords_to_strings(row[name]) for name in DETAIL_FIELDS if name in row}
+        for i, (_, row) in zip(indices, rows, strict=False)
+    }
+    return {i: fields for i, fields in details.items() if fields}
+
+
+def detect_format(data: bytes, source: str) -> str:
+    """The format of a file's content; raises HistoryError where it is none that is known."""
+    if SPANS_FILE_START.match(data):
+        return "spans"
+    if _JSON_LOG_START.match(data[:65536].decode(errors="replace")):
+        return "log"
+    for line_number, line in enumerate(data[:65536].split(b"\n"), 1):
+        line = line.strip()
+        if not line or line.startswith(b";"):
+            continue
+        first = line[:1]
+        if first == b"{":
+            rest = line[1:].lstrip()[:1]
+            return "jsonl" if rest in (b'"', b"}") else "edn"
+        is_heading = first == b"#" and line[1:2] in b" #!"  # of Markdown or a script, no EDN
+        if first in b"[(#" and not is_heading:
+            return "jsonl" if _JSON_ARRAY_START.match(data) else "edn"
+        text = _decode_text(data, source)
+        if not is_heading and is_csv(text):
+            return "csv"
+        if not is_heading and is_jepsen_log(text):
+            return "log"
+        raise HistoryError(
+            f"{source}:{line_number}: not a history: neither JSON, EDN, CSV nor lines of jepsen.log: "
+            f"{line[:60].decode(errors='replace')!r}",
+            path=source,
+            line=line_number,
+        )
+    raise HistoryError(f"{source}:1: nothing but blank lines and comments", path=source, line=1)
+
+
+def _decode_text(data: bytes, source: str) -> str:
+    """The file as text; raises HistoryError where it is not."""
+    try:
+        text = data.decode("utf-8")
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise HistoryError(
+            f"{source}:{line}: not text: {data[error.start]:#04x}", path=source, line=line
+        ) from None
+    if "\0" in text:
+        line = text.count("\n", 0, text.index("\0")) + 1
+        raise HistoryError(f"{source}:{line}: not text: a zero byte", path=source, line=line)
+    return text
+
+
+def _load_json(path: Path, data: bytes, split_key: bool) -> History:
+    """Plain lines as columns, others one by one."""
+    source = str(path)
+    is_array = _JSON_ARRAY_START.match(data) is not None
+    history = None if is_array else try_load_columnar(data)
+    if history is None and not is_array and _has_native_fields(data):
+        history = load_line_by_line(data, source)
+    if history is not None:
+        history = _normalize_history(history, source, split_key)
+    else:
+        last = -1 if is_array else data.count(b"\n") + 1
+        rows = [
+            (
+                line_number,
+                _decode_lenient_op(
+                    text, SourceLocation(source, line_number), is_truncated=line_number == last
+                ),
+            )
+            for line_number, text in _split_json_records(data, source)
+        ]
+        history = _history_from_rows(rows, source, split_key)
+    _require_value_field(history, _iter_json_rows(data, source), source)
+    return history
+
+
+def _has_native_fields(data: bytes) -> bool:
+    """Whether the first line has all that ours have, an index and a time, too."""
+    head = data[:65536] if data[:65536].strip() else data
+    first_line = next(line for line in head.split(b"\n", 64) if line.strip())
+    names = "time", "index", "process", "f"
+    with suppress(*JSON_DECODE_ERRORS):
+        members = msgspec.json.decode(first_line, type=dict[str, msgspec.Raw])
+        return all(name in members for name in names)
+    return all(f'"{name}"'.encode() in first_line for name in names)
+
+
+def _split_json_records(data: bytes, source: str) -> list[tuple[int, bytes]]:
+    """The lines that are not blank, or the members of an array; with the line where each begins."""
+    if not _JSON_ARRAY_START.match(data):
+        return [
+            (line_number, line)
+            for line_number, line in enumerate(data.split(b"\n"), 1)
+            if line.strip()
+        ]
+    try:
+        members = [bytes(member) for member in _ARRAY_DECODER.decode(data)]
+    except RecursionError as error:
+        raise json_decode_error(error, data, SourceLocation(source, 1)) from None
+    except JSON_DECODE_ERRORS as error:
+        raise _array_decode_error(error, data, source) from None
+    records = []
+    line, offset = 1, 0
+    for member in members:
+        start = data.index(member, offset)
+        line += data.count(b"\n", offset, start)
+        records.append((line, member))
+        line += member.count(b"\n")
+        offset = start + len(member)
+    return records
+
+
+def _array_decode_error(error: Exception, data: bytes, source: str) -> HistoryError:
+    """What is wrong with an array, of which decoding says `error` and perhaps the byte."""
+    byte = re.search(r"byte (\d+)", str(error))
+    line = data.count(b"\n", 0, int(byte[1]) if byte else len(data)) + 1
+    message = "the file is cut short" if "truncated" in str(error) else str(error)
+    return HistoryError(f"{source}:{line}: {message}", path=source, line=line)
+
+
+def _decode_lenient_op(
+    text: bytes, location: SourceLocation, *, is_truncated: bool
+) -> dict[str, Any]:
+    """The fields of an op that are known here; raises HistoryError."""
+    try:
+        fields = asdict(_LENIENT_DECODER.decode(text))
+    except JSON_DECODE_ERRORS as error:
+        raise json_decode_error(error, text, location, is_truncated=is_truncated) from None
+    return {name: value for name, value in fields.items() if value is not UNSET}
+
+
+def _iter_json_rows(data: bytes, source: str) -> Iterator[EventRow]:
+    """The ops with all their fields, whatever they are."""
+    for line_number, text in _split_json_records(data, source):
+        yield line_number, msgspec.json.decode(text)
+
+
+def _normalize_history(history: History, source: str, split_key: bool) -> History:
+    """A history of whole lines, or of columns: by the lines' order where its times do not tell
+    one, and with its values split where that is asked."""
+    ops, columns = history.ops, history.columns
+    if columns is not None and (not history.is_timed or 0 <= columns.time[0] < columns.time[-1]):
+        if not split_key or columns.has_keys():
+            return history  # whose lines are in order, and numbered
+    lines = range(1, len(ops) + 1) if history.line_numbers is None else history.line_numbers
+    processes = map(attrgetter("process"), ops)
+    times = _resolve_times(history.times, processes, lines, source) if history.is_timed else None
+    is_numbered = all(map(eq, map(attrgetter("index"), ops), count()))
+    if times is history.times and is_numbered and not split_key:
+        return history
+    new_times = range(len(ops)) if times is None else times
+    ops = [
+        replace(op, index=i, time=time)
+        for i, (op, time) in enumerate(zip(ops, new_times, strict=True))
+    ]
+    if split_key:
+        ops = [
+            split_keyed_value(op, SourceLocation(source, line_number))
+            if op.key is UNSET and op.is_client
+            else op
+            for line_number, op in zip(lines, ops, strict=True)
+        ]
+    return History(
+        ops, source=source, line_numbers=history.line_numbers, is_timed=times is not None
+    )
+
+
+def _iter_edn_rows(text: str, source: str) -> Iterator[EventRow]:
+    reader = EdnReader(text, source)
+    for offset, form in reader.iter_records():
+        if not isinstance(form, dict):
+            raise HistoryError(
+                f"{source}:{reader.line_number(offset)}: not a map: {str(form)[:60]!r}",
+                path=source,
+                line=reader.line_number(offset),
+            )
+        yield reader.line_number(offset), form
+
+
+def _history_from_rows(
+    rows: list[EventRow], source: str, split_key: bool, *, values_include_keys: bool = False
+) -> History:
+    """Ops of rows, numbered as they stand; `values_include_keys` if values hold their keys, too. Raises
+    HistoryError for what is no op."""
+    if not rows:
+        raise HistoryError(f"{source}:1: no operation in this file", path=source, line=1)
+    rows, assumptions = infer_missing_fields(rows)
+    lines = [line_number for line_number, _ in rows]
+    processes = (row.get("process") for _, row in rows)
+    times = _resolve_times([row.get("time") for _, row in rows], processes, lines, source)
+    ops = []
+    for i, (line_number, row) in enumerate(rows):
+        location = SourceLocation(source, line_number)
+        op = op_from_fields(row, i, i if times is None else times[i], location)
+        ops.append(
+            normalize_op(
+                op, row, location, values_include_keys=values_include_keys, split_key=split_key
+            )
+        )
+    history = _history_from_ops(ops, source, lines, is_timed=times is not None)
+    history.assumptions = assumptions
+    return history
+
+
+def _history_from_ops(ops: list[Op], source: str, lines: list[int], *, is_timed: bool) -> History:
+    """The history of these ops. If its values are plain it is coded at once, as long files are: a
+    file is read once, and may be judged several times."""
+    history = History(
+        validate_op_types(ops, source, lines), source=source, line_numbers=lines, is_timed=is_timed
+    )
+    with suppress(ValueError):
+        history.encoded = pack_columns(encode_events(ops, history.partner))
+    return history
+
+
+def _resolve_times(
+    times: list[Any], processes: Iterable[Any], lines: Sequence[int], source: str
+) -> list[int] | None:
+    """The time of each op; None where their order says what came first: where no client's has a
+    time, or all have the same (0, from a recorder without a clock), with which nothing would come
+    before anything. A fault without a time has that of the line before it.
+
+    Raises HistoryError for the first op of a client without a time, where others have one, and for
+    a time that is no whole number.
+    """
+    if set(map(type, times)) != {int} or min(times) < 0:
+        has_time = [type(time) is int and time >= 0 for time in times]
+        clients = [i for i, process in enumerate(processes) if isinstance(process, int)]
+        untimed = [i for i in clients if not has_time[i]]
+        are_missing = all(times[i] is None or type(times[i]) is int for i in untimed)
+        if len(untimed) == len(clients) and are_missing:
+            return None
+        if untimed:
+            raise _invalid_time_error(times[untimed[0]], SourceLocation(source, lines[untimed[0]]))
+        last = times[clients[0]]
+        times = [
+            last := time if is_valid else last
+            for time, is_valid in zip(times, has_time, strict=True)
+        ]
+    return None if len(times) > 2 and times.count(times[0]) == len(times) else times
+
+
+def _invalid_time_error(time: Any, location: SourceLocation) -> HistoryError:
+    if time is None:
+        return HistoryError.from_location(
+            location, "no time in this operation, though others have one"
+        )
+    return HistoryError.from_location(
+        location, f"time is {time!r}; it must be a whole number from 0"
+    )
+
+
+def _require_value_field(history: History, rows: Iterable[EventRow], source: str) -> None:
+    """Raises HistoryError where no client's op has the field of its value, though some need it: it
+    may have another name. `rows` are only looked at where there is no value but null."""
+    if history.columns is not None or any(op.is_client and op.value is not None for op in history):
+        return
+    if all(op.type != OK or op.f in _VALUELESS_OPS for op in history if op.is_client):
+        return
+    clients = [(line_number, row) for line_number, row in rows if isinstance(row["process"], int)]
+    if any("value" in row for _, row in clients):
+        return
+    line_number, first = clients[0]
+    unknown = [repr(str(name)) for name in first if name not in Op.__struct_fields__]
+    hint = f"; unknown fields here: {', '.join(unknown)}" if unknown else ", not even null"
+    raise HistoryError(
+        f"{source}:{line_number}: no operation has the field 'value'{hint}",
+        path=source,
+        line=line_number,
+    )
+
+
+def _all_values_include_keys(rows: list[EventRow]) -> bool:
+    """Whether the value of each op with a key is `[k v]`, as our own history.edn has it."""
+    return all("key" not in row or _value_includes_key(row) for _, row in rows)
+
+
+def _value_includes_key(row: dict[str, Any]) -> bool:
+    value = row.get("value")
+    return isinstance(value, list) and len(value) == 2 and value[0] == row["key"]
+
+
+# Operations in a jepsen.log and in history.txt. Between process, type, f and value are tabs or
+# blanks; what stands before them has changed from version to version:
+#
+#    INFO  jepsen.util - 0 :invoke :read nil
+#    INFO [2019-11-08 06:38:56,868] jepsen worker 0 - jepsen.util 0 :invoke :read nil
+#    2020-09-11 15:37:05,049{GMT} INFO [jepsen worker 0] jepsen.util: 0 :invoke :read nil
+#    INFO [2026-03-01 00:02:11,257] jepsen worker 0 - jepsen.print 0 :invoke :read nil
+#    0 :invoke :read nil
+#    {"message": "0\t:invoke\t:read\tnil", "logger_name": "jepsen.print", ...}
+
+_OP_FIELDS_PATTERN = r"(?!-\s)(\S+)\s+:(\S+)\s+:(\S+)\s+(\S.*)$"
+_LOG_OP = re.compile(r"jepsen\.(?:\S{1,200} -|(?:util|print):?) " + _OP_FIELDS_PATTERN)
+_BARE_OP = re.compile(_OP_FIELDS_PATTERN)
+_BARE_OP_START = re.compile(r"\s*(?:\d+|:\w+)\s+:(?:invoke|ok|fail|info)\b")
+_LOG_MESSAGE = re.compile(r"(?:.*\s)?(?:INFO|WARN|ERROR|DEBUG|TRACE)\b.*(?: - |\] \S+:(?:\s|$))")
+# Of an operation's line that is cut short, what is there.
+_TRUNCATED_OP = re.compile(
+    r"jepsen\.util -|\s:(?:invoke|ok|fail|info)(?:\s|$)"
+    r"|jepsen\.(?:util|print):?(?:\s+(?:\d+|:\S*)(?:\s+:.*)?)?\s*$"
+)
+# characters of a line by which it is known to be a log's: it may be very long
+_MAX_PREFIX_LENGTH = 1_000
+_LOG_LINE_START = re.compile(r"\d{4}-|INFO|WARN|ERROR|DEBUG|TRACE|jepsen\.")
+
+
+def is_jepsen_log(text: str) -> bool:
+    """Whether a text looks like a jepsen.log or a history.txt."""
+    return "jepsen" in text or bool(
+        _LOG_MESSAGE.match(text, 0, _MAX_PREFIX_LENGTH) or _BARE_OP_START.match(text)
+    )
+
+
+def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
+    """The history in a log whose other lines are passed over; a line that is neither is an error.
+    What was said once is not read again: of most operations only the process differs."""
+    if _JSON_LOG_START.match(text):
+        text = "\n".join(_iter_json_log_messages(text, source))
+    ops: list[Op] = []
+    lines: list[int] = []
+    match_op = _BARE_OP.match if _BARE_OP_START.match(text) else _LOG_OP.search
+    messages = _LogMessageFilter(text.count("\n") + 1)
+    for line_number, line in enumerate(text.split("\n"), 1):
+        match = match_op(line.rstrip("\r"))
+        if match is None:
+            if not messages.can_skip(line, line_number, len(lines)):
+                excerpt = line.rstrip("\r")[:80]
+                raise HistoryError(
+                    f"{source}:{line_number}: not a whole log line: {excerpt!r}",
+                    path=source,
+                    line=line_number,
+                )
+            continue
+        process, *op_fields = match.groups()
+        op, i = _parse_op(*op_fields, split_key), len(ops)
+        if op and process.isascii() and process.isdigit() and len(process) < 19:
+            value = list(op.value) if type(op.value) is list else op.value
+            ops.append(Op(i, i, int(process), op.type, op.f, value, op.error, op.key))
+        else:
+            row, location = (
+                _parse_log_fields(match.groups(), source, line_number),
+                SourceLocation(source, line_number),
+            )
+            ops.append(
+                normalize_op(
+                    op_from_fields(row, i, i, location), row, location, split_key=split_key
+                )
+            )
+        lines.append(line_number)
+    if not lines:
+        raise HistoryError(f"{source}:1: no operation in this log", path=source, line=1)
+    return _history_from_ops(ops, source, lines, is_timed=False)
+
+
+class _JsonLogLine(Struct):
+    """A line of a log that was written with `--logging-json`."""
+
+    logger_name: str
+    message: str = ""
+
+
+def _iter_json_log_messages(text: str, source: str) -> Iterator[str]:
+    """The lines of a JSON log as those of a history.txt, blank where they are no operation."""
+    lines = text.split("\n")
+    for line_number, line in enumerate(lines, 1):
+        try:
+            logged = (
+                msgspec.json.decode(line, type=_JsonLogLine) if line.strip() else _JsonLogLine("")
+            )
+        except JSON_DECODE_ERRORS as error:
+            location = SourceLocation(source, line_number)
+            raise json_decode_error(
+                error, line.encode(), location, is_truncated=line_number == len(lines)
+            ) from None
+        is_op = logged.logger_name in ("jepsen.util", "jepsen.print") and _BARE_OP_START.match(
+            logged.message
+        )
+        yield logged.message.replace("\n", " ") if is_op else ""
+
+
+class _LogMessageFilter:
+    """The lines of a log that are no operations. A message may go on for lines, as a stack trace
+    does, until the next operation."""
+
+    def __init__(self, last_line_number: int) -> None:
+        # the number of the file's last line, which is blank or was not ended
+        self._last_line_number = last_line_number
+        # how many operations there were before the last message
+        self._op_count_at_last_message = -1
+
+    def can_skip(self, line: str, line_number: int, op_count: int) -> bool:
+        """Whether this line can be passed over, and not an operation's that was cut short."""
+        if _LOG_MESSAGE.match(line, 0, _MAX_PREFIX_LENGTH):
+            self._op_count_at_last_message = op_count
+            return not _TRUNCATED_OP.search(line)
+        is_truncated = line_number == self._last_line_number and _LOG_LINE_START.match(line)
+        return not line.strip() or (self._op_count_at_last_message == op_count and not is_truncated)
+
+
+@lru_cache(10_000)
+def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
+    """The op of a client that says this; None where it cannot be read, or holds lists in lists,
+    which every op should have its own of."""
+    try:
+        row = _parse_log_fields(("0", type_, f, rest), "", 0)
+        no_location = SourceLocation("")
+        op = normalize_op(
+            op_from_fields(row, 0, 0, no_location), row, no_location, split_key=split_key
+        )
+    except HistoryError:
+        return None
+    is_flat = type(op.value) is not list or {type(v) for v in op.value} <= {int, str, type(None)}
+    return op if is_flat and type(op.error) is not list else None
+
+
+def _parse_log_fields(groups: tuple[str, ...], source: str, line_number: int) -> dict[str, Any]:
+    """The fields of a row, read from the words of a line."""
+    process, type_, f, rest = groups
+    processes = loads(process, source, line_number)
+    value, has_error, error = rest.partition("\t")
+    values = None
+    with suppress(*[HistoryError] if has_error else []):
+        values = loads(rest, source, line_number)
+    if values is None or (has_error and len(values) > 2):  # an error is printed as any text
+        values = [*loads(value, source, line_number)[:1], error]
+    fields: dict[str, Any] = {
+        "process": processes[0] if processes else None,  # a comma or a comment
+        "type": type_,
+        "f": f,
+        "value": values[0] if values else None,
+    }
+    if len(values) > 1:
+        fields["error"] = values[1]
+    return fields
+
+
+def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[str, ...]]:
+    """The rows with what Elle's histories may leave out, and what was taken to be so.
+
+    A transaction needs no `f`. Where no operation has a process, each has its own, or all one if
+    each is answered before the next is called. Where there are answers only, each operation is
+    called as early as it can have been: at the beginning, or once its process's last one is over.
+    Where calls overlap, each has its own process, if it is clear which answer is whose.
+    """
+    clients = [fields for _, fields in rows if fields.get("process") not in (NEMESIS, WATCH)]
+    for fields in clients:
+        if fields.get("f") is None and _is_txn(fields.get("value")):
+            fields["f"] = "txn"
+    types = [fields.get("type") for fields in clients]
+    has_invocations = INVOKE in types
+    assumptions: tuple[str, ...] = ()
+    if clients and all(fields.get("process") is None for fields in clients):
+        is_sequential = all((type_ == INVOKE) == (i % 2 == 0) for i, type_ in enumerate(types))
+        for i, fields in enumerate(clients):
+            if is_sequential or not has_invocations:
+                fields["process"] = 0 if has_invocations else i
+        if has_invocations and not is_sequential:
+            _assign_processes(clients)
+        assignment = (
+            "all are one process's" if has_invocations and is_sequential else "each is another's"
+        )
+        assumptions = (f"no operation has a process: {assignment}",)
+    if has_invocations or not clients:
+        return rows, assumptions
+    assumption = (
+        "only answers are there: each operation counts as called as early as it can have been"
+    )
+    return _insert_invocations(rows), (*assumptions, assumption)
+
+
+def _assign_processes(clients: Sequence[dict[str, Any]]) -> None:
+    """Give each call a process, and each answer that of the only open call that it fits, by its f
+    and value; an answer that fits several, or none, stays without one."""
+    pending: list[dict[str, Any]] = []
+    for index, fields in enumerate(clients):
+        if fields.get("type") == INVOKE:
+            fields["process"] = index
+            pending.append(fields)
+            continue
+        candidates = [call for call in pending if call.get("f") == fields.get("f")]
+        candidates = [
+            call for call in candidates if call.get("value") == fields.get("value")
+        ] or candidates
+        if len(candidates) == 1:
+            fields["process"] = candidates[0]["process"]
+            pending = [call for call in pending if call is not candidates[0]]
+
+
+def _insert_invocations(rows: list[EventRow]) -> list[EventRow]:
+    """The rows, with a call put before each answer."""
+    invocations: dict[Any, deque[EventRow]] = {}
+    for line_number, fields in rows:
+        if isinstance(process := fields.get("process"), int):
+            value = None if fields.get("f") in ("read", "get") else fields.get("value")
+            call = {**fields, "type": INVOKE, "value": value}
+            call.pop("error", None)
+            invocations.setdefault(process, deque()).append((line_number, call))
+    start_time = rows[0][1].get("time")
+    result = [_with_time(calls.popleft(), start_time) for calls in invocations.values()]
+    for row in rows:
+        result.append(row)
+        calls = invocations.get(row[1].get("process"))
+        if calls:
+            result.append(_with_time(calls.popleft(), row[1].get("time")))
+    return result
+
+
+def _with_time(row: EventRow, time: Any) -> EventRow:
+    return row[0], row[1] | ({} if time is None else {"time": time})
+
+
+def _is_txn(value: Any) -> bool:
+    """Whether a value is a list of [f, key, value]."""
+    is_list = isinstance(value, list) and bool(value)
+    return is_list and all(isinstance(part, list) and len(part) == 3 for part in value)
+
+
+def op_from_fields(fields: dict[str, Any], index: int, time: int, location: SourceLocation) -> Op:
+    """The op with these fields, unchanged. Raises HistoryError where they are no op."""
+    missing = [name for name in ("process", "type", "f") if fields.get(name) is None]
+    if missing:
+        raise HistoryError.from_location(location, f"no :{missing[0]} in this operation")
+    process, type_, f = fields["process"], fields["type"], fields["f"]
+    if not isinstance(process, (int, str)) or isinstance(process, bool):
+        raise HistoryError.from_location(
+            location, f"process is {process!r}; it must be a number or nemesis"
+        )
+    if not isinstance(type_, str) or type_ not in OP_TYPES:
+        raise HistoryError.from_location(
+            location, f"type is {str(type_)!r}; it must be one of {', '.join(OP_TYPES)}"
+        )
+    names = "key", "node", "session", "seq", "position", "observed", "error"
+    try:
+        extra = {
+            name: _keywords_to_strings(fields[name])
+            for name in names
+            if fields.get(name, UNSET) is not UNSET
+        }
+        value = _keywords_to_strings(fields.get("value"))
+    except RecursionError:
+        raise HistoryError.from_location(location, "nested too deeply") from None
+    process = str(process) if isinstance(process, str) else process
+    return Op(index, time, process, str(type_), str(f), value, **extra)
+
+
+def normalize_op(
+    op: Op,
+    fields: dict[str, Any],
+    location: SourceLocation,
+    *,
+    values_include_keys: bool = False,
+    split_key: bool = False,
+) -> Op:
+    """The op as our histories have it, from a row that others recorded; with `values_include_keys`, values also
+    hold their keys."""
+    if not isinstance(op.process, int):
+        return op
+    if values_include_keys and op.key is not UNSET:
+        op = replace(op, value=op.value[1])
+    elif split_key and op.key is UNSET:
+        op = split_keyed_value(op, location)
+    if _value_is_error(fields):
+        op = replace(op, value=None, error=op.value)
+    return op
+
+
+def split_keyed_value(op: Op, location: SourceLocation) -> Op:
+    """The op of value `[key value]` with its key apart; raises HistoryError for another value."""
+    if not isinstance(op.value, list) or len(op.value) != 2:
+        excerpt = truncate_middle(repr(op.value), 80)
+        raise HistoryError.from_location(location, f"the value should be [key value]: {excerpt}")
+    key, value = op.value
+    return replace(op, key=key, value=value)
+
+
+def _value_is_error(fields: dict[str, Any]) -> bool:
+    """Whether the value is no value but the reason, as in `:fail :read :timed-out`."""
+    is_bare_keyword = isinstance(fields.get("value"), EdnKeyword) and "error" not in fields
+    return is_bare_keyword and fields["type"] in (FAIL, INFO)
+
+
+def _keywords_to_strings(value: Any) -> Any:
+    """Keywords as plain strings, all the way down."""
+    if isinstance(value, EdnKeyword):
+        return str(value)
+    if isinstance(value, list):
+        return [_keywords_to_strings(item) for item in value]
+    if isinstance(value, dict):
+        return {
+            _keywords_to_strings(key): _keywords_to_strings(item) for key, item in value.items()
+        }
+    return value

@@ -1,0 +1,153 @@
+"""What was assumed about a history that does not say all that a verdict needs, in sentences."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import Any
+
+from msgspec import UNSET
+
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import FAIL, INFO, OK
+
+
+def describe_assumptions(history: History, *, cas_mismatch: bool = False) -> list[str]:
+    """What was assumed when the history was read, a sentence each; none for a history of our own.
+    `cas_mismatch` is that of Linearizable."""
+    assumptions = list(history.assumptions)
+    if not history.is_timed:
+        assumptions.append("it has no times: what stands first in the file came first")
+    elif not history.is_time_ordered:
+        assumptions.append("its lines are not in the order of their times: the times count")
+    ties = _count_ties(history) if history.is_timed else 0
+    if ties:
+        subject = "an operation begins" if ties == 1 else f"{ties:,} operations begin"
+        assumptions.append(
+            f"{subject} at the very time at which another process's ends: they count as concurrent"
+        )
+    reused = _count_reused_processes(history)
+    if reused:
+        subject = "a process goes" if reused == 1 else f"{reused:,} processes go"
+        assumptions.append(
+            f"{subject} on after an operation without an answer: that one stays open"
+        )
+    unexplained = _count_unexplained_cas_failures(history)
+    if unexplained:
+        subject = "a compare-and-set" if unexplained == 1 else f"{unexplained:,} compare-and-sets"
+        interpretation = (
+            "taken as a mismatch (--cas-mismatch)"
+            if cas_mismatch
+            else "taken to say nothing about the value (--cas-mismatch takes it as a mismatch)"
+        )
+        assumptions.append(f"{subject} failed without a reason: {interpretation}")
+    return assumptions
+
+
+def _count_ties(history: History) -> int:
+    """The operations that are called at a time at which one of another process returns."""
+    if history.columns is not None:
+        return history.columns.count_ties()
+    ops, partner = history.ops, history.partner
+    processes_by_end_time: dict[int, set[object]] = {}
+    for i in history.invocation_indices:
+        if partner[i] >= 0 and ops[partner[i]].type != INFO:
+            processes_by_end_time.setdefault(ops[partner[i]].time, set()).add(ops[i].process)
+    return sum(
+        1
+        for i in history.invocation_indices
+        if processes_by_end_time.get(ops[i].time, set()) - {ops[i].process}
+    )
+
+
+def detect_echoed_increments(history: History, increment_ops: Collection[str]) -> bool | None:
+    """Whether operations of these names, which add, are answered with the amount that was added, as
+    Jepsen's are, and not with the new number. None where nothing tells: all may be both, as in 1
+    and 1, and nobody read a number that only one of them can come to."""
+    columns = history.columns
+    if not increment_ops or (
+        columns is not None and not {*increment_ops, "txn"} & {*columns.f_names}
+    ):
+        return False
+    reads: list[tuple[int, Any]] = []  # with the line of the call
+    last_echo = 0  # the line of the last answer that repeats its amount
+    echoed: list[Any] = [0]
+    indeterminate: list[Any] = []
+    for i, type_, f, value, result in iter_single_key_ops(history, history.invocation_indices):
+        if f not in increment_ops:
+            reads += [(i, result)] if type_ == OK else []
+        elif type_ == INFO or result is None:  # which says nothing either way
+            indeterminate.append(value)
+        elif result != value:
+            return False
+        else:
+            echoed.append(value)
+            last_echo = history.partner[i]
+    if len(echoed) == 1:
+        return False
+    numbers = [number for _, number in reads if _is_number(number)]
+    if len(echoed) == 2:  # one answer: no two can clash, so any later read of another number tells
+        return True if any(i > last_echo and (n or 0) != echoed[1] for i, n in reads) else None
+    if not indeterminate:
+        return True if any(number not in echoed for number in numbers) else None
+    lowest = min(echoed) + sum(value for value in indeterminate if _is_number(value) and value < 0)
+    highest = max(echoed) + sum(value for value in indeterminate if _is_number(value) and value > 0)
+    return True if any(not lowest <= number <= highest for number in numbers) else None
+
+
+def iter_single_key_ops(
+    history: History, invocations: Iterable[int]
+) -> Iterator[tuple[int, str, str, Any, Any]]:
+    """What the operations called on these lines did to one key each: that line, the outcome, f,
+    value and answer. A transaction, or a map of keys, has several such parts."""
+    ops, partner = history.ops, history.partner
+    for i in invocations:
+        op = ops[i]
+        completion = ops[partner[i]] if partner[i] >= 0 else None
+        type_, result = (INFO, None) if completion is None else (completion.type, completion.value)
+        if type_ == FAIL:
+            continue
+        if op.f == "txn" and op.value:
+            returned = result if type_ == OK and result else [[None] * 3] * len(op.value)
+            yield from (
+                (i, type_, a[0], a[2], b[2]) for a, b in zip(op.value, returned, strict=True)
+            )
+        elif op.key is UNSET and isinstance(keys := op.value or result, dict):
+            arguments, returned = (
+                side if isinstance(side, dict) else {} for side in (op.value, result)
+            )
+            yield from ((i, type_, op.f, arguments.get(key), returned.get(key)) for key in keys)
+        else:
+            yield i, type_, op.f, op.value, result
+
+
+def _is_number(value: Any) -> bool:
+    return isinstance(value, (int, float)) and not isinstance(value, bool)
+
+
+def _count_unexplained_cas_failures(history: History) -> int:
+    """The compare-and-sets that failed and do not say why."""
+    if history.columns is not None:
+        return history.columns.count_unexplained_cas_failures()
+    ops, partner = history.ops, history.partner
+    completions = (ops[partner[i]] for i in history.invocation_indices if partner[i] >= 0)
+    return sum(
+        1
+        for op in completions
+        if op.type == FAIL and op.f == "cas" and op.error in (UNSET, None) and op.observed is UNSET
+    )
+
+
+def _count_reused_processes(history: History) -> int:
+    """The processes that invoke again after an answer of info."""
+    if history.columns is not None:
+        return history.columns.count_reused_processes()
+    ops, partner = history.ops, history.partner
+    crashed: set[object] = set()
+    reused: set[object] = set()
+    for i in history.invocation_indices:
+        process = ops[i].process
+        if process in crashed:
+            reused.add(process)
+        if partner[i] >= 0 and ops[partner[i]].type == INFO:
+            crashed.add(process)
+    return len(reused)

@@ -1,0 +1,130 @@
+"""OpenTelemetry's spans as the rows of a table: OTLP JSON, or Python's console exporter's.
+
+A span's cells are its attributes, those of its resource, and its own fields as `span.name`,
+`span.start` and so on. Source: the OTLP specification, "JSON Protobuf Encoding".
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.history.formats.tabular import HistoryTable, TableRecord
+
+SPANS_FILE_START = re.compile(
+    rb'\s*\{\s*"(?:resource(?:Spans|Metrics|Logs)"|batches"|name":\s*"[^\n]*",\s*"context":)'
+)
+
+_SPAN_KINDS = ("unspecified", "internal", "server", "client", "producer", "consumer")
+_SPAN_STATUSES = ("unset", "ok", "error")
+# only spans have it: it tells on which line each is
+_SPAN_MARKER = re.compile(r'"startTimeUnixNano"')
+_WHITESPACE = re.compile(r"\s*")
+
+
+def read_spans(text: str, source: str) -> HistoryTable:
+    """The spans of one document, or of several in a row. Raises HistoryError."""
+    records: dict[Any, TableRecord] = {}
+    count = 0
+    for line, raw, document in _iter_documents(text, source):
+        try:
+            spans = (
+                [_parse_console_span(document)]
+                if "context" in document
+                else list(_iter_otlp_spans(document))
+            )
+        except (AttributeError, LookupError, TypeError, ValueError, RecursionError) as error:
+            reason = f"no {error}" if isinstance(error, KeyError) else error
+            raise HistoryError(
+                f"{source}:{line}: these are no spans: {reason}", path=source, line=line
+            ) from None
+        starts, offset = _SPAN_MARKER.finditer(raw), 0
+        for cells in spans:
+            if start := next(starts, None):
+                line, offset = line + raw.count("\n", offset, start.end()), start.end()
+            count += 1
+            record = TableRecord(line, f"{source}:{line}: span {cells['span.id']}", cells)
+            records.setdefault(repr(cells) if cells["span.id"] else count, record)
+    notes = []
+    if duplicates := count - len(records):  # an exporter that got no answer sends them again
+        notes.append(f"spans that are in the file twice count once: {duplicates:,}")
+    hosts = {str(record.cells.get("host.name")) for record in records.values()} - {"None"}
+    if len(hosts) > 1:
+        notes.append(f"the spans are from {len(hosts)} hosts: their clocks are taken to agree")
+    return HistoryTable(source, list(records.values()), tuple(notes), is_spans=True)
+
+
+def _iter_documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:
+    """Each JSON document, with its first line and its text."""
+    decode, line, last, end = json.JSONDecoder().raw_decode, 1, 0, 0
+    while (start := _WHITESPACE.match(text, end).end()) < len(text):  # type: ignore[union-attr]
+        line, last = line + text.count("\n", last, start), start
+        try:
+            document, end = decode(text, start)
+        except (ValueError, RecursionError) as error:
+            line, reason = getattr(error, "lineno", line), getattr(error, "msg", error)
+            raise HistoryError(
+                f"{source}:{line}: not JSON, or cut short: {reason}", path=source, line=line
+            ) from None
+        yield line, text[start:end], document
+
+
+def _iter_otlp_spans(document: Any) -> Iterator[dict[str, Any]]:
+    """The spans of an OTLP document. One of metrics or logs has none."""
+    if "resourceMetrics" in document or "resourceLogs" in document:
+        return
+    for group in document["batches" if "batches" in document else "resourceSpans"]:
+        resource = _parse_attributes(group.get("resource", {}).get("attributes"))
+        for scope in group.get("scopeSpans") or group.get("instrumentationLibrarySpans") or ():
+            for span in scope.get("spans", ()):
+                status = span.get("status", {})
+                yield {
+                    "span.id": span.get("spanId", ""),
+                    "span.name": span.get("name"),
+                    "span.kind": _enum_name(span.get("kind", 0), _SPAN_KINDS),
+                    "span.start": span.get("startTimeUnixNano"),
+                    "span.end": int(span.get("endTimeUnixNano", 0)) or None,
+                    "span.status": _enum_name(status.get("code", 0), _SPAN_STATUSES),
+                    "span.message": status.get("message"),
+                    **resource,
+                    **_parse_attributes(span.get("attributes")),
+                }
+
+
+def _parse_console_span(span: Any) -> dict[str, Any]:
+    """A span of the console exporter."""
+    return {
+        "span.id": span["context"]["span_id"],
+        "span.name": span["name"],
+        "span.kind": _enum_name(span["kind"], _SPAN_KINDS),
+        "span.start": span["start_time"],
+        "span.end": span["end_time"],
+        "span.status": _enum_name(span["status"]["status_code"], _SPAN_STATUSES),
+        "span.message": span["status"].get("description"),
+        **span["resource"].get("attributes", {}),
+        **(span["attributes"] or {}),
+    }
+
+
+def _enum_name(code: int | str, names: tuple[str, ...]) -> str:
+    """An enum, which comes as its number or its name.
+
+    >>> _enum_name(2, _SPAN_STATUSES), _enum_name("STATUS_CODE_ERROR", _SPAN_STATUSES), _enum_name("SpanKind.CLIENT", _SPAN_KINDS)
+    ('error', 'error', 'client')
+    """
+    return names[code] if isinstance(code, int) else re.split(r"[._]", code)[-1].lower()
+
+
+def _parse_attributes(pairs: Any) -> dict[str, Any]:
+    return {str(pair["key"]): _parse_any_value(pair.get("value")) for pair in pairs or ()}
+
+
+def _parse_any_value(any_value: Any) -> Any:
+    """The value in `{"intValue": "5"}` and its kind."""
+    kind, value = next(iter((any_value or {"": None}).items()))
+    if kind == "arrayValue":
+        return [_parse_any_value(item) for item in value.get("values", ())]
+    return _parse_attributes(value.get("values")) if kind == "kvlistValue" else value

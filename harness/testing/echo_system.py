@@ -1,0 +1,283 @@
+"""Echo: a tiny system that does what it is told, to find out what a driver really does.
+
+Each operation is one request to one node (`op.node`, or the client's home):
+
+| f | value | reply |
+|---|---|---|
+| echo | anything | the same |
+| put | anything | None, once it is persisted |
+| hasty | anything | None at once, and persisted after that: a node that lies |
+| clock | | what this node's clock shows |
+| shrink | anything | None, once a snapshot of this one value has replaced all that was put |
+| list | | what this incarnation was started with, and was told to put since |
+| tell | (peer, numbers) | None; the numbers are sent to the peer, a message each |
+| heard | | the numbers heard from peers, in order |
+| relay | peer | ns by this node's clock until the peer's answer; none without one |
+| alarm | ns | None; a timer named after the delay is set |
+| silence | ns | None; that timer is cancelled |
+| alarms | | (delay, ns it took) of every alarm of this incarnation that went off |
+| role | (name, epoch) | None; the node notes this role |
+| members | (names, epoch) | None; the node notes that these vote |
+| count | | how many requests this incarnation has had |
+| forget | | None, once this node is as one that never ran |
+| see | anything | that count; the client observes ["before", value], then ["after", value] |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from random import Random
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import Nanos, parse_duration
+from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.contracts.state_machine import (
+    CancelTimer,
+    CompactWal,
+    CompleteOp,
+    Effect,
+    NodeStateMachine,
+    Persist,
+    PersistSnapshot,
+    RecordObservation,
+    ReportState,
+    Send,
+    SetTimer,
+    make_node_state,
+)
+from weaklink.harness.contracts.system import (
+    CarriedOperations,
+    StateMachineSystem,
+    SystemCapabilities,
+    node_names,
+)
+from weaklink.harness.history.node_state import NodeId, NodeState
+from weaklink.harness.history.op import Op, info, observation, ok
+
+
+class EchoRequest(Struct, frozen=True, tag=True):
+    """From a client: its id is the client's own count."""
+
+    id: int
+    f: str
+    value: Any = None
+
+
+class EchoReply(Struct, frozen=True, tag=True):
+    """To a client: the answer to a request."""
+
+    id: int
+    value: Any = None
+
+
+class EchoNumber(Struct, frozen=True, tag=True):
+    """From node to node; nobody answers it."""
+
+    number: int
+
+
+class EchoPing(Struct, frozen=True, tag=True):
+    """From node to node: please answer."""
+
+    client: NodeId
+    id: int
+    sent_at: Nanos
+
+
+class EchoPong(Struct, frozen=True, tag=True):
+    """From node to node: the answer to There, with what was asked."""
+
+    ping: EchoPing
+
+
+class EchoRecord(Struct, frozen=True, tag=True):
+    """A record with one value."""
+
+    value: Any
+
+
+class EchoSnapshot(Struct, frozen=True, tag=True):
+    """A record that stands for several values."""
+
+    values: list[Any]
+
+
+class EchoNode:
+    """A node of the echo system."""
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all, like a node that never ran."""
+        self.values: list[Any] = []
+        self.received: list[int] = []
+        self.alarms: list[tuple[Nanos, Nanos]] = []
+        self.set_at: dict[str, Nanos] = {}
+        self.request_count = 0
+        self.broken = False
+
+    def start(self, records: Sequence[EchoRecord | EchoSnapshot], now: Nanos) -> Iterable[Effect]:
+        self.values = []
+        for record in records:
+            self.values += record.values if isinstance(record, EchoSnapshot) else [record.value]
+        return ()
+
+    def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
+        if isinstance(message, EchoNumber):
+            self.received.append(message.number)
+            return ()
+        if isinstance(message, EchoPing):
+            return (Send(source, EchoPong(message)),)
+        if isinstance(message, EchoPong):
+            ping = message.ping
+            return (Send(ping.client, EchoReply(ping.id, now - ping.sent_at)),)
+        self.request_count += 1
+        effects, value = self._handle_request(source, message, now)
+        return (
+            [*effects, Send(source, EchoReply(message.id, value))]
+            if value is not Ellipsis
+            else effects
+        )
+
+    def _handle_request(
+        self, source: NodeId, request: EchoRequest, now: Nanos
+    ) -> tuple[list[Effect], Any]:
+        """Do what a request asks; returns effects and the reply (Ellipsis: it comes later)."""
+        value = request.value
+        match request.f:
+            case "echo":
+                return [], value
+            case "put":
+                self.values.append(value)
+                return [Persist(EchoRecord(value))], None
+            case "hasty":
+                self.values.append(value)
+                early_reply = Send(source, EchoReply(request.id))
+                return [early_reply, Persist(EchoRecord(value))], ...
+            case "clock":
+                return [], now
+            case "shrink":
+                self.values = [value]
+                return [PersistSnapshot(EchoRecord(value))], None
+            case "compact":
+                return [CompactWal(EchoSnapshot(list(self.values)))], None
+            case "tell":
+                return [Send(value[0], EchoNumber(n)) for n in value[1]], None
+            case "relay":
+                return [Send(value, EchoPing(source, request.id, now))], ...
+            case "alarm":
+                self.set_at[str(value)] = now
+                return [SetTimer(str(value), value)], None
+            case "silence":
+                return [CancelTimer(str(value))], None
+            case "role":
+                return [ReportState("role", {"role": value[0], "epoch": value[1]})], None
+            case "members":
+                return [ReportState("members", {"members": value[0], "epoch": value[1]})], None
+            case "forget":
+                timers = [CancelTimer(name) for name in self.set_at]
+                self.reset()
+                return [*timers, PersistSnapshot(EchoSnapshot([]))], None
+            case "break":
+                self.broken = True
+                return [], None
+        return [], self._query(request.f)
+
+    def _query(self, f: str) -> Any:
+        lists = {"list": self.values, "heard": self.received, "alarms": self.alarms}
+        return list(lists[f]) if f in lists else self.request_count
+
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        self.alarms.append((int(name), now - self.set_at[name]))
+        return ()
+
+    def dump(self) -> NodeState:
+        return make_node_state(list(self.values), list(self.values))
+
+
+class EchoClient:
+    """A client: one request, one reply, or info when time is up; as many at a time as there are
+    processes. Of a "see" it observes a line before the reply and one after it."""
+
+    def __init__(self, home: NodeId, timeout: Nanos) -> None:
+        self.home = home
+        self.timeout = timeout
+        self.pending: dict[str, tuple[int, Op]] = {}  # by time limit, which each process has one of
+        self.last_id = 0
+
+    def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        self.last_id += 1
+        timer_name = f"limit {op.process}"
+        self.pending[timer_name] = (self.last_id, op)
+        to = op.node if isinstance(op.node, str) else self.home
+        return (
+            SetTimer(timer_name, self.timeout),
+            Send(to, EchoRequest(self.last_id, op.f, op.value)),
+        )
+
+    def receive(self, source: NodeId, message: EchoReply, now: Nanos) -> Iterable[Effect]:
+        timer_name = next(
+            (name for name, (id, _) in self.pending.items() if id == message.id), None
+        )
+        if timer_name is None:
+            return ()
+        _, op = self.pending.pop(timer_name)
+        completion = ok(op, message.value, node=source, session=f"{self.home}/{message.id}")
+        effects: list[Effect] = [CancelTimer(timer_name), CompleteOp(completion)]
+        if op.f == "see":
+            effects.insert(0, RecordObservation(observation("watch", ["before", op.value])))
+            effects.append(RecordObservation(observation("watch", ["after", op.value])))
+        return effects
+
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        if name not in self.pending:
+            return ()
+        _, op = self.pending.pop(name)
+        return (CompleteOp(info(op, "timeout")),)
+
+
+class EchoInvariants:
+    """Broken once a node was told to break."""
+
+    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
+        for name, machine in state_machines.items():
+            if isinstance(machine, EchoNode) and machine.broken:
+                raise InvariantViolationError(
+                    f"{name} is broken", code="echo-node-broken", node=name
+                )
+
+
+class EchoSystem(StateMachineSystem):
+    """The echo system; `timeout` is the clients' time limit."""
+
+    name = "echo"
+    roles = frozenset({"leader", "follower"})
+    supports = frozenset(
+        "echo put hasty clock shrink list tell heard relay alarm silence alarms role members count "
+        "see forget break".split()
+    )
+    message: Any = EchoRequest | EchoReply | EchoNumber | EchoPing | EchoPong
+    record: Any = EchoRecord | EchoSnapshot
+    capabilities = SystemCapabilities(
+        carried_operations={EchoRequest: CarriedOperations("f", supports)}
+    )
+
+    def __init__(self, nodes: int, timeout: str = "300ms", managers: int = 0) -> None:
+        self.nodes = node_names(nodes)
+        self.managers = node_names(managers, "m")
+        self.timeout = parse_duration(timeout)
+
+    def node(self, node_id: NodeId, rng: Random) -> EchoNode:
+        return EchoNode()
+
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> EchoClient:
+        return EchoClient(home, self.timeout)
+
+    def invariants(self) -> EchoInvariants:
+        return EchoInvariants()
+
+
+system: Callable[..., EchoSystem] = EchoSystem

@@ -1,0 +1,101 @@
+"""A backup, and a cluster that begins anew from it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import Duration
+from weaklink.harness.contracts.nemesis import (
+    Action,
+    ActionResult,
+    Backup,
+    ClusterView,
+    KillNode,
+    RestoreBackup,
+    StartNode,
+    TerminateNode,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import completion, target
+from weaklink.nemesis.membership import ActionGenerator
+from weaklink.nemesis.options import FaultDefinition, TargetedOptions
+
+
+class BackupRestoreNemesis:
+    """backup has one node take a backup; restore ends all nodes, and starts each from that.
+
+    It remembers whose backup is to be restored, and which nodes it has ended and not started.
+    """
+
+    required_actions: frozenset[type] = frozenset(
+        {Backup, TerminateNode, KillNode, RestoreBackup, StartNode}
+    )
+    required_operations: frozenset[str] = frozenset()
+
+    def __init__(self, grace_period: Nanos) -> None:
+        self._grace_period = grace_period
+        self._nodes: tuple[NodeId, ...] = ()  # of the backup's service
+        self._stopped: tuple[NodeId, ...] = ()
+        self._skip_reason = ""
+
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
+        """Take a backup at one of the targets; or restore it."""
+        if op.f == "backup":
+            return self._backup(op, view, rng)
+        return self._restore(view)
+
+    def _backup(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
+        nodes, self._skip_reason = target.select_nodes(op, view, rng, view.is_running)
+        for node in rng.sample(nodes, min(len(nodes), 1)):
+            if (yield Backup(node)).applied:
+                self._nodes = view.nodes
+
+    def _restore(self, view: ClusterView) -> ActionGenerator:
+        nodes, self._nodes = self._nodes, ()
+        for node in nodes:
+            if node in view.up:
+                yield (
+                    KillNode(node)
+                    if node in view.paused
+                    else TerminateNode(node, self._grace_period)
+                )
+        for node in nodes:
+            if not (yield RestoreBackup(node)).applied:
+                break
+        self._stopped = (*self._stopped, *(node for node in nodes if node in view.up))
+        for node in self._stopped:
+            if (yield StartNode(node, wait_until_ready=node == self._stopped[-1])).applied:
+                self._stopped = tuple(other for other in self._stopped if other != node)
+
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
+        """Installed with the node that has the backup; healed with those that began anew."""
+        pairs = list(zip(actions, results, strict=True))
+        nodes = tuple(a.node for a, r in pairs if isinstance(a, Backup | StartNode) and r.applied)
+        if op.f == "restore":
+            return completion.complete_stop(op, "restore", results, targets=nodes)
+        description = f"of {' '.join(nodes)}"
+        return completion.complete_start(
+            op,
+            "restore",
+            results,
+            targets=nodes,
+            description=description,
+            skip_reason=self._skip_reason,
+        )
+
+
+class RestoreOptions(TargetedOptions):
+    """Take a backup on one target, and restart all nodes from it when the fault ends.
+
+    Attributes:
+        grace_period: How long a node may take to exit before it is killed.
+    """
+
+    grace_period: Duration = 10 * SECOND
+
+
+def restore_fault(options: RestoreOptions) -> FaultDefinition:
+    return FaultDefinition(BackupRestoreNemesis(options.grace_period), "backup", "restore")

@@ -1,0 +1,82 @@
+"""A command that an operator runs while clients go on, such as a migration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from random import Random
+from typing import Annotated, Any
+
+from msgspec import Meta
+
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.base.options import OsString, PositiveDuration
+from weaklink.harness.contracts.nemesis import (
+    Action,
+    ActionResult,
+    AwaitCommand,
+    ClusterView,
+    StartCommand,
+    command_ended_state,
+)
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import completion
+from weaklink.nemesis.options import FaultDefinition, FaultOptions
+
+
+class ExecNemesis:
+    """run begins the command, ran waits for its end. Other faults may come while it runs."""
+
+    required_actions: frozenset[type] = frozenset({StartCommand, AwaitCommand})
+    required_operations: frozenset[str] = frozenset()
+    default_duration: Nanos = 0  # as long as it takes
+
+    def __init__(self, command: tuple[str, ...], timeout: Nanos) -> None:
+        self._command, self._timeout = command, timeout
+        self._is_running = False
+
+    def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
+        """Begin, and end when the command has ended."""
+        wait_for_exit = gen.when(
+            lambda event: event.value == command_ended_state(start_op.value["package"])
+        )
+        return start_op, gen.time_limit(self._timeout, wait_for_exit), stop_op
+
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Begin the command, unless it runs; or wait for it, if it does."""
+        package = completion.get_package_name(op)
+        if op.f == "run":
+            return (
+                () if self._is_running else (StartCommand(package, self._command, self._timeout),)
+            )
+        return (AwaitCommand(package),) if self._is_running else ()
+
+    def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
+        """Installed with the command; healed with how it ended."""
+        if op.f == "ran":
+            self._is_running = False
+            return completion.complete_stop(op, "run", results, targets=())
+        self._is_running = True
+        description = " ".join(self._command)
+        return completion.complete_start(
+            op, "run", results, targets=(), description=description, skip_reason="it runs already"
+        )
+
+
+class ExecOptions(FaultOptions):
+    """Run a command, such as a migration, while the workload continues.
+
+    Attributes:
+        command: The program and its arguments. It must exit with status 0. `{n1}` expands to the
+            URL of a node, and `{api}` to that of a service.
+        timeout: The time limit of the command.
+    """
+
+    command: Annotated[list[OsString | int], Meta(min_length=1)]
+    timeout: PositiveDuration = 60 * SECOND
+
+
+def exec_fault(options: ExecOptions) -> FaultDefinition:
+    return FaultDefinition(
+        ExecNemesis(tuple(map(str, options.command)), options.timeout), "run", "ran"
+    )

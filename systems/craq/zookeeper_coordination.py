@@ -1,0 +1,404 @@
+"""What managers and replicas do with the coordination service, a ZooKeeper-like ensemble.
+
+    /manager    ephemeral of the manager that leads; it writes it again and again, to know that its
+                session lives
+    /config     the layout; changed only at the version that was read
+    /nodes      the replicas' ephemerals: /nodes/n1 is there as long as n1's session lives; a
+                restarted n1 takes the place of its earlier self
+
+    standby --/manager is free--> elected --/config read--> leads --session lost--> standby
+
+Why a deposed manager does no harm: its writes of /config are refused, as its session is over by the
+time at which another is elected; and it grants no lease that outlives its own, which is counted
+from when it sent the last write that the ensemble acknowledged, and ends before the session can.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from itertools import count
+from typing import Any
+
+from msgspec import convert, to_builtins
+
+from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.contracts.state_machine import (
+    CancelTimer,
+    CompleteOp,
+    Effect,
+    Message,
+    RecordObservation,
+    Send,
+    SetTimer,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import OK, Op, invoke
+from weaklink.systems.craq.cluster_config import ClusterLayout, CraqTimeouts
+from weaklink.systems.craq.manager import TICK_INTERVAL, ChainManager
+from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest
+from weaklink.systems.craq.node import CraqNode
+from weaklink.systems.zookeeper.client import ZkSessionClient
+from weaklink.systems.zookeeper.message import (
+    ConnectResponse,
+    SessionPong,
+    SessionRejected,
+    StreamItem,
+)
+
+LEADER_PATH, CONFIG_PATH, NODES_PATH = "/manager", "/config", "/nodes"
+CAMPAIGN_TIMER, REGISTER_TIMER = "stand", "register"  # timers
+CAMPAIGN_RETRY_DELAY: Nanos = 100 * MS
+REGISTER_RETRY_DELAY: Nanos = 200 * MS  # between two tries
+ZK_TIMER_PREFIX = "ensemble "  # of its timers' names
+ZK_SERVER_MESSAGES = frozenset({StreamItem, ConnectResponse, SessionRejected, SessionPong})
+
+OpCallback = Callable[[Op, Nanos], Iterable[Effect]]
+
+
+class EmbeddedZkClient:
+    """A client of the service inside a core that does something else: a manager, a replica.
+
+    It is the client of systems.zookeeper as it is. Its effects pass through the core's own; what it
+    completes goes to the function that asked, what it observes to `on_event`.
+
+    `session` (ns) is the session's timeout, and the time an operation may take: one that takes
+    longer has lost its session anyway.
+    """
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        servers: Sequence[NodeId],
+        session_timeout: Nanos,
+        on_event: OpCallback,
+    ) -> None:
+        self._node_id, self._servers, self._session_timeout = (
+            node_id,
+            tuple(servers),
+            session_timeout,
+        )
+        self._on_event = on_event
+        self._process_ids = count()
+        self._callbacks: dict[Any, OpCallback] = {}
+
+    def start(self, now: Nanos) -> None:
+        """Before all else: a client that is not taken for that of an earlier incarnation."""
+        servers, session_timeout = self._servers, self._session_timeout
+        home = servers[sum(self._node_id.encode()) % len(servers)]
+        self._client = ZkSessionClient(
+            home,
+            servers,
+            session_timeout,
+            session_timeout,
+            sync_before_read=False,
+            last_connection_id=now,
+        )
+
+    def submit(self, f: str, value: Any, callback: OpCallback, now: Nanos) -> list[Effect]:
+        """Begin an operation; `callback` is given its completion, whatever its type."""
+        process = next(self._process_ids)
+        self._callbacks[process] = callback
+        return self._translate_effects(
+            self._client.invoke(invoke(f, value, process=process), now), now
+        )
+
+    def receive(self, source: NodeId, message: Message, now: Nanos) -> list[Effect]:
+        """Take a message of one of the servers."""
+        return self._translate_effects(self._client.receive(source, message, now), now)
+
+    def on_timer(self, name: str, now: Nanos) -> list[Effect]:
+        """One of its timers (`is_timer`) has fired."""
+        return self._translate_effects(
+            self._client.on_timer(name.removeprefix(ZK_TIMER_PREFIX), now), now
+        )
+
+    @staticmethod
+    def owns_timer(name: str) -> bool:
+        """Whether a timer is one of its own."""
+        return name.startswith(ZK_TIMER_PREFIX)
+
+    def _translate_effects(self, effects: Iterable[Effect], now: Nanos) -> list[Effect]:
+        translated: list[Effect] = []
+        for effect in effects:
+            if isinstance(effect, SetTimer):
+                translated.append(SetTimer(ZK_TIMER_PREFIX + effect.name, effect.delay))
+            elif isinstance(effect, CancelTimer):
+                translated.append(CancelTimer(ZK_TIMER_PREFIX + effect.name))
+            elif isinstance(effect, CompleteOp):
+                translated += self._callbacks.pop(effect.op.process)(effect.op, now)
+            elif isinstance(effect, RecordObservation):
+                translated += self._on_event(effect.op, now)
+            else:
+                translated.append(effect)
+        return translated
+
+
+class RegisteredCraqNode(CraqNode):
+    """A replica that says in the service that it is there, by an ephemeral of its own. It has a
+    session at `servers`, whose timeout is `session` ns."""
+
+    def __init__(
+        self, *args: Any, servers: Sequence[NodeId], session_timeout: Nanos, **options: Any
+    ) -> None:
+        super().__init__(*args, **options)
+        self._zookeeper = EmbeddedZkClient(
+            self.node_id, servers, session_timeout, self._on_zookeeper_event
+        )
+        self._path = f"{NODES_PATH}/{self.node_id}"
+
+    def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+        """Begin as ever, and register."""
+        self._zookeeper.start(now)
+        return [*super().start(records, now), *self._register(now)]
+
+    def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
+        """A message of the chain, a client, a manager or the coordination service."""
+        if type(message) in ZK_SERVER_MESSAGES:
+            return self._zookeeper.receive(source, message, now)
+        return super().receive(source, message, now)
+
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """A timer of the node's, of its session's, or to register again."""
+        if EmbeddedZkClient.owns_timer(name):
+            return self._zookeeper.on_timer(name, now)
+        return self._register(now) if name == REGISTER_TIMER else super().on_timer(name, now)
+
+    def _register(self, now: Nanos) -> list[Effect]:
+        return self._zookeeper.submit(
+            "create", [self._path, None, "e"], self._on_register_result, now
+        )
+
+    def _on_register_result(self, op: Op, now: Nanos) -> list[Effect]:
+        if op.type == OK:
+            return []
+        if op.error == "no-node":
+            return self._zookeeper.submit("create", [NODES_PATH, None], self._schedule_retry, now)
+        if op.error == "node-exists":  # an earlier incarnation's
+            ops = [["delete", self._path, -1], ["create", self._path, None, "e"]]
+            return self._zookeeper.submit("multi", ops, self._on_replace_result, now)
+        return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
+
+    def _on_replace_result(self, op: Op, now: Nanos) -> list[Effect]:
+        return [] if op.type == OK else self._schedule_retry(op, now)
+
+    def _schedule_retry(self, op: Op, now: Nanos) -> list[Effect]:
+        return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
+
+    def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
+        """A session that has ended took the ephemeral with it."""
+        has_ended = event.f == "session" and event.value in ("expired", "closed")
+        return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)] if has_ended else []
+
+
+class ElectedManager(ChainManager):
+    """The core of one manager of several: the one that is elected leads. `session` (ns) is its
+    session's timeout."""
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        nodes: Sequence[NodeId],
+        initial_layout: ClusterLayout,
+        timeouts: CraqTimeouts,
+        servers: Sequence[NodeId],
+        session_timeout: Nanos,
+    ) -> None:
+        super().__init__(node_id, nodes, initial_layout, timeouts)
+        self.is_leader = False
+        self.lease_expiry: Nanos = 0  # this manager's own
+        # replicas whose ephemeral is there no more
+        self.deregistered: frozenset[NodeId] = frozenset()
+        self._session_timeout = session_timeout
+        self._zookeeper = EmbeddedZkClient(
+            node_id, servers, session_timeout, self._on_zookeeper_event
+        )
+        self._registered: frozenset[NodeId] = frozenset()
+        self._config_znode_version = 0  # of /config
+        self._is_writing = False
+        self._last_renewal_at: Nanos = 0  # when the last renewal was sent
+        self._is_renewing = False
+
+    # -- the core's contract --
+
+    def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+        """A manager keeps nothing itself."""
+        self.last_tick_at = now
+        self._zookeeper.start(now)
+        return [*self._announce("standby"), SetTimer("tick", TICK_INTERVAL), *self._campaign(now)]
+
+    def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
+        """The ensemble, or the ping of a replica."""
+        if type(message) in ZK_SERVER_MESSAGES:
+            return self._zookeeper.receive(source, message, now)
+        if self.is_leader:
+            return super().receive(source, message, now)
+        if isinstance(message, CraqAdminRequest):
+            return [Send(source, CraqAdminReply(message.id, False))]
+        return ()
+
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """A timer of the session's; or time to stand again, or to look at the chain."""
+        if EmbeddedZkClient.owns_timer(name):
+            return self._zookeeper.on_timer(name, now)
+        if name == CAMPAIGN_TIMER:
+            return () if self.is_leader else self._campaign(now)
+        if not self.is_leader:
+            self.last_tick_at = now
+            return [SetTimer("tick", TICK_INTERVAL)]
+        return [*super().on_timer(name, now), *self._renew_lease(now)]
+
+    # -- the election --
+
+    def _campaign(self, now: Nanos) -> list[Effect]:
+        def on_result(op: Op, completed_at: Nanos) -> list[Effect]:
+            return self._on_campaign_result(op, now, completed_at)
+
+        return self._zookeeper.submit("create", [LEADER_PATH, self.node_id, "e"], on_result, now)
+
+    def _on_campaign_result(self, op: Op, sent_at: Nanos, now: Nanos) -> list[Effect]:
+        if op.type == OK:
+            self._extend_lease(sent_at)
+            return self._zookeeper.submit("getData", CONFIG_PATH, self._on_config_read, now)
+        if op.error == "node-exists":
+            return self._zookeeper.submit(
+                "exists", [LEADER_PATH, True], self._on_leader_exists, now
+            )
+        return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
+
+    def _on_leader_exists(self, op: Op, now: Nanos) -> list[Effect]:
+        """Somebody leads: wait for the event of the watch, unless it has gone already. It may be
+        this manager, which stopped when it was not answered in time, and could not say so."""
+        if op.type != OK or op.value is None:
+            return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
+        if op.value["ephemeralOwner"] == op.session:
+            return self._zookeeper.submit("getData", CONFIG_PATH, self._on_config_read, now)
+        return []
+
+    def _on_config_read(self, op: Op, now: Nanos) -> list[Effect]:
+        if op.type == OK:
+            data, stat = op.value
+            return self._become_leader(convert(data, ClusterLayout), stat["version"], now, now)
+        if op.error == "no-node":
+
+            def on_created(completion: Op, completed_at: Nanos) -> list[Effect]:
+                if completion.type != OK:
+                    return self._step_down(completed_at)
+                return self._become_leader(
+                    self.initial_layout, 0, completed_at + self.startup_grace_period, completed_at
+                )
+
+            return self._zookeeper.submit(
+                "create", [CONFIG_PATH, to_builtins(self.initial_layout)], on_created, now
+            )
+        return self._step_down(now)
+
+    def _become_leader(
+        self, layout: ClusterLayout, znode_version: int, healthy_at: Nanos, now: Nanos
+    ) -> list[Effect]:
+        """Go on with the layout as it is; what was granted under it is not known. All nodes
+        are taken for well at the time `healthy_at`."""
+        self.is_leader, self._is_writing = True, False
+        self.evicting, self.lease_requests = frozenset(), {}
+        self.last_granted_at = dict.fromkeys(self.nodes, now)
+        self.last_healthy_at = dict.fromkeys(self.nodes, healthy_at)
+        self.layout, self._config_znode_version = layout, znode_version
+        return [*self._announce(), *self._watch_nodes(now)]
+
+    def _step_down(self, now: Nanos) -> list[Effect]:
+        """Close the session, so that somebody else can be elected at once."""
+
+        def on_closed(op: Op, completed_at: Nanos) -> list[Effect]:
+            return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
+
+        return [*self._become_standby(), *self._zookeeper.submit("close", None, on_closed, now)]
+
+    def _become_standby(self) -> list[Effect]:
+        self.is_leader, self.lease_expiry = False, 0
+        return self._announce("standby")
+
+    def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
+        """A watch has fired, or the session is over."""
+        if event.f == "session":
+            has_ended = event.value in ("expired", "closed")
+            return (
+                [*self._become_standby(), SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
+                if has_ended
+                else []
+            )
+        _, path = event.value
+        if path == NODES_PATH:
+            return self._watch_nodes(now) if self.is_leader else []
+        return [] if self.is_leader or path != LEADER_PATH else self._campaign(now)
+
+    # -- its own lease --
+
+    def _renew_lease(self, now: Nanos) -> list[Effect]:
+        """Show the ensemble that this manager lives, and learn from its answer that it knows."""
+        if self._is_renewing or now - self._last_renewal_at < self.timeouts.lease // 3:
+            return []
+        self._last_renewal_at, self._is_renewing = now, True
+
+        def on_renewed(op: Op, completed_at: Nanos) -> list[Effect]:
+            self._is_renewing = False
+            if op.type != OK:
+                return self._step_down(completed_at) if self.is_leader else []
+            self._extend_lease(now)
+            return []
+
+        return self._zookeeper.submit("setData", [LEADER_PATH, self.node_id, -1], on_renewed, now)
+
+    def _extend_lease(self, sent_at: Nanos) -> None:
+        self.lease_expiry = sent_at + round(self._session_timeout / (1 + self.timeouts.drift))
+
+    def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
+        """None longer than what remains of this manager's own."""
+        return max(0, min(super().lease_duration_for(node, now), self.lease_expiry - now))
+
+    # -- the replicas' ephemerals --
+
+    def _watch_nodes(self, now: Nanos) -> list[Effect]:
+        return self._zookeeper.submit("getChildren", [NODES_PATH, True], self._on_nodes_listed, now)
+
+    def _on_nodes_listed(self, op: Op, now: Nanos) -> list[Effect]:
+        if op.type != OK:
+            if op.error == "no-node":
+                return self._zookeeper.submit(
+                    "create", [NODES_PATH, None], self._on_nodes_path_created, now
+                )
+            return []
+        registered = frozenset(op.value[0])
+        self.deregistered = (self.deregistered | self._registered) - registered
+        self._registered = registered
+        return []
+
+    def _on_nodes_path_created(self, op: Op, now: Nanos) -> list[Effect]:
+        return self._watch_nodes(now) if self.is_leader else []
+
+    def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
+        return node not in self.deregistered and super()._is_healthy(node, now)
+
+    # -- layouts --
+
+    def _reconfigure(self, now: Nanos) -> list[Effect]:
+        """Not while a layout is being written: who is left out by it stays without a
+        lease."""
+        return [] if self._is_writing else super()._reconfigure(now)
+
+    def publish_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:
+        """Write it at the version that was read; it begins when that is acknowledged."""
+        if self._is_writing:
+            return []
+        self._is_writing = True
+
+        def on_written(op: Op, completed_at: Nanos) -> list[Effect]:
+            self._is_writing = False
+            if op.type != OK:
+                return self._step_down(completed_at) if self.is_leader else []
+            if not self.is_leader:
+                return []
+            self._config_znode_version = op.value["version"]
+            self._adopt_layout(layout)
+            return self._announce()
+
+        value = [CONFIG_PATH, to_builtins(layout), self._config_znode_version]
+        return self._zookeeper.submit("setData", value, on_written, now)

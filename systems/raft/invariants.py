@@ -1,0 +1,254 @@
+"""What Raft promises (paper, figure 3), watched in the simulator while it runs.
+
+Each check looks only at what is new since the last, so it stays cheap however long the logs are.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Mapping
+from typing import cast
+
+from weaklink.harness.base.errors import InvariantViolationError
+from weaklink.harness.contracts.state_machine import NodeStateMachine
+from weaklink.harness.history.node_state import NodeId
+from weaklink.systems.raft.message import RaftConfiguration
+from weaklink.systems.raft.raft import RaftNode
+from weaklink.systems.raft.replicated_service import ReplicatedService
+
+# entries that are looked at again, since another may have been put before the last
+_RECHECKED_ENTRIES = 50
+_UNKNOWN_TERM = -1  # the term of an entry that was committed and left out between two looks
+
+_EntryIdentity = tuple[int, str, int]  # term of the entry before; client, seq
+
+
+class RaftCheckProgress:
+    """How much of a node's incarnation was checked so far."""
+
+    def __init__(self, replica: NodeStateMachine) -> None:
+        self.replica = replica
+        self.last_index = self.last_term = 0  # of its log
+        self.commit_index = 0
+        self.term = 0
+
+
+class RaftInvariants:
+    """Election safety, one vote a term, log matching, leader completeness, state-machine safety,
+    and that what was committed is kept by a majority; replicas that applied the same entries hold
+    the same state."""
+
+    def __init__(self) -> None:
+        # as committed last; none before the first look
+        self._committed_config = RaftConfiguration({})
+        self._progress: dict[NodeId, RaftCheckProgress] = {}
+        self._leaders: dict[int, NodeId] = {}
+        self._votes: dict[tuple[int, NodeId], NodeId] = {}  # by term and voter, as counted
+        # its mark; the highest term of all by then
+        self._disk_ids: dict[NodeId, tuple[int, int]] = {}
+        self._highest_term = 0
+        self._entries: dict[tuple[int, int], _EntryIdentity] = {}  # by (index, term)
+        self._committed_terms: list[int] = [0]  # term of the committed entry at each index
+        # a term by which that entry was committed; never falls
+        self._committed_by_term: list[int] = [0]
+        self._digests: list[int | None] = []  # the state after each index
+
+    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
+        """Look at the nodes that are up; raises InvariantViolated."""
+        replicas = {node: cast(ReplicatedService, core) for node, core in state_machines.items()}
+        for node, replica in replicas.items():
+            progress = self._progress.get(node)
+            if progress is None or progress.replica is not replica:
+                progress = self._progress[node] = RaftCheckProgress(replica)
+            self._check_log_matching(node, replica.raft, progress)
+            self._check_state_machine_safety(node, replica, progress)
+        for node, replica in replicas.items():
+            self._check_single_vote(node, replica.raft)
+            self._check_leader_safety(node, replica.raft)
+        self._highest_term = max([self._highest_term, *(r.raft.term for r in replicas.values())])
+        for node, replica in replicas.items():
+            self._check_vote_durability(node, replica.raft)
+        self._check_commit_durability({node: replica.raft for node, replica in replicas.items()})
+
+    def _check_log_matching(
+        self, node: NodeId, raft: RaftNode[object], progress: RaftCheckProgress
+    ) -> None:
+        """Log matching: index and term name an entry and, by induction, all before it. The
+        configurations that a node goes by are those of its log."""
+        if raft.term < progress.term:
+            raise InvariantViolationError(
+                f"{node} went back from term {progress.term} to {raft.term}",
+                code="raft-term-regressed",
+                node=node,
+            )
+        progress.term = raft.term
+        log = raft.log
+        last_index, last_term = log.last_index, log.last_term
+        if (last_index, last_term) == (
+            progress.last_index,
+            progress.last_term,
+        ) and last_index <= progress.commit_index:
+            return
+        is_extension = log.has_entry(progress.last_index, progress.last_term)
+        start = max(
+            progress.last_index - _RECHECKED_ENTRIES if is_extension else 0,
+            min(progress.commit_index, last_index),
+            log.snapshot_index,
+        )
+        prev_term = log.term_at(start)
+        for index in range(start + 1, last_index + 1):
+            entry = log.entry_at(index)
+            if entry.term < prev_term:
+                raise InvariantViolationError(
+                    f"{node}'s log falls to term {entry.term} at {index}",
+                    code="raft-log-term-order",
+                    node=node,
+                )
+            identity = (prev_term, entry.client, entry.seq)
+            if self._entries.setdefault((index, entry.term), identity) != identity:
+                raise InvariantViolationError(
+                    f"log matching: {node} holds another entry {index} of term {entry.term}",
+                    code="raft-log-matching",
+                    node=node,
+                )
+            prev_term = entry.term
+        progress.last_index, progress.last_term = last_index, last_term
+        for config in raft.config_log.configs:
+            index = config.index
+            if index > log.snapshot_index and not (
+                index <= last_index and log.entry_at(index).config == config
+            ):
+                raise InvariantViolationError(
+                    f"{node} goes by members that its log does not hold",
+                    code="raft-membership-not-in-log",
+                    node=node,
+                )
+
+    def _check_state_machine_safety(
+        self, node: NodeId, replica: ReplicatedService, progress: RaftCheckProgress
+    ) -> None:
+        """State-machine safety: nodes commit equal entries, and reach equal states. The members
+        are a part of that state (thesis, chapter 5)."""
+        raft = replica.raft
+        if raft.commit_index < progress.commit_index:
+            raise InvariantViolationError(
+                f"{node} took back the commit of {progress.commit_index}",
+                code="raft-commit-regressed",
+                node=node,
+            )
+        if raft.commit_index == progress.commit_index and self._digests:
+            return
+        if not self._digests:
+            self._digests.append(replica.digest_at(0))
+        for index in range(
+            max(progress.commit_index + 1, raft.log.snapshot_index), raft.commit_index + 1
+        ):
+            self._check_committed_entry(node, replica, index)
+        progress.commit_index = raft.commit_index
+        config = raft.config_log.config_at(raft.commit_index)
+        if config.index < self._committed_config.index <= raft.commit_index:
+            raise InvariantViolationError(
+                f"{node} missed the members of entry {self._committed_config.index}",
+                code="raft-membership-missed",
+                node=node,
+            )
+        if config.index > self._committed_config.index or not self._committed_config.voters:
+            self._committed_config = config
+
+    def _check_committed_entry(self, node: NodeId, replica: ReplicatedService, index: int) -> None:
+        """Check one committed entry of a node, or the last entry that its snapshot stands for."""
+        term, digest = replica.raft.log.term_at(index), replica.digest_at(index)
+        if digest is None:
+            raise InvariantViolationError(
+                f"{node} has not applied committed entry {index}",
+                code="raft-committed-entry-not-applied",
+                node=node,
+            )
+        while index > len(self._committed_terms):  # all who had these have snapshots in their place
+            self._committed_terms.append(_UNKNOWN_TERM)
+            self._committed_by_term.append(max(self._committed_by_term[-1], replica.raft.term))
+            self._digests.append(None)
+        if index == len(self._committed_terms):
+            self._committed_terms.append(term)
+            self._committed_by_term.append(max(self._committed_by_term[-1], replica.raft.term))
+            self._digests.append(digest)
+        if self._committed_terms[index] == _UNKNOWN_TERM:
+            self._committed_terms[index], self._digests[index] = term, digest
+        if term != self._committed_terms[index]:
+            raise InvariantViolationError(
+                f"{node} committed another entry at {index}", code="raft-commit-conflict", node=node
+            )
+        if digest != self._digests[index]:
+            raise InvariantViolationError(
+                f"{node} holds another state after entry {index}",
+                code="raft-state-divergence",
+                node=node,
+            )
+
+    def _check_single_vote(self, node: NodeId, raft: RaftNode[object]) -> None:
+        """A node votes for one candidate a term (paper, 5.2). A candidate's vote for itself is left
+        out: it may be lost with the candidate before it is durable, and nobody has heard of it."""
+        for voter in sorted(raft.votes - {node}):
+            candidate = self._votes.setdefault((raft.term, voter), node)
+            if candidate != node:
+                detail = f"{voter} voted for {candidate} and for {node} in term {raft.term}"
+                raise InvariantViolationError(
+                    f"one vote a term: {detail}", code="raft-double-vote", node=voter
+                )
+
+    def _check_vote_durability(self, node: NodeId, raft: RaftNode[object]) -> None:
+        """A vote that was counted is remembered as long as the term lasts, also after a restart. A
+        node that has lost its disk since has another mark, and promised nothing: so its mark must
+        have been seen before there was such a term."""
+        disk_id, term_when_first_seen = self._disk_ids.get(node, (None, 0))
+        if disk_id != raft.identity.disk_id:
+            self._disk_ids[node] = (raft.identity.disk_id, self._highest_term)
+        elif raft.term > term_when_first_seen:
+            candidate = self._votes.get((raft.term, node), raft.voted_for)
+            if candidate != raft.voted_for:
+                detail = f"{node} forgot that it voted for {candidate} in term {raft.term}"
+                raise InvariantViolationError(
+                    f"one vote a term: {detail}", code="raft-vote-forgotten", node=node
+                )
+
+    def _check_leader_safety(self, node: NodeId, raft: RaftNode[object]) -> None:
+        """Election safety, and leader completeness for what was committed before its term."""
+        if not raft.has_leader_role:
+            return
+        if self._leaders.setdefault(raft.term, node) != node:
+            raise InvariantViolationError(
+                f"{node} and {self._leaders[raft.term]} both lead term {raft.term}",
+                code="raft-election-safety",
+                node=node,
+            )
+        index = bisect_left(self._committed_by_term, raft.term) - 1
+        term = self._committed_terms[index]
+        if (
+            index > raft.log.snapshot_index
+            and term != _UNKNOWN_TERM
+            and not raft.log.has_entry(index, term)
+        ):
+            raise InvariantViolationError(
+                f"{node} leads term {raft.term} without committed {index}",
+                code="raft-leader-completeness",
+                node=node,
+            )
+
+    def _check_commit_durability(self, rafts: Mapping[NodeId, RaftNode[object]]) -> None:
+        """What was committed, and so what was acknowledged, is on every majority: those that may
+        vote (in the configuration that was committed last) and have lost it are none. Nodes that
+        are down get the benefit of the doubt."""
+        index = len(self._committed_terms) - 1
+        term = self._committed_terms[index]
+        nodes_without_entry = [
+            node
+            for node, raft in rafts.items()
+            if self._committed_config.voters.get(node) == raft.identity.claimed_disk_id
+            and index > raft.log.snapshot_index
+            and not raft.log.has_entry(index, term)
+        ]
+        if len(nodes_without_entry) >= self._committed_config.majority:
+            raise InvariantViolationError(
+                f"committed entry {index} is lost at {', '.join(nodes_without_entry)}",
+                code="raft-committed-entry-lost",
+            )

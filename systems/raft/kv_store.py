@@ -1,0 +1,453 @@
+"""RaftStore: keys and values on the replicated log, with linearizable reads through any node.
+
+Operations: read, write, cas ((old, new)), append (one element), increment (an amount; ok with the
+new number), each of `op.key`; txn (parts ["r", key, None], ["w", key, x], ["append", key, x]; ok
+with the reads filled in); add-node, remove-node and transfer (see Administrator).
+- All but a read is an entry of the log; whichever node is asked answers when it has applied it.
+- A cas is compared where it stands in the log, so a refusal is `precondition-failed` with what was
+  observed there. What does not fit the value's kind is `refused`, also there.
+- A read waits for a read index (Raft thesis, 6.4), or for none where the leader has a lease
+  (`read_mode: lease`, see raft.Lease), and is answered from the asked node's state.
+`position` is the log index: of an entry, and of the state a read was answered from. `session` is
+the client.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from heapq import heappop, heappush
+from random import Random
+from typing import Annotated, Any, Generic, Literal, TypeVar
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import OptionCode, OptionError, Options, Period
+from weaklink.harness.client.coroutine import (
+    COROUTINE_TIMER,
+    ClientCoroutine,
+    CoroutineClient,
+    ReceivedReply,
+    SendAndWait,
+    Sleep,
+)
+from weaklink.harness.contracts.state_machine import (
+    CancelTimer,
+    ClientStateMachine,
+    Effect,
+    Message,
+    NodeStateMachine,
+    SetTimer,
+)
+from weaklink.harness.contracts.system import (
+    CarriedOperations,
+    InvariantChecker,
+    StateMachineSystem,
+    SystemCapabilities,
+    node_names,
+)
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op, fail, ok
+from weaklink.systems.raft.invariants import RaftInvariants
+from weaklink.systems.raft.kv_state_machine import (
+    Add,
+    AppliedRequest,
+    Extend,
+    KvCommand,
+    KvGet,
+    KvResult,
+    KvStateMachine,
+    Put,
+    Swap,
+    Txn,
+)
+from weaklink.systems.raft.message import (
+    CommandT,
+    RaftAdminReply,
+    RaftAdminRequest,
+    RaftEntry,
+    position_to_index,
+    raft_message_union,
+    raft_record_union,
+)
+from weaklink.systems.raft.raft import RaftTimeouts
+from weaklink.systems.raft.replicated_service import LogRetention, ReplicatedService
+
+RAFT_ADMIN_OPERATIONS = frozenset({"add-node", "remove-node", "transfer"})
+ATTEMPTS_PER_OP = 4  # nodes a client can try within the time of one operation
+ADMIN_TIMEOUT_FACTOR = 5  # an administrator's time limit, in those of other operations
+FORWARD_RETRY_WINDOW = 2 * SECOND  # so long a request is passed on to each new leader
+
+QueryT = TypeVar("QueryT")  # a state machine's queries
+ResultT = TypeVar("ResultT")  # and the results of commands and queries
+
+
+class KvWrite(Struct, Generic[CommandT], frozen=True, tag=True, array_like=True, gc=False):
+    """Client to any node, and that to the leader: apply this once, however often it is sent."""
+
+    client: str
+    seq: int
+    command: CommandT
+
+
+class KvRead(Struct, Generic[QueryT], frozen=True, tag=True, array_like=True, gc=False):
+    """Client to any node: answer from a state that has every write acknowledged before now."""
+
+    client: str
+    seq: int
+    query: QueryT
+
+
+class KvReply(Struct, Generic[ResultT], frozen=True, tag=True, array_like=True, gc=False):
+    """Node to client. `position`: of a write its entry's, of a read the state's that was read."""
+
+    seq: int
+    position: int
+    result: ResultT | None
+
+
+def check_spares(spares: int, nodes: int) -> None:
+    """Raise OptionError unless at least one node is a member from the start."""
+    if spares >= nodes:
+        message = f"expected fewer than the plan's {nodes} nodes, got {spares}"
+        raise OptionError(("spares",), message, OptionCode.OUT_OF_RANGE)
+
+
+class RaftOptions(Options):
+    """A linearizable key-value store on Raft.
+
+    Attributes:
+        timeout: A client's time limit for one operation.
+        election_timeout: The minimum time without a leader before a node starts an election. The
+            actual time is random, up to twice this value.
+        heartbeat: The time between a leader's heartbeats.
+        snapshot_every: The number of entries after which a snapshot replaces the log. 0 disables
+            snapshots.
+        keep_log: Keep compacted entries in a node's state dump.
+        spares: The number of nodes, counted from the last, that are not members until added.
+        bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
+        read_mode: With `index`, the leader confirms its leadership for each read. With `lease`, it
+            answers at once while its lease is valid.
+        drift: The maximum relative difference between the rates of two clocks that leases tolerate.
+    """
+
+    timeout: Period = SECOND
+    election_timeout: Period = 300 * MS
+    heartbeat: Period = 60 * MS
+    snapshot_every: Annotated[int, Meta(ge=0)] = 10_000
+    keep_log: bool = False
+    spares: Annotated[int, Meta(ge=0)] = 0
+    read_mode: Literal["index", "lease"] = "index"
+    drift: Annotated[float, Meta(ge=0, lt=1)] = 0.1
+    bug: str | UnsetType = UNSET
+
+
+class RaftStore(StateMachineSystem):
+    """A linearizable key-value store on Raft."""
+
+    name = "raft"
+    roles = frozenset({"leader", "follower"})
+    supports = (
+        frozenset({"read", "write", "cas", "append", "increment", "txn"}) | RAFT_ADMIN_OPERATIONS
+    )
+    message = raft_message_union(KvCommand) | KvWrite[KvCommand] | KvRead[KvGet] | KvReply[KvResult]
+    record = raft_record_union(KvCommand)
+    capabilities = SystemCapabilities(
+        states=frozenset({"snapshot"}),
+        carried_operations={KvWrite: CarriedOperations.from_union("command", KvCommand)},
+    )
+
+    def __init__(self, nodes: int = 3, options: RaftOptions = RaftOptions()) -> None:
+        check_spares(options.spares, nodes)
+        self.spares = options.spares
+        self.nodes = node_names(nodes)
+        self.timeout = options.timeout
+        self.timeouts = RaftTimeouts(options.election_timeout, options.heartbeat)
+        if options.read_mode == "lease":
+            lease = round(self.timeouts.leader_stickiness / (1 + options.drift))
+            self.timeouts = replace(self.timeouts, lease=lease)
+        self.retention = LogRetention(options.snapshot_every, options.keep_log)
+        self.node_type: type[KvReplica] = KvReplica
+        self.machine_type: type[KvStateMachine] = KvStateMachine
+
+    def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
+        """A new node."""
+        machine = self.machine_type()
+        return self.node_type(
+            node_id, self.nodes, machine, rng, self.timeouts, self.retention, spares=self.spares
+        )
+
+    def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
+        """A client that asks `home` first."""
+        kv_client = CoroutineClient(
+            RaftKvClient(client_id, home, self.nodes, self.timeout // ATTEMPTS_PER_OP).run,
+            timeout=self.timeout,
+            matches=_is_reply_to,
+        )
+        return RaftAdminRouter(
+            kv_client, self.nodes, ADMIN_TIMEOUT_FACTOR * self.timeout, position_to_index
+        )
+
+    def invariants(self) -> InvariantChecker:
+        """The promises of Raft."""
+        return RaftInvariants()
+
+
+PendingKvRead = tuple[NodeId, Any, Nanos]  # a client, the Read it sent, and when
+
+
+class KvReplica(ReplicatedService):
+    """One incarnation of a node, with a machine that remembers what it did for whom (its
+    `window`) and answers queries.
+
+    Any node takes any request. A write goes to the leader and comes back through the log: the node
+    that was asked answers once it has applied the entry itself, so its client reads its own writes
+    there. A read is answered from the node's own state, after a read index of the leader, so that
+    it is linearizable.
+    """
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._pending_writes: dict[tuple[str, int], tuple[NodeId, KvWrite[Any], Nanos]] = {}
+        self._proposed: set[tuple[str, int]] = set()  # by this leader in this term, not applied
+        # token of a read index: who waits for it
+        self._reads_awaiting_index: dict[int, PendingKvRead] = {}
+        # heap: reads above `applied`
+        self._reads_awaiting_apply: list[tuple[int, int, NodeId, KvRead[Any]]] = []
+        self._handlers |= {KvWrite: self._on_write, KvRead: self._on_read}
+
+    # --- requests
+
+    def _on_write(self, source: NodeId, write: KvWrite[Any]) -> None:
+        request_id = (write.client, write.seq)
+        if source not in self.all_nodes:
+            applied = self.machine.dedup.find(*request_id)
+            if applied is not None:
+                self._send_reply(source, write.seq, applied)
+                return
+            self._pending_writes[request_id] = (source, write, self.now)
+        self._propose_or_forward(source, write)
+
+    def _propose_or_forward(self, source: NodeId, write: KvWrite[Any]) -> None:
+        """Put a write into the log, or send it to who can. A node that is passed a write and does
+        not lead drops it: the node that was asked will send it again."""
+        request_id = (write.client, write.seq)
+        dedup = self.machine.dedup
+        if self.raft.is_active_leader:
+            is_duplicate = request_id in self._proposed or dedup.find(*request_id) is not None
+            if not is_duplicate and not dedup.is_evicted(*request_id):
+                self._proposed.add(request_id)
+                self.propose(write.client, write.seq, write.command)
+        elif self.raft.leader is not None and source not in self.all_nodes:
+            self.send(self.raft.leader, write)
+
+    def _on_read(self, source: NodeId, read: KvRead[Any]) -> None:
+        self._start_read((source, read, self.now))
+
+    def _start_read(self, pending: PendingKvRead) -> None:
+        self._reads_awaiting_index[self.request_read_index()] = pending
+
+    # --- what has come of it
+
+    def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
+        """Answer the client that asked for this entry."""
+        request_id = (entry.client, entry.seq)
+        self._proposed.discard(request_id)
+        pending = self._pending_writes.pop(request_id, None)
+        if pending is not None and result is not None:
+            self._send_reply(pending[0], entry.seq, result)
+
+    def on_read_index(self, token: int, position: int) -> None:
+        """Answer a read, now or once the entry at its index is applied."""
+        pending = self._reads_awaiting_index.pop(token, None)
+        if pending is None:
+            return
+        source, read, _ = pending
+        heappush(self._reads_awaiting_apply, (position_to_index(position), token, source, read))
+
+    def on_caught_up(self) -> None:
+        """Answer the reads whose index is applied."""
+        while self._reads_awaiting_apply and self._reads_awaiting_apply[0][0] <= self.last_applied:
+            _, _, source, read = heappop(self._reads_awaiting_apply)
+            self._send_reply(
+                source,
+                read.seq,
+                AppliedRequest(self.applied_position, self.machine.query(read.query)),
+            )
+
+    def on_leader_change(self) -> None:
+        """Send a new leader all requests that wait for one. Sending a request twice is harmless."""
+        self._proposed.clear()
+        if self.raft.leader is None:
+            return
+        for request_id, (source, write, received_at) in list(self._pending_writes.items()):
+            if self.now - received_at > FORWARD_RETRY_WINDOW:
+                del self._pending_writes[request_id]
+            else:
+                self._propose_or_forward(source, write)
+        reads, self._reads_awaiting_index = self._reads_awaiting_index, {}
+        for pending in {(read[0], read[1].seq): read for read in reads.values()}.values():
+            if self.now - pending[2] <= FORWARD_RETRY_WINDOW:
+                self._start_read(pending)
+
+    def _send_reply(self, to: NodeId, seq: int, applied: AppliedRequest) -> None:
+        self.send(to, KvReply(seq, applied.position, applied.result))
+
+
+class RaftKvClient:
+    """Turns operations into numbered requests to `home`. Where nothing is heard for `wait` ns the
+    same request goes to the next node, which is home from then on."""
+
+    def __init__(
+        self, client_id: str, home: NodeId, nodes: Sequence[NodeId], attempt_timeout: Nanos
+    ) -> None:
+        self._client_id, self._home, self._nodes, self._attempt_timeout = (
+            client_id,
+            home,
+            nodes,
+            attempt_timeout,
+        )
+        self._seq = 0
+
+    def run(self, op: Op, now: Nanos) -> ClientCoroutine:
+        """Carry out one operation. One that names a node asks that first; a read stays there."""
+        self._seq += 1
+        request: Message
+        if op.f == "read":
+            request = KvRead(self._client_id, self._seq, KvGet(op.key))
+        else:
+            request = KvWrite(self._client_id, self._seq, _op_to_command(op))
+        node = op.node or self._home
+        while True:
+            reply = yield SendAndWait(node, request, self._attempt_timeout)
+            if reply is not None:
+                return _make_completion(op, self._client_id, reply)
+            if not op.node:
+                node = self._home = _next_node(self._nodes, node)
+            elif op.f != "read":
+                node = _next_node(self._nodes, node)
+
+
+def _op_to_command(op: Op) -> KvCommand:
+    key, value = op.key, op.value
+    if op.f == "write":
+        return Put(key, value)
+    if op.f == "append":
+        return Extend(key, value)
+    if op.f == "increment":
+        return Add(key, value)
+    if op.f == "txn":
+        return Txn([(f, key, value) for f, key, value in value])
+    old, new = value
+    return Swap(key, old, new)
+
+
+def _make_completion(op: Op, session: str, reply: ReceivedReply) -> Op:
+    result: KvResult = reply.message.result
+    fields: dict[str, Any] = {
+        "node": reply.source,
+        "position": position_to_index(reply.message.position),
+        "session": session,
+    }
+    if not result.succeeded:
+        if op.f == "cas":
+            return fail(op, "precondition-failed", observed=result.value, **fields)
+        return fail(op, ["refused", "the value is of another kind"], **fields)
+    returns_result = op.f in ("read", "increment", "txn")
+    return ok(op, result.value if returns_result else op.value, **fields)
+
+
+def _is_reply_to(request: Message, reply: Message) -> bool:
+    """Whether `reply` is the Answer to `request`."""
+    return bool(getattr(reply, "seq", None) == request.seq)
+
+
+ADMIN_TIMER = "administer"
+ADMIN_REPLY_TIMEOUT = 200 * MS  # for an answer, before another node is asked
+ADMIN_POLL_INTERVAL = 40 * MS  # between two looks whether it is so yet
+
+
+class RaftAdminRouter:
+    """A client core that can administer, too. `place` turns a position into the one that
+    completions carry."""
+
+    def __init__(
+        self,
+        client: ClientStateMachine,
+        nodes: Sequence[NodeId],
+        timeout: Nanos,
+        convert_position: Callable[[int], int] = int,
+    ) -> None:
+        self._client = client
+        self._admin_client = CoroutineClient(
+            RaftAdminClient(nodes, convert_position).run, timeout=timeout
+        )
+
+    def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        """Begin this operation."""
+        if op.f in RAFT_ADMIN_OPERATIONS:
+            return _use_admin_timer(self._admin_client.invoke(op, now))
+        return self._client.invoke(op, now)
+
+    def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
+        """Handle a message from a node."""
+        if isinstance(message, RaftAdminReply):
+            return _use_admin_timer(self._admin_client.receive(source, message, now))
+        return self._client.receive(source, message, now)
+
+    def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """Handle a timer that has fired."""
+        if name == ADMIN_TIMER:
+            return _use_admin_timer(self._admin_client.on_timer(COROUTINE_TIMER, now))
+        return self._client.on_timer(name, now)
+
+
+def _use_admin_timer(effects: Iterable[Effect]) -> list[Effect]:
+    """The effects with a timer's name of their own, since another script may run in this client."""
+    renamed: list[Effect] = []
+    for effect in effects:
+        if isinstance(effect, SetTimer):
+            effect = SetTimer(ADMIN_TIMER, effect.delay)
+        elif isinstance(effect, CancelTimer):
+            effect = CancelTimer(ADMIN_TIMER)
+        renamed.append(effect)
+    return renamed
+
+
+class RaftAdminClient:
+    """Adds and removes nodes, and hands leadership over: the value is a node's name. It asks until
+    it is so. The answer is the list of voters, or the new leader's name, and the position up to
+    which the leader's log was applied then."""
+
+    def __init__(self, nodes: Sequence[NodeId], convert_position: Callable[[int], int]) -> None:
+        self._nodes = nodes
+        self._convert_position = convert_position
+        self._request_id = 0
+
+    def run(self, op: Op, now: Nanos) -> ClientCoroutine:
+        """Carry out one such operation."""
+        self._request_id += 1
+        node = self._nodes[0]
+        while True:
+            reply = yield SendAndWait(
+                node, RaftAdminRequest(self._request_id, op.f, op.value), ADMIN_REPLY_TIMEOUT
+            )
+            if reply is None:
+                node = _next_node(self._nodes, node)
+                continue
+            response: RaftAdminReply = reply.message
+            if response.error:
+                return fail(op, ["refused", response.error])
+            if response.done:
+                value = response.leader if op.f == "transfer" else list(response.voters)
+                return ok(
+                    op, value, node=reply.source, position=self._convert_position(response.position)
+                )
+            yield Sleep(ADMIN_POLL_INTERVAL)
+            node = response.leader or _next_node(self._nodes, node)
+
+
+def _next_node(nodes: Sequence[NodeId], node: NodeId) -> NodeId:
+    """The next of these nodes; after the last the first."""
+    return nodes[(nodes.index(node) + 1) % len(nodes)]

@@ -1,0 +1,331 @@
+"""The tree of znodes: what a write does to it, and how a write that fails half-way is undone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from msgspec import Struct, json
+from msgspec.structs import replace
+
+from weaklink.systems.raft.kv_state_machine import hash_item
+from weaklink.systems.zookeeper.message import (
+    ANY_VERSION,
+    CheckVersion,
+    Close,
+    Create,
+    Delete,
+    Exists,
+    GetChildren,
+    Multi,
+    SetData,
+    ZkFailure,
+    ZkQuery,
+    ZkResult,
+    ZkSuccess,
+    ZnodeStat,
+)
+
+NO_NODE = ZkFailure("NoNode")
+NODE_EXISTS = ZkFailure("NodeExists")
+BAD_VERSION = ZkFailure("BadVersion")
+NOT_EMPTY = ZkFailure("NotEmpty")
+NO_CHILDREN_FOR_EPHEMERALS = ZkFailure("NoChildrenForEphemerals")
+BAD_ARGUMENTS = ZkFailure("BadArguments")
+TOO_LARGE = ZkFailure("TooLarge")
+NO_MEMORY = ZkFailure("NoMemory")
+
+# bytes of all paths and data, unless the system's option says otherwise
+DEFAULT_MAX_TREE_BYTES = 256_000_000
+ZNODE_OVERHEAD_BYTES = 100  # bytes that a znode counts for beside its path and data
+MAX_DATA_BYTES = 1_000_000  # bytes of one znode's data
+
+ZnodeChange = tuple[str, str]  # created, deleted, changed or child; path
+MultiOp = Create | SetData | Delete | CheckVersion
+
+
+class DataTree:
+    """Paths to znodes. `digest` follows from them alone, `size_bytes` is what they count for in bytes,
+    `changes` are those of the last write, in order, for watches. `ephemerals` are the paths of each
+    owner, oldest first."""
+
+    def __init__(self, max_bytes: int = DEFAULT_MAX_TREE_BYTES) -> None:
+        self.max_bytes = max_bytes
+        self.znodes: dict[str, Znode] = {}
+        self.children: dict[str, dict[str, None]] = {}
+        self.ephemerals: dict[str, dict[str, None]] = {}
+        self.digest = 0
+        self.size_bytes = 0
+        self.changes: list[ZnodeChange] = []
+        self._undo_log: list[Callable[[], object]] | None = None  # inside a multi
+        self._put("/", Znode(None, 0, 0, 0, 0, 0, None, 0, 0, 0))
+
+    # --- questions
+
+    def query(self, query: ZkQuery) -> ZkResult:
+        """Answer a query of the tree."""
+        path = query.path
+        znode = self.znodes.get(path)
+        if znode is None:
+            if not is_valid_path(path):
+                return BAD_ARGUMENTS
+            return ZkSuccess() if type(query) is Exists else NO_NODE
+        children = self.children.get(path, ())
+        stat = znode.stat(len(children))
+        if type(query) is Exists:
+            return ZkSuccess(stat)
+        return ZkSuccess([sorted(children) if type(query) is GetChildren else znode.data, stat])
+
+    def restore_znode(self, path: str, znode: Znode) -> None:
+        """Put in a znode of a snapshot; its mark is as it was."""
+        if path == "/":
+            self._put(path, znode)
+            return
+        self.znodes[path] = znode
+        self.digest ^= znode.digest
+        self.size_bytes += len(path) + znode.data_length + ZNODE_OVERHEAD_BYTES
+        parent, name = split_path(path)
+        self.children.setdefault(parent, {})[name] = None
+
+    # --- writes
+
+    def apply_write(self, op: MultiOp | Multi, zxid: int, time_ms: int, owner: str) -> ZkResult:
+        """Carry out a write of the session `owner`; what is refused changes nothing."""
+        self.changes = []
+        if isinstance(op, Multi):
+            return self._apply_multi(op.ops, zxid, time_ms, owner)
+        return self._apply_op(op, zxid, time_ms, owner)
+
+    def delete_ephemerals(self, owner: str, zxid: int) -> None:
+        """Delete a session's ephemerals, at one zxid."""
+        self.changes = []
+        for path in list(self.ephemerals.get(owner, ())):
+            self._remove(path, self.znodes[path], zxid)
+        self.ephemerals.pop(owner, None)
+
+    def _apply_op(self, op: MultiOp, zxid: int, time_ms: int, owner: str) -> ZkResult:
+        path = op.path
+        if not is_valid_path(path):
+            return BAD_ARGUMENTS
+        if isinstance(op, Create):
+            return self._create(op, zxid, time_ms, owner)
+        znode = self.znodes.get(path)
+        if znode is None:
+            return NO_NODE
+        if op.version not in (ANY_VERSION, znode.version):
+            return BAD_VERSION
+        if isinstance(op, SetData):
+            return self._set_data(path, znode, op.data, zxid, time_ms)
+        return ZkSuccess() if isinstance(op, CheckVersion) else self._delete(path, znode, zxid)
+
+    def _apply_multi(self, ops: Iterable[MultiOp], zxid: int, time_ms: int, owner: str) -> ZkResult:
+        """All, or none: what was done before one is refused is undone. Its data together may be as
+        much as one znode's (as ZooKeeper bounds a request)."""
+        self._undo_log = []
+        results, bytes_left = [], MAX_DATA_BYTES
+        for op_index, op in enumerate(ops):
+            bytes_left -= data_length(op.data) if isinstance(op, (Create, SetData)) else 0
+            result = self._apply_op(op, zxid, time_ms, owner) if bytes_left >= 0 else TOO_LARGE
+            if isinstance(result, ZkFailure):
+                self._roll_back()
+                return ZkFailure(result.error, op_index)
+            results.append(result.value)
+        self._undo_log = None
+        return ZkSuccess(results)
+
+    def _roll_back(self) -> None:
+        undo_log, self._undo_log = self._undo_log or [], None
+        for undo in reversed(undo_log):
+            undo()
+        self.changes = []
+
+    def _create(self, op: Create, zxid: int, time_ms: int, owner: str) -> ZkResult:
+        parent_path, _ = split_path(op.path)
+        parent = self.znodes.get(parent_path)
+        if parent is None or op.path == "/":
+            return NO_NODE if op.path != "/" else NODE_EXISTS
+        path = self.resolve_create_path(op, parent)
+        length = data_length(op.data)
+        failure = self._validate_create(path, parent, length)
+        if failure is not None:
+            return failure
+        ephemeral_owner = owner if "e" in op.flags else None
+        self._put(
+            path, Znode(op.data, zxid, zxid, zxid, 0, 0, ephemeral_owner, length, time_ms, time_ms)
+        )
+        self._add_child(parent_path, split_path(path)[1])
+        if ephemeral_owner is not None:
+            self._add_ephemeral(ephemeral_owner, path)
+        self._record_child_change(parent_path, zxid)
+        self.changes += [("created", path), ("child", parent_path)]
+        return ZkSuccess([path, self.znodes[path].stat(0)])
+
+    def resolve_create_path(self, op: Create, parent: Znode) -> str:
+        """The path that a create makes: a sequential one ends with its parent's count of changes to
+        its children, which only grows, so no name comes twice."""
+        return f"{op.path}{parent.cversion:010d}" if "s" in op.flags else op.path
+
+    def _validate_create(self, path: str, parent: Znode, length: int) -> ZkFailure | None:
+        if path in self.znodes:
+            return NODE_EXISTS
+        if parent.ephemeral_owner is not None:
+            return NO_CHILDREN_FOR_EPHEMERALS
+        if length > MAX_DATA_BYTES:
+            return TOO_LARGE
+        if self.size_bytes + len(path) + length + ZNODE_OVERHEAD_BYTES > self.max_bytes:
+            return NO_MEMORY
+        return None
+
+    def _set_data(self, path: str, znode: Znode, data: Any, zxid: int, time_ms: int) -> ZkResult:
+        length = data_length(data)
+        if length > MAX_DATA_BYTES:
+            return TOO_LARGE
+        if self.size_bytes + length - znode.data_length > self.max_bytes:
+            return NO_MEMORY
+        new = replace(
+            znode,
+            data=data,
+            mzxid=zxid,
+            version=znode.version + 1,
+            data_length=length,
+            mtime=time_ms,
+        )
+        self._put(path, new)
+        self.changes.append(("changed", path))
+        return ZkSuccess(new.stat(len(self.children.get(path, ()))))
+
+    def _delete(self, path: str, znode: Znode, zxid: int) -> ZkResult:
+        if path == "/":
+            return BAD_ARGUMENTS
+        if self.children.get(path):
+            return NOT_EMPTY
+        self._remove(path, znode, zxid)
+        return ZkSuccess()
+
+    # --- the maps, each change with its undoing
+
+    def _remove(self, path: str, znode: Znode, zxid: int) -> None:
+        parent_path, name = split_path(path)
+        if self._undo_log is not None:
+            old_children = dict(self.children[parent_path])
+            self._undo_log.append(lambda: self.children.__setitem__(parent_path, old_children))
+            if znode.ephemeral_owner is not None:
+                old_ephemerals = dict(self.ephemerals[znode.ephemeral_owner])
+                owner = znode.ephemeral_owner
+                self._undo_log.append(lambda: self.ephemerals.__setitem__(owner, old_ephemerals))
+        del self.children[parent_path][name]
+        if znode.ephemeral_owner is not None and znode.ephemeral_owner in self.ephemerals:
+            self.ephemerals[znode.ephemeral_owner].pop(path, None)
+        self._put(path, None)
+        self._record_child_change(parent_path, zxid)
+        self.changes += [("deleted", path), ("child", parent_path)]
+
+    def _add_child(self, parent: str, name: str) -> None:
+        self.children.setdefault(parent, {})[name] = None
+        if self._undo_log is not None:
+            self._undo_log.append(lambda: self.children[parent].pop(name))
+
+    def _add_ephemeral(self, owner: str, path: str) -> None:
+        self.ephemerals.setdefault(owner, {})[path] = None
+        if self._undo_log is not None:
+            self._undo_log.append(lambda: self.ephemerals[owner].pop(path))
+
+    def _record_child_change(self, path: str, zxid: int) -> None:
+        parent = self.znodes[path]
+        self._put(path, replace(parent, pzxid=zxid, cversion=parent.cversion + 1))
+
+    def _put(self, path: str, znode: Znode | None) -> None:
+        """Create, change or (None) delete a znode."""
+        old = self.znodes.get(path)
+        if self._undo_log is not None:
+            self._undo_log.append(lambda: self._put(path, old))
+        if old is not None:
+            self.digest ^= old.digest
+            self.size_bytes -= len(path) + old.data_length + ZNODE_OVERHEAD_BYTES
+        if znode is None:
+            self.znodes.pop(path, None)
+            return
+        hashed = replace(znode, digest=_hash_znode(path, znode))
+        self.znodes[path] = hashed
+        self.digest ^= hashed.digest
+        self.size_bytes += len(path) + znode.data_length + ZNODE_OVERHEAD_BYTES
+
+
+def _hash_znode(path: str, znode: Znode) -> int:
+    zxids = znode.czxid, znode.mzxid, znode.pzxid
+    return hash_item(
+        path, znode.data, *zxids, znode.version, znode.cversion, znode.ephemeral_owner, znode.mtime
+    )
+
+
+class Znode(Struct, frozen=True, gc=False):
+    """One znode, replaced whenever it changes, so that an image of the tree can share it.
+
+    `digest` is its part of the tree's digest. Which children it has is kept in the tree.
+    """
+
+    data: Any
+    czxid: int
+    mzxid: int
+    pzxid: int
+    version: int
+    cversion: int
+    ephemeral_owner: str | None
+    data_length: int
+    ctime: int
+    mtime: int
+    digest: int = 0
+
+    def stat(self, num_children: int) -> ZnodeStat:
+        """The znode's Stat, as clients see it."""
+        zxids, counts = (self.czxid, self.mzxid, self.pzxid), (self.version, self.cversion, 0)
+        return ZnodeStat(
+            *zxids,
+            *counts,
+            self.ephemeral_owner,
+            self.data_length,
+            num_children,
+            self.ctime,
+            self.mtime,
+        )
+
+
+def data_length(data: Any) -> int:
+    """Bytes of a znode's data: a text's UTF-8, any other value's JSON, none for None.
+
+    >>> data_length("abc"), data_length(None), data_length([1, 2])
+    (3, 0, 5)
+    """
+    if data is None:
+        return 0
+    return len(data.encode() if isinstance(data, str) else json.encode(data))
+
+
+def write_size(op: Create | SetData | Delete | CheckVersion | Multi | Close) -> int:
+    """Bytes of a write's paths and data, all together.
+
+    >>> write_size(Create("/a", "xyz")), write_size(Multi((Create("/a", "xyz"), Create("/b"))))
+    (5, 7)
+    """
+    if isinstance(op, Multi):
+        return sum(write_size(sub_op) for sub_op in op.ops)
+    if isinstance(op, Close):
+        return 0
+    return data_length(op.path) + (data_length(op.data) if isinstance(op, (Create, SetData)) else 0)
+
+
+def is_valid_path(path: Any) -> bool:
+    """Whether this names a znode: "/", or "/" and names between single slashes."""
+    return isinstance(path, str) and (
+        path == "/" or (path.startswith("/") and all(path[1:].split("/")))
+    )
+
+
+def split_path(path: str) -> tuple[str, str]:
+    """The parent's path, and the name under it.
+
+    >>> split_path("/a/b"), split_path("/a")
+    (('/a', 'b'), ('/', 'a'))
+    """
+    parent, _, name = path.rpartition("/")
+    return parent or "/", name

@@ -1,0 +1,294 @@
+"""A stage: nodes and clients where nothing moves unless a line of a golden trace says so.
+
+No message arrives by itself and no timer fires by itself; the clock goes on when a timer fires (to
+when it was due) and by `wait`. Links keep their order. What a node persists is on its disk at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from random import Random
+from typing import Any
+
+from msgspec import json
+
+from tests.golden.effect_formatter import EffectFormatter
+from weaklink.harness.base.durations import Nanos, parse_duration
+from weaklink.harness.base.options import convert_options, options_type
+from weaklink.harness.contracts.state_machine import (
+    CancelTimer,
+    ClientStateMachine,
+    CompactWal,
+    Effect,
+    Persist,
+    PersistSnapshot,
+    Send,
+    SetTimer,
+    WalRecord,
+)
+from weaklink.harness.contracts.system import InvariantChecker, all_node_ids
+from weaklink.harness.history.op import invoke
+from weaklink.systems.craq.node import CraqNode
+from weaklink.systems.craq.system import Craq
+from weaklink.systems.raft.kv_store import RaftStore
+from weaklink.systems.raft.replicated_service import ReplicatedService
+from weaklink.systems.zookeeper.system import BundledZooKeeper
+
+SystemPatch = Callable[[Any], Any]
+SYSTEM_TYPES: dict[str, Any] = {"raft": RaftStore, "zookeeper": BundledZooKeeper, "craq": Craq}
+KEYED_OPERATIONS = ("read", "write", "cas")  # register operations: the first word is the key
+
+
+class TraceCommandError(Exception):
+    """A line of a trace that is no command, or asks for what is not there."""
+
+
+class TraceInterpreter:
+    """Carries out one command after another; each gives the lines of its effects.
+
+    `plant` makes of the plain system the one to be shown.
+    """
+
+    def __init__(self, patch: SystemPatch = lambda system: system) -> None:
+        self._patch = patch
+        self.now: Nanos = 0
+        self._formatter = EffectFormatter()
+        self._nodes: dict[str, Any] = {}
+        self._clients: dict[str, ClientStateMachine] = {}
+        self._disks: dict[str, list[WalRecord]] = {}
+        self._timers: dict[tuple[str, str], Nanos] = {}
+        self._links: dict[tuple[str, str], list[tuple[int, Any]]] = {}  # number, message
+        self._isolated: set[str] = set()
+        self._message_count = self._op_count = 0
+        self._incarnations: dict[str, int] = {}
+        self._invariants: InvariantChecker | None = None
+        self._output: list[str] = []
+
+    def execute(self, command: str) -> list[str]:
+        """Carry out a command; the lines of its effects. After `quietly` there are none."""
+        quiet = command.startswith("quietly ")
+        self._output = []
+        self._dispatch(command.removeprefix("quietly ").split())
+        if self._invariants is not None:
+            self._invariants.check(self._nodes)
+        return [] if quiet else self._output
+
+    def _dispatch(self, tokens: list[str]) -> None:
+        head, args = tokens[0], tokens[1:]
+        handler = getattr(self, f"_do_{head}", None)
+        if handler is not None:
+            handler(*args)
+        elif args[:1] == ["timer"] and len(args) > 1:
+            self._fire_timer(head, args[1:])
+        elif head in self._clients and args:
+            self._invoke(head, args)
+        else:
+            raise TraceCommandError(f"what is {' '.join(tokens)!r}?")
+
+    # --- commands
+
+    def _do_service(self, name: str, *options: str) -> None:
+        """`service raft nodes=3 snapshot_every=5`: start the nodes."""
+        raw_options = {
+            key: _parse_value(text) for key, text in (option.split("=") for option in options)
+        }
+        nodes, options_class = raw_options.pop("nodes"), options_type(SYSTEM_TYPES[name])
+        assert options_class is not None
+        self._system = self._patch(
+            SYSTEM_TYPES[name](nodes, convert_options(options_class, raw_options))
+        )
+        self._invariants = self._system.invariants()
+        for node in all_node_ids(self._system):
+            self._disks[node] = []
+            self._do_restart(node)
+
+    def _do_client(self, client: str, server: str) -> None:
+        """`client c1 n2`: a client whose first server is n2."""
+        self._clients[client] = self._system.client(client, server, Random(client))
+
+    def _do_deliver(self, link: str, amount: str = "1") -> None:
+        """`deliver n1->n2`, or `deliver n1->n2 all`: the oldest messages of a link."""
+        for _ in range(self._parse_message_count(link, amount)):
+            self._deliver(link)
+
+    def _do_drop(self, link: str, amount: str = "1") -> None:
+        """`drop n1->n2`: the oldest messages of a link are lost."""
+        del self._get_link_queue(link)[: self._parse_message_count(link, amount)]
+
+    def _do_settle(self) -> None:
+        """Deliver everything, in the order it was sent, until there is nothing more."""
+        for _ in range(10_000):
+            heads = [(q[0][0], link) for link, q in self._links.items() if q]
+            if not heads:
+                return
+            self._deliver("->".join(min(heads)[1]))
+        raise TraceCommandError("this never settles")
+
+    def _do_cut(self, *names: str) -> None:
+        """`cut n3`: what goes to or from it is lost, until `heal`."""
+        self._isolated |= set(names)
+
+    def _do_heal(self) -> None:
+        """The opposite of all cuts."""
+        self._isolated.clear()
+
+    def _do_crash(self, node: str) -> None:
+        """`crash n2`: it is gone with all that was on its way to it."""
+        if self._nodes.pop(node, None) is None:
+            raise TraceCommandError(f"{node} is not up")
+        self._timers = {key: due for key, due in self._timers.items() if key[0] != node}
+        for link, queue in self._links.items():
+            if link[1] == node:
+                queue.clear()
+
+    def _do_wipe(self, node: str) -> None:
+        """`wipe n2`: a crashed node loses its disk."""
+        if node in self._nodes:
+            raise TraceCommandError(f"{node} is up")
+        self._disks[node] = []
+
+    def _do_restart(self, node: str) -> None:
+        """`restart n2`: a new incarnation, from what the old ones wrote down."""
+        if node in self._nodes or node not in self._disks:
+            raise TraceCommandError(f"{node} is up, or there is none")
+        self._incarnations[node] = self._incarnations.get(node, 0) + 1
+        rng = Random(f"golden/{node}/{self._incarnations[node]}")
+        machine = self._nodes[node] = self._system.node(node, rng)
+        self._apply_effects(node, machine.start(list(self._disks[node]), self.now))
+
+    def _do_wait(self, interval: str) -> None:
+        """`wait 2s`: time passes, and nothing happens."""
+        self.now += parse_duration(interval)
+
+    def _do_run(self, interval: str) -> None:
+        """`run 500ms`: time passes, nodes' timers fire when they are due, and everything is
+        delivered at once."""
+        end = self.now + parse_duration(interval)
+        while True:
+            timers = [
+                (deadline, key) for key, deadline in self._timers.items() if key[0] in self._nodes
+            ]
+            if not timers or min(timers)[0] > end:
+                break
+            self._fire_timer(min(timers)[1][0], [min(timers)[1][1]])
+            self._do_settle()
+        self.now = end
+
+    def _do_show(self, *nodes: str) -> None:
+        """`show`, or `show n1`: what the nodes hold."""
+        for name in nodes or self._nodes:
+            machine = self._nodes[name]
+            if not isinstance(machine, ReplicatedService):
+                self._output.append(f"{name} {_format_craq_state(machine)}")
+                continue
+            raft, log = machine.raft, machine.raft.log
+            self._output.append(
+                f"{name} {raft.role}, term {raft.term}; log "
+                f"{f'(snapshot to {log.snapshot_index}) ' if log.snapshot_index else ''}"
+                f"{' '.join(f'{i}:t{log.term_at(i)}' for i in range(log.snapshot_index + 1, log.last_index + 1))}"
+                f"; committed {raft.commit_index}, state {_format_state_machine(machine)}"
+            )
+
+    def _fire_timer(self, name: str, args: list[str]) -> None:
+        """`n1 timer election`, or `n1 timer sessions x6`: it fires, when it was due."""
+        repeats = int(args.pop()[1:]) if args[-1][0] == "x" and args[-1][1:].isdigit() else 1
+        timer = " ".join(args)
+        for _ in range(repeats):
+            if (name, timer) not in self._timers:
+                pending = ", ".join(sorted(t for n, t in self._timers if n == name)) or "none"
+                raise TraceCommandError(f"{name} has no timer {timer}; it has: {pending}")
+            self.now = max(self.now, self._timers.pop((name, timer)))
+            machine = self._nodes.get(name) or self._clients[name]
+            self._apply_effects(name, machine.on_timer(timer, self.now))
+
+    def _invoke(self, client: str, tokens: list[str]) -> None:
+        """`c1 create /a x`, `c1 write k 5`: a client invokes an operation. Values are JSON, or
+        plain words."""
+        f, values = tokens[0], [_parse_value(w) for w in tokens[1:]]
+        self._op_count += 1
+        if f in KEYED_OPERATIONS:
+            key, *values = values
+            op = invoke(f, _make_op_value(f, values), process=self._op_count, key=key)
+        else:
+            op = invoke(f, _make_op_value(f, values), process=self._op_count)
+        self._apply_effects(client, self._clients[client].invoke(op, self.now))
+
+    # --- links and effects
+
+    def _get_link_queue(self, link: str) -> list[tuple[int, Any]]:
+        source, _, target = link.partition("->")
+        return self._links.setdefault((source, target), [])
+
+    def _parse_message_count(self, link: str, amount: str) -> int:
+        queued = len(self._get_link_queue(link))
+        count = queued if amount == "all" else int(amount)
+        if count > queued or not queued:
+            raise TraceCommandError(f"there are {queued} messages on {link}")
+        return count
+
+    def _deliver(self, link: str) -> None:
+        source, _, target = link.partition("->")
+        _, message = self._get_link_queue(link).pop(0)
+        machine = self._nodes.get(target) or self._clients.get(target)
+        if machine is not None and not {source, target} & self._isolated:
+            self._apply_effects(target, machine.receive(source, message, self.now))
+
+    def _apply_effects(self, name: str, effects: Iterable[Effect]) -> None:
+        for effect in effects:
+            self._output.append(self._formatter.format_effect(name, effect))
+            if isinstance(effect, Send):
+                if not {name, effect.to} & self._isolated:
+                    self._message_count += 1
+                    self._get_link_queue(f"{name}->{effect.to}").append(
+                        (self._message_count, effect.message)
+                    )
+            elif isinstance(effect, Persist):
+                self._disks[name].append(effect.record)
+            elif isinstance(effect, (PersistSnapshot, CompactWal)):
+                self._disks[name] = [effect.record]
+            elif isinstance(effect, SetTimer):
+                self._timers[name, effect.name] = self.now + effect.delay
+            elif isinstance(effect, CancelTimer):
+                self._timers.pop((name, effect.name), None)
+
+
+def _parse_value(token: str) -> Any:
+    try:
+        return json.decode(token)
+    except ValueError:
+        return token
+
+
+def _make_op_value(f: str, values: list[Any]) -> Any:
+    """The value of an operation as its system wants it."""
+    if f == "cas":
+        return tuple(values)
+    if f in ("create", "setData", "delete"):
+        return values
+    return values[0] if len(values) == 1 else values or None
+
+
+def _format_craq_state(node: Any) -> str:
+    """What a replica of a chain holds; `!` marks what is not clean, and what is locked is named."""
+    if not isinstance(node, CraqNode):
+        return "decides who is in which chain"
+    store = node.store
+    cells = {
+        k: [c.value, *(f"{v}!" for v in c.dirty.values())] for k, c in store.versions_by_key.items()
+    }
+    formatted = " ".join(
+        f"{k}={' '.join(map(str, versions))}" for k, versions in sorted(cells.items())
+    )
+    locks = f"; locked {' '.join(sorted(store.locks))}" if store.locks else ""
+    return (
+        f"{node.position.role} of chain {node.position.chain_id}; {formatted or 'nothing'}{locks}"
+    )
+
+
+def _format_state_machine(service: ReplicatedService) -> str:
+    """The whole state in brief."""
+    machine = service.machine
+    if hasattr(machine, "tree"):
+        tree = {p: z.data for p, z in sorted(machine.tree.znodes.items()) if p != "/"}
+        return f"{tree} sessions {sorted(machine.sessions)}"
+    return str(machine.values)

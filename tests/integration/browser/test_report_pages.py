@@ -1,0 +1,66 @@
+"""The pages of a run in Chromium: at a desk and on a phone, light and dark, and by keyboard."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.browser import Browser
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+
+pytestmark = [pytest.mark.real, pytest.mark.ci]
+
+PARTITION = {"fault": "partition", "targets": ["n1"], "at": "1s", "duration": "2s"}
+SHORT_RUN_SETTINGS = {"time_limit": "4s", "rate": 40, "concurrency": 6, "nemesis": PARTITION}
+PLANS: dict[str, dict[str, Any]] = {
+    "register": {
+        "system": "toy",
+        "nodes": 2,
+        "workload": {"name": "register", "keys": 2, "round_robin_reads": True},
+    },
+    "transactions": {"system": {"name": "raft", "bug": "txn-reads-first"}, "workload": "append"},
+    "passing": {"system": "raft", "workload": "register"},
+}
+
+
+def run_named_plan(name: str, results: Path) -> tuple[Path, str]:
+    """The folder of a run of this plan, and its headline."""
+    plan = load_plan({"name": name, **SHORT_RUN_SETTINGS, **PLANS[name]})
+    outcome = run_plan(plan, RunOptions(results_dir=results, command="again"))
+    assert outcome.folder and bool(outcome.headline) == (name != "passing")
+    return outcome.folder, outcome.headline
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", PLANS)
+def test_report_pages_have_no_layout_or_accessibility_defects(
+    browser: Browser, name: str, tmp_path: Path
+) -> None:
+    run_dir, summary = run_named_plan(name, tmp_path)
+    with browser.open(run_dir / "report.html") as page:
+        assert page.inner_text("h1") == (summary or "All checks passed")
+        assert page.title().startswith(summary or "All checks passed")
+    pages = sorted(run_dir.glob("anomalies/*.html"))
+    for path in dict.fromkeys([run_dir / "report.html", *pages[:1], *pages[-1:]]):
+        assert browser.find_problems(path) == [], path
+
+
+def test_anomaly_page_is_keyboard_navigable_on_narrow_screen(
+    browser: Browser, tmp_path: Path
+) -> None:
+    run_dir, _ = run_named_plan("register", tmp_path)
+    with browser.open(run_dir / "report.html", 390, "dark") as page:
+        assert page.is_visible(".narrow ol")  # the operations in words, since the picture is wider
+        with page.expect_navigation():
+            page.get_by_text("Explore it step by step").first.press("Enter")
+        page.keyboard.press("f")
+        assert page.inner_text("#facts h3").startswith(page.get_attribute(".op.at", "aria-label"))
+        page.keyboard.press("Escape")
+        assert page.inner_text("#facts") == ""
+        page.locator(".shown tr[data-op]").first.press("Enter")
+        assert "step 1 of order 1" in page.inner_text("#facts")
+        assert browser.errors == []

@@ -1,0 +1,150 @@
+"""Clocks and disks of real databases: moved and broken, proved by what they themselves read, and
+nothing left behind."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.live.leaked_processes import wait_for_leaked_processes
+from tests.support.live.retry_inconclusive import run_until_conclusive
+from tests.support.paths import ROOT
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.runner.build import load_plan
+
+DATABASE_PLANS = ROOT / "plans" / "databases"
+BUMP_CLOCK_SETTING = (
+    "nemesis=[{fault: bump-clock, targets: all, delta: -30s, "
+    "at: 500ms, duration: 500ms, every: 5s}]"
+)
+
+pytestmark = pytest.mark.live
+
+
+def run_database_plan(name: str, results: Path, *settings: str) -> Any:
+    plan = load_plan(DATABASE_PLANS / f"{name}.yaml", list(settings))
+    return run_until_conclusive(plan, results)
+
+
+def mounts_under(directory: Path) -> list[str]:
+    lines = Path("/proc/self/mounts").read_text().splitlines()
+    return [line for line in lines if str(directory) in line]
+
+
+@pytest.mark.needs("system: redis", "clocks of databases")
+def test_redis_observes_the_injected_clock_offset(tmp_path: Path, run_token: str) -> None:
+    settings = (
+        BUMP_CLOCK_SETTING,
+        "time_limit=2s",
+        "recovery_time=0s",
+        "expect={}",
+        "thresholds.min_ok_ops=1",
+    )
+    result = run_database_plan("redis-synced", tmp_path, *settings)
+    assert result.results["faults-applied"].verdict == "valid", result.results["faults-applied"]
+    evidence = result.results["faults-applied"].data["clock bump-clock"]
+    assert evidence["moved_ms"] == evidence["off_ms"] == 30_000, evidence
+    assert result.results["linearizable"].verdict == "valid"
+    assert result.folder and not list(result.folder.glob("*/data")), (
+        "kept only where something is wrong"
+    )
+    assert not wait_for_leaked_processes(run_token, 5)
+
+
+def test_clock_fault_on_go_program_is_rejected_by_validation() -> None:
+    with pytest.raises(PlanError, match="clock of 'etcd' cannot be moved: it is written in Go"):
+        load_plan(
+            DATABASE_PLANS / "redis-synced.yaml", ["system=etcd", "nodes=3", BUMP_CLOCK_SETTING]
+        )
+
+
+def test_corrupt_fault_on_external_program_is_rejected() -> None:
+    with pytest.raises(
+        PlanError, match="nobody but 'redis' knows its records, and how a node comes"
+    ):
+        load_plan(DATABASE_PLANS / "redis-synced.yaml", ["nemesis=[{fault: corrupt}]"])
+
+
+@pytest.mark.real
+@pytest.mark.needs("disks of databases")
+@pytest.mark.parametrize(
+    "system",
+    [
+        pytest.param(name, marks=pytest.mark.needs(f"system: {name}"))
+        for name in ("etcd", "redis", "zookeeper-server")
+    ],
+)
+def test_database_survives_slow_and_full_disk(system: str, tmp_path: Path, run_token: str) -> None:
+    faults = (
+        "{fault: slow-disk, targets: n1, delay: 50ms, at: 500ms, duration: 2200ms}",
+        "{fault: fill-disk, targets: n1, at: 3s, duration: 1s}",
+    )
+    mode = "" if system == "redis" else ", read_mode: sync"
+    settings = (
+        f"system={{name: {system}{mode}}}",
+        f"nemesis=[{', '.join(faults)}]",
+        "time_limit=6s",
+    )
+    nodes = "nodes=1" if system == "redis" else "nodes=3"  # Sentinel would elect another
+    result = run_database_plan("redis-synced", tmp_path, *settings, nodes)
+    assert not {
+        check_name: check for check_name, check in result.results.items() if check.exit_code
+    }
+    evidence = result.results["faults-applied"].data
+    assert evidence["disk slow-disk"]["slowed"] > 0 and evidence["disk fill-disk"]["refused"] > 0
+    assert not mounts_under(tmp_path) and not wait_for_leaked_processes(run_token, 5)
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: redis", "disks of databases")
+def test_wipe_clears_data_on_fault_injecting_disk(tmp_path: Path, run_token: str) -> None:
+    faults = (
+        "{fault: kill, targets: n1, wipe: true, silent_wipe: true, at: 2s, duration: 500ms}",
+        "{fault: slow-disk, targets: n1, at: 500ms, duration: 1s}",
+    )
+    settings = (f"nemesis=[{', '.join(faults)}]", "time_limit=4s", "expect.linearizable=invalid")
+    result = run_database_plan("redis-synced", tmp_path, *settings)
+    assert result.results["linearizable"].verdict == "invalid"
+    assert result.results["faults-applied"].data["kill"]["files"] > 0
+    assert not wait_for_leaked_processes(run_token, 5)
+
+
+def test_disk_backend_is_rejected_for_unsupported_fault() -> None:
+    with pytest.raises(PlanError, match="fill-disk"):
+        load_plan(DATABASE_PLANS / "redis-full-disk.yaml", ["driver_options.disk_backend=syscalls"])
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: redis")
+@pytest.mark.parametrize("name", ["redis-unsynced", "redis-synced"])
+@pytest.mark.parametrize(
+    "disk",
+    [
+        pytest.param("fuse", marks=pytest.mark.needs("disks of databases")),
+        pytest.param("syscalls", marks=pytest.mark.needs("power cuts of databases")),
+    ],
+)
+def test_redis_loses_only_unsynced_writes_on_power_failure(
+    name: str, disk: str, tmp_path: Path, run_token: str
+) -> None:
+    result = run_database_plan(name, tmp_path, f"driver_options.disk_backend={disk}")
+    assert not {
+        check_name: check for check_name, check in result.results.items() if check.exit_code
+    }
+    assert result.figures["disk"] == disk
+    assert not mounts_under(tmp_path) and not wait_for_leaked_processes(run_token, 5)
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: nats", "power cuts of databases")
+@pytest.mark.parametrize("name", ["nats-all-lose-power", "nats-synced"])
+def test_nats_loses_only_unsynced_writes_on_power_failure(
+    name: str, tmp_path: Path, run_token: str
+) -> None:
+    result = run_database_plan(name, tmp_path, "driver_options.disk_backend=syscalls")
+    assert not {
+        check_name: check for check_name, check in result.results.items() if check.exit_code
+    }
+    assert not wait_for_leaked_processes(run_token, 5)

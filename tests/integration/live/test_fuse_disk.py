@@ -1,0 +1,283 @@
+"""The file system that forgets what was not synced: what an fsync has made durable stays, the rest
+is gone after `lose`."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from weaklink.harness.drivers.live.control_file import read_slots
+from weaklink.harness.drivers.live.disks import fuse
+from weaklink.harness.drivers.live.disks.wal import (
+    DELAYED_SYNCS_SLOT,
+    DISK_CONTROL_FILE,
+    set_disk_full,
+    set_sync_delay,
+)
+
+pytestmark = pytest.mark.needs("disks of databases")
+
+
+class FuseDiskMount:
+    """The file system over one folder, mounted or not."""
+
+    def __init__(self, node_dir: Path) -> None:
+        self.node_dir = node_dir
+        self.data_dir = node_dir / fuse.DATA_DIR
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def mount(self) -> None:
+        command = fuse.prepare_disk(str(self.node_dir))
+        self.process = subprocess.Popen(command, start_new_session=True)
+        deadline = time.monotonic() + 10
+        while not fuse.is_mounted(str(self.node_dir)):
+            assert self.process.poll() is None and time.monotonic() < deadline
+            time.sleep(0.01)
+
+    def unmount(self, signum: int = signal.SIGTERM) -> None:
+        if self.process is not None:
+            os.killpg(self.process.pid, signum)  # as a run ends what it has started
+            self.process.wait(10)
+            self.process = None
+
+    def power_fail(self, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
+        self.unmount()
+        lost = fuse.discard_unsynced(str(self.node_dir), torn, fraction)
+        self.mount()
+        return lost
+
+
+@pytest.fixture
+def disk(tmp_path: Path) -> Iterator[FuseDiskMount]:
+    mount = FuseDiskMount(tmp_path)
+    mount.mount()
+    yield mount
+    mount.unmount()
+
+
+def write(path: Path, data: bytes, *, offset: int = 0, sync: bool) -> None:
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT)
+    os.pwrite(fd, data, offset)
+    if sync:
+        os.fsync(fd)
+    os.close(fd)
+
+
+def test_power_failure_keeps_only_synced_data(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"first", sync=True)
+    write(disk.data_dir / "log", b"second", offset=5, sync=False)
+    assert (disk.data_dir / "log").read_bytes() == b"firstsecond"
+    assert disk.power_fail() == {"files": 1, "bytes": 6}
+    assert (disk.data_dir / "log").read_bytes() == b"first"
+
+
+def test_power_failure_tolerates_sockets_and_pipes(disk: FuseDiskMount) -> None:
+    os.mkfifo(disk.data_dir / "pipe")
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind(str(disk.data_dir / "socket"))
+    assert disk.power_fail() == {"files": 0, "bytes": 0}
+
+
+def test_unsynced_data_survives_remount_without_power_failure(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"all of it", sync=False)
+    disk.unmount()
+    disk.mount()
+    assert (disk.data_dir / "log").read_bytes() == b"all of it"
+
+
+def test_unsynced_overwrite_is_rolled_back(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"abcdef", sync=True)
+    write(disk.data_dir / "log", b"X", offset=2, sync=False)
+    assert disk.power_fail() == {"files": 1, "bytes": 0}
+    assert (disk.data_dir / "log").read_bytes() == b"abcdef"
+
+
+def test_rename_survives_but_unsynced_content_does_not(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "old", b"data", sync=False)
+    (disk.data_dir / "old").rename(disk.data_dir / "new")
+    disk.power_fail()
+    assert [path.name for path in disk.data_dir.iterdir()] == ["new"]
+    assert (disk.data_dir / "new").read_bytes() == b""
+
+
+def test_truncated_file_has_no_old_bytes_after_regrowth(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"old bytes", sync=True)
+    with (disk.data_dir / "log").open("wb") as file:
+        file.seek(4)
+        file.write(b"new")
+        file.flush()
+        os.fsync(file.fileno())
+    disk.power_fail()
+    assert (disk.data_dir / "log").read_bytes() == b"\0\0\0\0new"
+
+
+def test_o_dsync_writes_are_durable(disk: FuseDiskMount) -> None:
+    fd = os.open(disk.data_dir / "log", os.O_WRONLY | os.O_CREAT | os.O_DSYNC)
+    os.write(fd, b"durable")
+    os.close(fd)
+    disk.power_fail()
+    assert (disk.data_dir / "log").read_bytes() == b"durable"
+
+
+def test_appended_bytes_go_to_the_end(disk: FuseDiskMount) -> None:
+    for chunk in (b"one", b"two"):
+        with (disk.data_dir / "log").open("ab") as file:
+            file.write(chunk)
+            file.flush()
+            os.fsync(file.fileno())
+    disk.power_fail()
+    assert (disk.data_dir / "log").read_bytes() == b"onetwo"
+
+
+def test_slow_disk_delays_and_counts_syncs(disk: FuseDiskMount) -> None:
+    set_sync_delay(str(disk.data_dir), 50_000_000)
+    started = time.monotonic()
+    write(disk.data_dir / "log", b"word", sync=True)
+    assert time.monotonic() - started >= 0.05
+    assert set_sync_delay(str(disk.data_dir), 0) == {"slowed": 1}
+
+
+def test_slow_sync_does_not_block_other_files(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"word", sync=False)
+    set_sync_delay(str(disk.data_dir), 1_000_000_000)
+    with start_slow_sync(disk.data_dir / "log") as syncer:
+        write(disk.data_dir / "other", b"more", sync=False)
+        assert (disk.data_dir / "other").read_bytes() == b"more"
+        assert syncer.poll() is None
+
+
+def test_sync_interrupted_by_kill_is_not_durable(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"word", sync=False)
+    set_sync_delay(str(disk.data_dir), 60_000_000_000)
+    with start_slow_sync(disk.data_dir / "log") as syncer:
+        syncer.kill()
+        syncer.wait(10)  # nor does it stand still for a minute
+    assert disk.power_fail() == {"files": 1, "bytes": 4}
+
+
+@contextmanager
+def start_slow_sync(path: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Another process that syncs this file now, on a disk that is slow."""
+    program = (
+        "import os, sys; fd = os.open(sys.argv[1], os.O_RDWR); print(flush=True); os.fsync(fd)"
+    )
+    command = [sys.executable, "-c", program, str(path)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None and process.stdout.readline()
+        deadline = time.monotonic() + 30
+        while not read_slots(str(path.parents[1] / DISK_CONTROL_FILE), DELAYED_SYNCS_SLOT + 1)[
+            DELAYED_SYNCS_SLOT
+        ]:
+            assert time.monotonic() < deadline, "its sync does not begin"
+            time.sleep(0.01)
+        yield process
+
+
+@pytest.mark.parametrize(("fraction", "end"), [(0.0, 512), (0.5, 1024), (0.99, 1024)])
+def test_torn_write_ends_at_sector_boundary(disk: FuseDiskMount, fraction: float, end: int) -> None:
+    write(disk.data_dir / "log", b"a" * 100, sync=True)
+    write(disk.data_dir / "log", b"b" * 1000, offset=100, sync=False)
+    assert disk.power_fail(True, fraction) == {"files": 1, "bytes": 1100 - end, "torn": 1}
+    assert (disk.data_dir / "log").read_bytes() == b"a" * 100 + b"b" * (end - 100)
+
+
+def test_surviving_part_of_torn_write_is_durable(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"a" * 1000, sync=False)
+    disk.power_fail(True, 0.0)
+    assert disk.power_fail() == {"files": 0, "bytes": 0, "synced": 1}
+    assert (disk.data_dir / "log").read_bytes() == b"a" * 512
+
+
+def test_bytes_after_tear_keep_their_synced_content(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"a" * 2000, sync=True)
+    write(disk.data_dir / "log", b"b" * 600, offset=500, sync=False)
+    assert disk.power_fail(True, 0.0) == {"files": 1, "bytes": 0, "torn": 1}
+    assert (disk.data_dir / "log").read_bytes() == b"a" * 500 + b"b" * 12 + b"a" * 1488
+
+
+def test_a_write_within_a_sector_is_never_torn(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"a" * 512, sync=True)
+    write(disk.data_dir / "log", b"b" * 512, offset=512, sync=False)
+    assert disk.power_fail(True, 0.5) == {"files": 1, "bytes": 512}
+    assert (disk.data_dir / "log").read_bytes() == b"a" * 512
+
+
+def test_preallocated_space_is_not_counted_as_lost(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"word", sync=True)
+    os.truncate(disk.data_dir / "log", 1000)
+    assert disk.power_fail() == {"files": 0, "bytes": 0}
+    assert (disk.data_dir / "log").read_bytes() == b"word"
+
+
+def test_full_disk_rejects_writes_and_keeps_existing_data(disk: FuseDiskMount) -> None:
+    write(disk.data_dir / "log", b"word", sync=True)
+    set_disk_full(str(disk.data_dir), True)
+    with pytest.raises(OSError, match="No space left"):
+        write(disk.data_dir / "log", b"more", offset=4, sync=True)
+    with pytest.raises(OSError, match="No space left"):
+        write(disk.data_dir / "other", b"", sync=True)
+    assert set_disk_full(str(disk.data_dir), False) == {"refused": 2}
+    write(disk.data_dir / "log", b"more", offset=4, sync=True)
+    assert (disk.data_dir / "log").read_bytes() == b"wordmore"
+
+
+def test_mount_is_removed_when_fuse_process_is_killed(disk: FuseDiskMount) -> None:
+    disk.unmount(signal.SIGKILL)
+    deadline = time.monotonic() + 10
+    while str(disk.data_dir) in Path("/proc/self/mounts").read_text():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+def read_data_files(disk: FuseDiskMount) -> dict[str, bytes]:
+    """All files. The kernel says late that a file was closed; if another has taken its name by
+    then, FUSE keeps it for that long under one of its own."""
+    files = (path for path in disk.data_dir.iterdir() if not path.name.startswith(".fuse_hidden"))
+    return {path.name: path.read_bytes() for path in files}
+
+
+def test_random_writes_and_syncs_match_reference_model(disk: FuseDiskMount) -> None:
+    rng = Random(7)
+    current: dict[str, bytearray] = {}
+    durable: dict[str, bytes] = {}
+    for _ in range(400):
+        name = rng.choice("abc")
+        path, data = disk.data_dir / name, current.get(name)
+        action = rng.choice(["write", "write", "sync", "truncate", "empty", "rename", "lose"])
+        if action == "lose" and rng.random() < 0.2:
+            disk.power_fail()
+            current = {name: bytearray(data) for name, data in durable.items()}
+        elif action == "write" or data is None:
+            offset, chunk = rng.randrange(30), rng.randbytes(rng.randrange(1, 20))
+            if data is None:
+                durable[name] = b""
+                data = current[name] = bytearray()
+            data.extend(bytes(max(0, offset + len(chunk) - len(data))))
+            data[offset : offset + len(chunk)] = chunk
+            write(path, chunk, offset=offset, sync=False)
+        elif action == "sync":
+            fd = os.open(path, os.O_RDWR)
+            os.fsync(fd)
+            os.close(fd)
+            durable[name] = bytes(data)
+        elif action in ("truncate", "empty"):
+            size = rng.randrange(40) if action == "truncate" else 0
+            current[name] = (data + bytes(40))[:size]
+            os.truncate(path, size) if action == "truncate" else path.open("wb").close()
+        elif action == "rename":
+            other = rng.choice([chunk for chunk in "abc" if chunk != name])
+            path.rename(disk.data_dir / other)
+            current[other], durable[other] = current.pop(name), durable.pop(name)
+        assert read_data_files(disk) == current
+    disk.power_fail()
+    assert read_data_files(disk) == durable

@@ -1,0 +1,44 @@
+"""What messages show of a node's files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from weaklink.harness.drivers.live import host_files
+from weaklink.harness.drivers.live.host_files import read_tail
+
+
+def test_log_tail_contains_complete_last_lines(tmp_path: Path) -> None:
+    log = tmp_path / "node.log"
+    log.write_text("".join(f"line {i}\n" for i in range(100_000)))
+    assert read_tail(str(log), 2) == "\n  line 99998\n  line 99999"
+
+
+def test_long_lines_of_a_log_are_shortened(tmp_path: Path) -> None:
+    log = tmp_path / "node.log"
+    log.write_text("panic: " + "[" * 3_000_000 + " the end\n" + "x" * 5_000 + "\n" + "last\n")
+    excerpt = read_tail(str(log))
+    assert len(excerpt) < 1_000
+    assert excerpt.endswith("last") and " the end\n" in excerpt
+
+
+@pytest.mark.parametrize("name", ["../mine", "link/mine", "sub/../../mine", "ABSOLUTE"])
+def test_a_file_outside_the_node_directory_is_not_written(tmp_path: Path, name: str) -> None:
+    node, outside_file = tmp_path / "n1", tmp_path / "mine"
+    node.mkdir()
+    (node / "link").symlink_to(tmp_path)
+    outside_file.write_text("mine")
+    with pytest.raises(PermissionError):
+        host_files.write_inside(str(node), name.replace("ABSOLUTE", str(outside_file)), b"x")
+    assert outside_file.read_text() == "mine"
+
+
+def test_files_behind_a_linked_data_directory_are_not_moved(tmp_path: Path) -> None:
+    (tmp_path / "real").mkdir()
+    (tmp_path / "real/mine").touch()
+    (tmp_path / "data").symlink_to("real")
+    with pytest.raises(OSError):
+        host_files.move_contents(str(tmp_path / "data"), str(tmp_path / "data.old"))
+    assert (tmp_path / "real/mine").exists()

@@ -1,0 +1,140 @@
+"""Real processes are judged by their logs, roles and assertions, wherever they run."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import weaklink
+from tests.support.paths import ROOT
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.store.run_directory import load_run
+from weaklink.harness.store.run_result import RunResult
+
+pytestmark = [pytest.mark.live, pytest.mark.real, pytest.mark.ci, pytest.mark.timeout(600)]
+FAKE_NODE = str(Path(__file__).with_name("fake_node.py"))
+
+
+def fake_node_plan(behavior: str) -> dict[str, Any]:
+    """A plan of two talkers, of which n2 is killed twice."""
+    pytest.importorskip("antithesis")
+    return {
+        "system": {
+            "command": [
+                sys.executable,
+                FAKE_NODE,
+                "{address}:{client}",
+                "{node}",
+                "{data}",
+                behavior,
+            ],
+            "role": {"get": "/status", "name": "role", "epoch": "term"},
+            "logs": {"forbid": ["data inconsistency"]},
+            "timeout": "20s",
+        },
+        "nodes": 2,
+        "workload": {"operations": {"ask": {"get": "/"}}},
+        "nemesis": [
+            {"fault": "kill", "targets": "n2", "at": at, "duration": "100ms"} for at in (2, 4)
+        ],
+        "time_limit": "5s",
+        "recovery_time": "1s",
+        "rate": 20,
+        "thresholds": {"min_ok_ops_during_faults": 0},
+    }
+
+
+def assert_restart_violations_reported(run: RunResult) -> None:
+    """Both the log and the assertion are of n2's first restart, and are judged alike later."""
+    assert run.folder
+    kill = find_fault_intervals(load_run(run.folder).history)[0]
+    rechecked = recheck_run(run.folder).outcomes
+    for name in ("logs", "assertions"):
+        [excerpt] = run.results[name].quotes
+        assert excerpt.node == "n2" and excerpt.time > kill.start
+        assert rechecked[name] == run.results[name]
+    assert any(line.endswith("after") for line in run.results["logs"].quotes[0].lines)
+    assert run.results["assertions"].quotes[0].lines[1] == 'details: {"node": "n2"}'
+
+
+@pytest.mark.parametrize("driver", ["live", "sim"])
+def test_logs_and_assertions_of_restarted_node_fail_the_run(driver: str, tmp_path: Path) -> None:
+    assert_restart_violations_reported(
+        weaklink.run(fake_node_plan("broken"), f"driver={driver}", results_dir=tmp_path)
+    )
+
+
+@pytest.mark.parametrize(("behavior", "verdict"), [("usurper", "invalid"), ("hasty", "valid")])
+def test_second_leader_is_a_violation_unless_seen_only_once(behavior: str, verdict: str) -> None:
+    plan = load_plan(fake_node_plan(behavior), ["driver=sim"])
+    run = run_plan(plan)  # and keeps no folder
+    verdicts = [run.results[name].verdict for name in ("single-leader", "logs", "assertions")]
+    assert verdicts == [verdict, "valid", "valid"]
+    assert not any("assertions-" in note.message for note in run.notes)
+    assert run.reached == {
+        "pigs fly": "never true",
+        "a node restarts": "seen",
+        "a node starts once": "seen",
+    }
+
+
+def test_assertions_of_maelstrom_program_are_checked(tmp_path: Path) -> None:
+    pytest.importorskip("antithesis")
+    program, examples = tmp_path / "node", ROOT / "docs/examples/maelstrom"
+    assertion_source = "from antithesis.assertions import unreachable; unreachable('here', {})"
+    python = sys.executable
+    program.write_text(
+        f'#!/bin/sh\n{python} -c "{assertion_source}" >&2\nexec {python} {examples}/echo.py'
+    )
+    program.chmod(0o755)
+    system = {"name": "maelstrom", "bin": str(program)}
+    plan = {
+        "system": system,
+        "workload": "echo",
+        "driver": "live",
+        "nodes": 1,
+        "time_limit": "1s",
+    }
+    run = weaklink.run(plan, "rate=50", results_dir=tmp_path)
+    assert run.results["assertions"].cause == (
+        'the unreachable code "here" was reached on n0 while the nodes started'
+    )
+
+
+@pytest.fixture(scope="module")
+def journal_binary(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The example in Go, built with the SDK in $GOPATH, or else with the one that Go fetches."""
+    directory = tmp_path_factory.mktemp("go") / "journal"
+    shutil.copytree(ROOT / "docs/examples/journal", directory)
+    build = "GO111MODULE=off go build -o journal . || (go mod tidy && go build -o journal .)"
+    process = subprocess.run(build, shell=True, cwd=directory, capture_output=True, text=True)
+    if process.returncode:
+        pytest.skip(f"needs Go 1.24 and Antithesis' SDK for it: {process.stderr[-300:]}")
+    return directory / "journal"
+
+
+@pytest.mark.parametrize(
+    ("bug", "failure"),
+    [
+        ("false", ""),
+        (
+            "true",
+            'journal: assertions: assertion-failed(assertion="records are numbered in order")',
+        ),
+    ],
+)
+def test_assertions_of_go_program_are_checked(
+    bug: str, failure: str, journal_binary: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(journal_binary.parent)
+    monkeypatch.setenv("BUG", bug)
+    run = weaklink.run(ROOT / "docs/examples/journal.yaml", results_dir=tmp_path)
+    assert (run.failure, run.results["linearizable"].verdict) == (failure, "valid")

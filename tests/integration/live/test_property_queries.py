@@ -1,0 +1,60 @@
+"""When the questions of promises are asked."""
+
+from __future__ import annotations
+
+import asyncio
+import selectors
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.drivers.live import clocks
+from weaklink.harness.drivers.live.property_queries import PropertyPoller
+from weaklink.harness.history.op import Op
+
+
+class VirtualTimeSelector(selectors.DefaultSelector):
+    """Lets time pass instead of waiting for it."""
+
+    now = 0.0
+
+    def select(self, timeout: float | None = None) -> Any:
+        self.now += timeout or 0
+        return []
+
+
+@pytest.mark.parametrize("query_duration_s", [0, 3])
+def test_eventually_polling_backs_off_and_always_is_checked_last(
+    query_duration_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    selector, history, query_times = VirtualTimeSelector(), list[Op](), []
+    time = SimpleNamespace(monotonic_ns=lambda: round(selector.now * SECOND))
+    monkeypatch.setattr(clocks, "time", time)
+
+    async def run_query(*_: Any) -> int:
+        query_times.append(selector.now)
+        assert len(query_times) < 30
+        await asyncio.sleep(query_duration_s)
+        return 1
+
+    query = ServiceRequest(get="/")
+    properties = [
+        QueryProperty("late", PropertyKind.EVENTUALLY, query, within=100 * SECOND),
+        QueryProperty("ever", PropertyKind.ALWAYS, query),
+    ]
+    clock, loop = clocks.ControllerClock(), asyncio.SelectorEventLoop(selector)
+    clock.start(0)
+    monkeypatch.setattr(loop, "time", lambda: selector.now)
+    poller = PropertyPoller(
+        properties, SimpleNamespace(run_query=run_query), {}, clock, history.append
+    )  # type: ignore[arg-type]
+    with asyncio.Runner(loop_factory=lambda: loop) as runner:
+        runner.run(poller.poll_eventually())
+    assert [op.value["promise"] for op in history] == ["late", "ever"]
+    # from the first answer on
+    assert round(history[0].value["asked"] / SECOND) == query_duration_s + 100
+    assert len(query_times) < 30 and not clock.stalled_time

@@ -1,0 +1,281 @@
+"""Relays between programs on one machine."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.builders.programs import make_program
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, HealLinks, ShapeLinks
+from weaklink.harness.drivers.live import backend_selection
+from weaklink.harness.drivers.live.driver import LiveDriver
+from weaklink.harness.drivers.live.network import peer_identity
+from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
+from weaklink.harness.testing.scenario import InjectActions, RunOp, tell
+
+LOCALHOST = "127.0.0.1"
+NEEDS_NAMESPACES = pytest.mark.needs("networks of programs and databases")
+ConnectionHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], object]
+
+
+@contextlib.asynccontextmanager
+async def start_relays(
+    handler: ConnectionHandler, *, by_name: bool = True
+) -> AsyncIterator[TcpRelayFabric]:
+    """Relays in front of two nodes, of which only n1 listens, and is up; `known` says where."""
+    async with asyncio.timeout(30), await asyncio.start_server(handler, LOCALHOST, 0) as server:
+        fabric = TcpRelayFabric("0", LOCALHOST)
+        ports = {"client": server.sockets[0].getsockname()[1]}
+        addresses = {name: NodeAddress(name, LOCALHOST, ports) for name in ("n1", "n2")}
+        fabric.known = fabric.create_relays(addresses, lambda connection: "n2", by_name=by_name)  # type: ignore[attr-defined]
+        fabric.admit_connections("n1", for_clients=True)
+        fabric.admit_connections("n1", for_clients=False)
+        try:
+            yield fabric
+        finally:
+            await fabric.close()
+            while len(asyncio.all_tasks()) > 1:  # noqa: ASYNC110 the server's, which see the end
+                await asyncio.sleep(0.001)
+
+
+async def connect_through_relay(
+    fabric: TcpRelayFabric, source: str, destination: str = "n1"
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    port = fabric.known[source][destination].ports["client"]  # type: ignore[attr-defined]
+    return await asyncio.open_connection(LOCALHOST, port)
+
+
+async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with contextlib.suppress(ConnectionResetError):
+        while data := await reader.read(100):
+            writer.write(data)
+    writer.close()
+
+
+def test_partition_delays_connection_close() -> None:
+    async def scenario() -> None:
+        accepted: asyncio.Future[asyncio.StreamWriter] = asyncio.get_running_loop().create_future()
+        async with start_relays(lambda _, writer: accepted.set_result(writer)) as fabric:
+            reader, writer = await connect_through_relay(fabric, CLIENTS)
+            node_writer = await accepted
+            await fabric.apply_fault(DropLinks("cut", (("n1", CLIENTS),)))
+            node_writer.close()
+            while not fabric._counts["cut"]:  # noqa: ASYNC110 nobody tells
+                await asyncio.sleep(0.01)
+            assert not reader.at_eof()
+            await fabric.heal_fault("cut")
+            assert await reader.read() == b""
+            writer.close()
+
+    asyncio.run(scenario())
+
+
+def test_lost_chunk_closes_its_connection() -> None:
+    async def scenario() -> None:
+        async with start_relays(echo) as fabric:
+            reader, writer = await connect_through_relay(fabric, CLIENTS)
+            writer.write(b"heard")
+            assert await reader.read(100) == b"heard"
+            await fabric.apply_fault(ShapeLinks("loss", ((CLIENTS, "n1"),), loss=1.0))
+            writer.write(b"lost")
+            with contextlib.suppress(ConnectionResetError):
+                assert await reader.read(100) == b""
+            assert await fabric.heal_fault("loss") == {"lost": 1}
+            writer.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts what a socket drops")
+@pytest.mark.parametrize("link", [("n1", "n2"), ("n2", "n1")])
+def test_connect_through_partition_blocks_until_heal(
+    link: tuple[str, str],
+) -> None:
+    async def scenario() -> None:
+        async with start_relays(echo) as fabric:
+            await fabric.apply_fault(DropLinks("cut", (link,)))
+            connecting = asyncio.create_task(connect_through_relay(fabric, "n2"))
+            _, writer = await connect_through_relay(fabric, CLIENTS)  # whose link is not cut
+            assert not connecting.done()
+            assert (await fabric.heal_fault("cut"))["dropped"] >= 1
+            reader, peer_writer = await connecting  # the machine tries again
+            peer_writer.write(b"heard")
+            assert await reader.read(100) == b"heard"
+            peer_writer.close()
+            writer.close()
+
+    asyncio.run(scenario())
+
+
+def test_relay_refuses_connections_while_node_is_down() -> None:
+    async def scenario() -> None:
+        async with start_relays(echo) as fabric:
+            with pytest.raises(ConnectionRefusedError):
+                await connect_through_relay(fabric, CLIENTS, "n2")
+            await fabric.detach("n1")
+            with pytest.raises(ConnectionRefusedError):
+                await connect_through_relay(fabric, CLIENTS)
+            fabric.admit_connections("n1", for_clients=True)
+            (await connect_through_relay(fabric, CLIENTS))[1].close()
+
+    asyncio.run(scenario())
+
+
+def test_nodes_identified_by_address_have_one_address_each() -> None:
+    async def scenario() -> None:
+        for by_name in (True, False):
+            async with start_relays(echo, by_name=by_name) as fabric:
+                known = fabric.known  # type: ignore[attr-defined]
+                assert (known["n1"]["n1"] == known["n2"]["n1"]) is not by_name
+                assert known["n1"]["n1"] != known[CLIENTS]["n1"]
+
+    asyncio.run(scenario())
+
+
+# Says to whom it could connect, of the nodes that it was told of.
+CONNECT_PROBE_SOURCE = """
+import http.server, socket, sys
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        said = ""
+        for address in sys.argv[2:]:
+            host, port = address.split(":")
+            try:
+                socket.create_connection((host, int(port)), timeout=0.5).close()
+                said += "yes "
+            except OSError as error:
+                said += type(error).__name__ + " "
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(said.encode())
+
+    def log_message(self, *said):
+        pass
+
+address, port = sys.argv[1].split(":")
+http.server.ThreadingHTTPServer((address, int(port)), Handler).serve_forever()
+"""
+
+
+@pytest.mark.live
+@pytest.mark.parametrize(
+    "mode",
+    [
+        pytest.param(
+            "machine",
+            marks=pytest.mark.skipif(not shutil.which("cc"), reason="apt-get install gcc"),
+        ),
+        pytest.param("local", marks=NEEDS_NAMESPACES),
+        pytest.param("namespaces", marks=NEEDS_NAMESPACES),
+    ],
+)
+def test_partition_at_shared_address_blocks_only_partitioned_peers(
+    mode: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def no_netem(hosts: object) -> str:
+        return "this kernel has no netem"
+
+    monkeypatch.setattr(backend_selection, "netem_unavailable_reason", no_netem)
+    program = {
+        "files": {"connects.py": CONNECT_PROBE_SOURCE},
+        "command": [sys.executable, "connects.py", "{address}:{client}", "{each_peer}"],
+        "environment": {"KNOWN_AS": "{address}:{public_client}"},
+        "peer_format": "{address}:{client}",
+        "client": {"http": {"read": {"get": "/"}}},
+        "timeout": "20s",
+    }
+
+    def scenario() -> Any:
+        yield InjectActions((DropLinks("cut", (("n1", "n2"), ("n2", "n1"))),))
+        reads = yield [RunOp("read", None, node) for node in ("n1", "n2", "n3")]
+        assert [op.value for op in reads] == ["TimeoutError yes", "TimeoutError yes", "yes yes"]
+        (healed,) = yield InjectActions((HealLinks("cut"),))
+        assert healed.evidence["dropped"] >= 2
+        assert (yield RunOp("read", None, "n1")).value == "yes yes"
+
+    tell(
+        LiveDriver(),
+        scenario,
+        system="program",
+        system_options=program,
+        options={"network_backend": "proxy"} if mode == "machine" else {},
+        hosts="namespaces" if mode == "namespaces" else "local",
+        directory=tmp_path,
+    )
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux says whose a socket is")
+@pytest.mark.parametrize("host", ["127.0.0.1", "::ffff:127.0.0.1"])
+def test_connection_owner_lookup_does_not_scan_socket_table(
+    host: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        peer_identity, "read_tcp_table", lambda: pytest.fail("it reads the whole table")
+    )
+    with socket.create_server((LOCALHOST, 0)) as server:
+        connect_source = (
+            f"import socket; s = socket.create_connection(('{host}', {server.getsockname()[1]}))"
+        )
+        command = [sys.executable, "-c", f"{connect_source}; s.recv(1)"]
+        with subprocess.Popen(command, start_new_session=True) as process:
+            connection, _ = server.accept()
+            with connection:
+                assert (
+                    peer_identity.identify_by_socket_owner(connection, {process.pid: "n2"}) == "n2"
+                )
+                assert peer_identity.identify_by_socket_owner(connection, {1: "n1"}) == ""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux keeps the first packet")
+def test_first_packet_identifies_source_node() -> None:
+    addresses = {node: NodeAddress(node, LOCALHOST, {}) for node in ("n1", "n2", "n3")}
+    with (
+        peer_identity.bind_shared_socket((LOCALHOST, 0)) as listener,
+        socket.socket() as marked,
+        socket.socket() as unmarked,
+    ):
+        listener.listen()
+        listener.setblocking(True)
+        mark = int(
+            peer_identity.build_mark_environment("n2", addresses)[peer_identity.MARK_ENV_VAR]
+        )
+        marked.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, mark)
+        for sock, node in ((marked, "n2"), (unmarked, "")):
+            sock.connect(listener.getsockname())
+            with listener.accept()[0] as connection:
+                assert (
+                    peer_identity.identify_by_syn(
+                        connection, peer_identity.assign_syn_patterns(addresses)
+                    )
+                    == node
+                )
+
+
+@pytest.mark.parametrize(
+    ("peer_format", "placeholder", "by_name"),
+    [
+        ("{address}:{client}", "{each_peer}", True),
+        ("{address}:{client}", "{public_client}", False),
+        ("{address}:{client}", "{members}", False),
+        ("{number}={address}:{client}", "{members}", True),
+    ],
+)
+def test_peer_aliases_are_supported_unless_address_is_identity(
+    peer_format: str, placeholder: str, by_name: bool
+) -> None:
+    client = {"http": {"read": {"get": "/"}}}
+    program = make_program(
+        command=["true", "{client}", placeholder], peer_format=peer_format, client=client
+    )
+    assert program.capabilities.supports_peer_aliases is by_name

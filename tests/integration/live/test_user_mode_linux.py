@@ -1,0 +1,28 @@
+"""Tests that this machine's kernel cannot run are run in one that can."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import probe_capabilities
+from tests.support.live import user_mode_linux
+
+TIMEOUT_S = 540.0  # seconds; they take one or two minutes there, and longer where much else runs
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.live
+@pytest.mark.real
+@pytest.mark.skipif(
+    not user_mode_linux.UML_EXECUTABLE.exists(), reason=user_mode_linux.INSTALL_HINT
+)
+def test_netem_suite_passes_in_user_mode_linux(tmp_path: Path) -> None:
+    if probe_capabilities()["delays by netem"].available:
+        pytest.skip("this kernel has netem: tests/integration/live/test_netem.py runs here")
+    tests = Path(__file__).with_name("test_netem.py")
+    command = f"{sys.executable} -m pytest -q --real -rs -p no:cacheprovider {tests}"
+    code, output = user_mode_linux.run_in_guest(command, tmp_path, TIMEOUT_S)
+    assert code == 0 and " passed" in output, output

@@ -1,0 +1,87 @@
+"""Every bundled plan comes out as it says, in the simulator."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from tests.conftest import SLOW_MARKS
+from tests.support.paths import ROOT, bundled_system_plans
+from tests.support.seeds import Seeds
+from weaklink.harness.base.errors import IS_DEFINITE_FAILURE
+from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.plan.schema import ComponentSpec
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.store.run_directory import load_run
+
+PLANS = bundled_system_plans()
+QUICK_PLANS = set(  # of each system and each kind of fault; `make real`, CI and the night run all
+    """
+    toy-split-brain chain-storm craq-storm craq-member craq-lost-disk shard-storm raft-storm
+    raft-member raft-snapshot zookeeper-moves zookeeper-multi zookeeper-sync-reads clock-raft-lease
+    disk-unsynced
+    """.split()
+)
+TOO_LITTLE_OBSERVED = "too little observed"
+STARTED = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [pytest.param(p, id=p.stem, marks=[] if p.stem in QUICK_PLANS else SLOW_MARKS) for p in PLANS],
+)
+def test_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
+    for seed in seeds([1]):
+        plan = replace(load_plan(path), seed=seed, driver=DriverMode.SIM)
+        outcome = run_plan(plan, RunOptions(started=STARTED))
+        unexpected = {name: result for name, result in outcome.results.items() if result.exit_code}
+        if seed != 1:  # under some seeds too little happens for any verdict, or nobody can be hit
+            tolerated_causes = (TOO_LITTLE_OBSERVED, "never took hold")
+            unexpected = {
+                name: result
+                for name, result in unexpected.items()
+                if not any(cause in (result.cause or "") for cause in tolerated_causes)
+            }
+        assert not unexpected
+
+
+@pytest.mark.parametrize("name", ["raft-partition", "zookeeper-kill-all", "craq-packet"])
+def test_every_error_code_is_registered_with_matching_definiteness(
+    name: str, tmp_path: Path
+) -> None:
+    plan = load_plan(find_bundled_plan(name), ["time_limit=10s"])
+    outcome = run_plan(
+        plan, RunOptions(results_dir=tmp_path, started=STARTED, retention=Retention.HISTORIES)
+    )
+    assert outcome.folder is not None
+    completions = [c.completion for c in load_run(outcome.folder).history.calls if c.completion]
+    unsuccessful = [op for op in completions if op.type in ("fail", "info")]
+    assert unsuccessful
+    for op in unsuccessful:
+        code = op.error if isinstance(op.error, str) else op.error[0]
+        assert IS_DEFINITE_FAILURE[code] == (op.type == "fail") or op.f == "read", op
+
+
+def test_system_that_rejects_everything_is_unknown_not_valid() -> None:
+    plan = load_plan(ROOT / "plans/demo/toy-split-brain.yaml", ["system.bug=refuse-all"])
+    outcome = run_plan(plan, RunOptions(started=STARTED))
+    assert outcome.results["linearizable"].verdict == "unknown"
+    assert TOO_LITTLE_OBSERVED in (outcome.results["linearizable"].cause or "")
+    assert outcome.exit == 2
+
+
+@pytest.mark.parametrize("schedule", [{"interval": "60s"}, {"at": "30s", "duration": "1s"}])
+def test_fault_scheduled_after_the_end_makes_the_run_unknown(
+    schedule: dict[str, str],
+) -> None:
+    plan = load_plan(ROOT / "plans/craq/craq-kill-tail.yaml", ["time_limit=5s"])
+    late = ComponentSpec("kill", {"targets": "tail", **schedule})
+    outcome = run_plan(replace(plan, nemesis=(late,)), RunOptions(started=STARTED))
+    assert outcome.results["faults-applied"].cause == "no kill was ever asked for"
+    assert outcome.exit == 2

@@ -1,0 +1,83 @@
+"""What a chain does when it loses a node: reads go on, updates return, an old tail falls silent."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.history.history import History
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.store.run_directory import load_run
+from weaklink.systems.craq.cluster_config import CraqTimeouts
+
+STARTED = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+def run_bundled_plan(name: str, results: Path, *overrides: str, driver: str = "sim") -> History:
+    """The history of a bundled plan that came out as it expects."""
+    plan = load_plan(find_bundled_plan(name), [f"driver={driver}", *overrides])
+    outcome = run_plan(
+        plan, RunOptions(results_dir=results, started=STARTED, retention=Retention.HISTORIES)
+    )
+    assert not {check: result for check, result in outcome.results.items() if result.exit_code}
+    assert outcome.folder is not None
+    return load_run(outcome.folder).history
+
+
+def last_read_offsets(history: History, node: str) -> list[int]:
+    """For each fault, how long after its start this node last answered a read within it, in ns."""
+    times = [
+        call.completion.time
+        for call in history.calls
+        if call.completion is not None and call.completion.type == "ok"
+        if call.invoke.f == "read" and call.completion.node == node
+    ]
+    faults = find_fault_intervals(history)
+    return [
+        max((t - fault.start for t in times if fault.start <= t <= fault.end), default=0)
+        for fault in faults
+    ]
+
+
+def test_reads_continue_and_writes_stall_until_failure_is_detected() -> None:
+    plan = load_plan(ROOT / "plans/craq/craq-recovery.yaml", ["time_limit=17s"])
+    outcome = run_plan(plan, RunOptions(started=STARTED))
+    outages = outcome.results["availability"].data["without_ok"]
+    assert sorted(outages) == ["kill head", "kill middle", "kill tail"]
+    timeouts = CraqTimeouts()
+    for metrics in outages.values():
+        assert metrics["times"] == 1
+        assert metrics["read_longest_ns"] < timeouts.failure_timeout // 2
+        assert timeouts.failure_timeout - timeouts.heartbeat < metrics["write_median_ns"]
+        assert metrics["write_longest_ns"] < timeouts.failure_timeout + timeouts.lease_expiry_wait
+
+
+@pytest.mark.parametrize(
+    "driver", ["sim", pytest.param("live", marks=[pytest.mark.live, pytest.mark.real])]
+)
+def test_partitioned_old_tail_serves_reads_until_its_lease_expires(
+    driver: str, tmp_path: Path
+) -> None:
+    history = run_bundled_plan("craq-old-tail", tmp_path, "time_limit=14s", driver=driver)
+    offsets = last_read_offsets(history, "n3")
+    assert len(offsets) == 2
+    slack = 50 * MS if driver == "sim" else 1 * SECOND  # what a busy machine takes to tell us
+    assert all(
+        CraqTimeouts().lease // 2 < offset < CraqTimeouts().lease + slack for offset in offsets
+    )
+
+
+def test_old_tail_that_ignores_its_lease_is_detected() -> None:
+    plan = load_plan(
+        ROOT / "plans/craq/craq-old-tail.yaml", ["system.bug=old-tail-serves", "stop_on=invalid"]
+    )
+    outcome = run_plan(plan, RunOptions(started=STARTED))
+    assert outcome.results["linearizable"].verdict == "invalid"

@@ -1,0 +1,44 @@
+"""A bug that a published library had is found again, and not in the version that mended it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench.findings import fixed_upstream
+
+
+@pytest.mark.real
+@pytest.mark.timeout(900)
+@pytest.mark.needs("system: valkey")
+def test_fuzz_finds_rq_orphaned_job_bug_only_in_unfixed_version(tmp_path: Path) -> None:
+    bug = next(bug for bug in fixed_upstream.load_bugs()["known beforehand"] if bug.library == "rq")
+    try:
+        buggy_bin, fixed_bin = (
+            fixed_upstream.ensure_virtualenv(bug, version)
+            for version in (fixed_upstream.BUGGY, fixed_upstream.FIXED)
+        )
+    except (OSError, subprocess.CalledProcessError) as error:
+        pytest.skip(f"needs Python {bug.python}, and rq from PyPI: {error}")
+
+    def run_fuzz(bin_dir: Path, seed: int) -> subprocess.CompletedProcess[str]:
+        args = f"explore {bug.plan} --driver sim --budget 0s --jobs 1 --seed {seed} --results"
+        return subprocess.run(
+            [sys.executable, "-m", "weaklink.harness.cli.main", *args.split(), tmp_path],
+            cwd=fixed_upstream.ROOT,
+            env={**os.environ, "PATH": f"{bin_dir}:{os.environ['PATH']}"},
+            capture_output=True,
+            text=True,
+        )
+
+    seed, failing = next(
+        (n, process) for n in range(40) if (process := run_fuzz(buggy_bin, n)).returncode
+    )
+    assert (failing.returncode, bug.shows in failing.stdout) == (1, True), (
+        failing.stdout + failing.stderr
+    )
+    assert run_fuzz(fixed_bin, seed).returncode == 0

@@ -1,0 +1,95 @@
+"""A busy machine changes no run: real delays are put where threads and children could race."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.simulated_program import run_on_simulated_host
+from weaklink.harness.drivers.live.native_build import ensure_built
+
+pytestmark = pytest.mark.skipif(
+    shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
+)
+
+# A thread that has called `dawdle` is late whenever it gives up the interpreter, and at its end.
+DELAY_SHIM_SOURCE = """
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <pthread.h>
+#include <sys/select.h>
+
+static __thread long delay_us;
+static void nap(void *us) { select(0, 0, 0, 0, &(struct timeval){0, (long)us}); }
+
+void dawdle(int us) {
+    pthread_key_t key;
+    pthread_key_create(&key, nap);
+    pthread_setspecific(key, (void *)(delay_us = us));
+}
+
+int pthread_mutex_unlock(pthread_mutex_t *lock) {
+    static int (*real)(pthread_mutex_t *);
+    if (!real) real = dlsym(RTLD_NEXT, "pthread_mutex_unlock");
+    int error = real(lock);
+    if (delay_us) nap((void *)delay_us);
+    return error;
+}
+"""
+PROLOGUE = """
+import ctypes, platform, subprocess, threading, time
+dawdle, delay_us = ctypes.PyDLL(None).dawdle, int(open("delay").read()) * 20_000
+"""
+# where memory is free
+EPILOGUE = "print(hash(tuple(map(id, [bytes(size) for size in range(2, 2000)]))))"
+PROGRAMS = {
+    "a thread ends": """
+for _ in range(3):
+    thread = threading.Thread(target=dawdle, args=[delay_us])
+    thread.start(), thread.join(), print(thread.ident)
+""",
+    "a thread gives way, and then spins on the clock": """
+threading.Thread(target=lambda: [time.sleep(1), time.sleep(9)], daemon=True).start()
+dawdle(delay_us), time.sleep(2), dawdle(0)
+print(len([*iter(lambda now=time.time(): time.time() == now, False)]))
+""",
+    "Python asks for the processor, as it does for Celery": """
+print(platform.processor())
+""",
+    "a child that Python may ask says more than a pipe holds": """
+threading.Thread(target=lambda: [time.sleep(0), print("the other thread")]).start()
+print(len(subprocess.check_output("ldconfig")))
+""",
+}
+CHILD_SCRIPTS = {
+    "uname": '[ "$(cat delay)" = 1 ] && sleep 1.2; echo x86',  # longer than a silent child is given
+    "ldconfig": 'head -c 99999 /dev/zero; [ "$(cat delay)" = 1 ] && sleep 1.2; echo',
+}
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_real_time_delay_does_not_change_the_run(name: str, tmp_path: Path) -> None:
+    (tmp_path / "dawdling.c").write_text(DELAY_SHIM_SOURCE)
+    for child, script in CHILD_SCRIPTS.items():
+        (tmp_path / child).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / child).chmod(0o755)
+    environment = {
+        "PATH": f"{tmp_path}:{os.environ['PATH']}",
+        "LD_PRELOAD": str(ensure_built(tmp_path / "dawdling.c", shared=True)),
+    }
+    command = [sys.executable, "-c", PROLOGUE + PROGRAMS[name] + EPILOGUE]
+
+    def run_with_delay(delay: int) -> str:
+        (tmp_path / "delay").write_text(str(delay))
+        (tmp_path / "log").write_text("")
+        run_on_simulated_host(
+            tmp_path / "log", command, environment=environment, directory=str(tmp_path)
+        )
+        return (tmp_path / "log").read_text()
+
+    assert "Traceback" not in run_with_delay(0)  # what is not compiled yet is compiled now
+    assert run_with_delay(0) == run_with_delay(1)

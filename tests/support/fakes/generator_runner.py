@@ -1,0 +1,86 @@
+"""A store that answers everything, in simulated time: what a generator's ops look like when run."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable
+from itertools import count
+from random import Random
+
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.driver import InjectCommand, InvokeCommand, StopCommand, WakeCommand
+from weaklink.harness.generator.base import GeneratorLike
+from weaklink.harness.generator.interpreter import Interpreter
+from weaklink.harness.history.op import INVOKE, Op, fail, info, ok
+
+Responder = Callable[[Op, Random], Op]
+
+
+def respond_ok(op: Op, rng: Random) -> Op:
+    """Every op is ok."""
+    return ok(op, op.value)
+
+
+def respond_randomly(op: Op, rng: Random) -> Op:
+    """Ok, fail or info, as it comes."""
+    return rng.choice((ok(op, op.value), fail(op, "busy"), info(op, "timeout")))
+
+
+def run_generator(
+    generator: GeneratorLike,
+    concurrency: int = 3,
+    *,
+    latency: Callable[[Random], int] = lambda rng: MS,
+    respond: Responder = respond_ok,
+    seed: int = 1,
+    max_events: int = 20_000,
+) -> list[Op]:
+    """The whole history of a generator; AssertionError if it does not end within `max_events` lines."""
+    history: list[Op] = []
+    interpreter = Interpreter(generator, concurrency, history.append)
+    queue: list[tuple[int, int, Op | None]] = []
+    sequence, rng = count(), Random(seed)
+    now, wake_time = 0, -1
+    commands = interpreter.start(0)
+    while True:
+        for command in commands:
+            if isinstance(command, StopCommand):
+                return history
+            if isinstance(command, WakeCommand):
+                wake_time = command.time
+                assert wake_time > now
+                heapq.heappush(queue, (wake_time, next(sequence), None))
+            else:
+                heapq.heappush(queue, (now + latency(rng), next(sequence), command.op))
+        assert len(history) < max_events, "the generator does not end"
+        assert queue, "nothing is left to happen, and the interpreter has not stopped"
+        now, _, op = heapq.heappop(queue)
+        if op is None:
+            commands = interpreter.on_wake(now) if now == wake_time else ()
+        elif isinstance(op.process, str):
+            commands = interpreter.on_completion(info(op, "done"), now)
+        else:
+            commands = interpreter.on_completion(respond(op, rng), now)
+
+
+def get_invocations(history: list[Op]) -> list[Op]:
+    """What was begun: the clients' invocations, and the first of each two nemesis lines."""
+    invoked, pending_faults = [], set()
+    for op in history:
+        if op.type == INVOKE:
+            invoked.append(op)
+        elif isinstance(op.process, str):
+            if op.f not in pending_faults:
+                invoked.append(op)
+            pending_faults ^= {op.f}
+    return invoked
+
+
+__all__ = [
+    "InjectCommand",
+    "InvokeCommand",
+    "get_invocations",
+    "respond_ok",
+    "respond_randomly",
+    "run_generator",
+]

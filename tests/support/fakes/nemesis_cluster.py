@@ -1,0 +1,243 @@
+"""A cluster in memory that carries out actions as the drivers do, and faults run against it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from random import Random
+from typing import Any
+
+import msgspec
+
+from tests.support.fakes.generator_runner import run_generator
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.nemesis import (
+    DISK_CORRUPTED,
+    DISK_FULL,
+    REPLACE_NODE,
+    Action,
+    ActionResult,
+    Backup,
+    BumpClock,
+    ClusterView,
+    CorruptRecord,
+    DropLinks,
+    FaultReport,
+    HealDisk,
+    HealLinks,
+    KillNode,
+    PauseNode,
+    PowerFailure,
+    Reconfigure,
+    ResetClock,
+    RestoreBackup,
+    ResumeNode,
+    Role,
+    RunAdminOp,
+    ShapeLinks,
+    StartNode,
+    StrobeClock,
+    TerminateNode,
+    WipeNode,
+    fault_history_name,
+)
+from weaklink.harness.faults.injection import (
+    NodeFaults,
+    admin_op_result,
+    run_nemesis_op,
+    skip_reason,
+)
+from weaklink.harness.history.op import INFO, NEMESIS, Op, fail, info, ok
+from weaklink.nemesis import REGISTRY
+from weaklink.nemesis.package import NemesisPackage, build_package, compose_packages
+
+
+class FakeFaultCluster:
+    """Nodes that are up or down, running or paused, who of them votes, and the tags in force on
+    their links. `membership_outcomes` are how the next changes of members end: ok, fail, lost (info, never
+    done) or late (info, but done)."""
+
+    def __init__(
+        self,
+        nodes: int = 3,
+        managers: int = 0,
+        roles: Mapping[str, Role] | None = None,
+        seed: int = 1,
+    ) -> None:
+        self.nodes = tuple(f"n{i + 1}" for i in range(nodes))
+        self.managers = tuple(f"m{i + 1}" for i in range(managers))
+        self.up = {*self.nodes, *self.managers}
+        self.paused: set[str] = set()
+        self.link_faults: dict[str, Action] = {}
+        self.roles = dict(roles or {})
+        self.members = self.nodes
+        self.wiped_members: set[str] = set()  # members that have lost their disk: never right
+        self.membership_outcomes: list[str] = []
+        self.disks = dict.fromkeys(self.nodes, 10)
+        self.unstartable: set[str] = set()  # nodes that do not start again
+        self.node_options: dict[str, Any] = {}  # options that nodes were last started with, if any
+        self.rejected_options: list[Any] = []  # options with which no node starts
+        self.restored: set[str] = set()  # from a backup
+        self.unrestorable: set[str] = set()  # nodes that cannot
+        self.node_faults = NodeFaults()
+        self.crashed_on_full_disk: set[str] = set()  # nodes that found no room on their disks
+        self.actions: list[Action] = []
+        self.rng = Random(seed)
+
+    def view(self) -> ClusterView:
+        roles = {node: role for node, role in self.roles.items() if node in self.up}
+        up, paused = frozenset(self.up), frozenset(self.paused)
+        return ClusterView(
+            self.nodes, self.managers, up, paused, roles, self.members, self.node_faults.active
+        )
+
+    def write(self, node: str) -> None:
+        """A node has something to write: it ends where there is no room."""
+        if (node, DISK_FULL) in self.node_faults.active and node in self.up:
+            self.up.discard(node)
+            self.crashed_on_full_disk.add(node)
+
+    def apply_action(self, action: Action) -> ActionResult:
+        """What becomes of an action."""
+        outcome = self._apply(action)
+        if outcome.applied:
+            self.node_faults.record(action)
+        return outcome
+
+    def _apply(self, action: Action) -> ActionResult:
+        reason = skip_reason(
+            action, self.view(), self.link_faults, {"add-node", "remove-node", REPLACE_NODE}
+        )
+        if reason:
+            return ActionResult(False, reason)
+        self.actions.append(action)
+        if isinstance(action, DropLinks | ShapeLinks):
+            self.link_faults[action.tag] = action
+        elif isinstance(action, HealLinks):
+            link_fault = self.link_faults.pop(action.tag)
+            return ActionResult(
+                True, "", {"dropped" if isinstance(link_fault, DropLinks) else "delayed": 3}
+            )
+        elif isinstance(action, KillNode | PowerFailure | TerminateNode):
+            self.up.discard(action.node)
+            self.paused.discard(action.node)
+            lost = {"lost": 2} if isinstance(action, PowerFailure) else {}
+            signal = 15 if isinstance(action, TerminateNode) else 9
+            return ActionResult(True, "", {"signal": signal, **lost})
+        elif isinstance(action, Backup):
+            return ActionResult(True, "", {"bytes": 9})
+        elif isinstance(action, RestoreBackup):
+            if action.node in self.unrestorable:
+                return ActionResult(False, "the backup cannot be read")
+            self.restored.add(action.node)
+            return ActionResult(True, "", {"restored": 1})
+        elif isinstance(action, Reconfigure):
+            self.node_options[action.node] = dict(action.options)
+        elif isinstance(action, StartNode):
+            if (
+                action.node in self.unstartable
+                or self.node_options.get(action.node) in self.rejected_options
+            ):
+                return ActionResult(False, "it does not start")
+            if (action.node, DISK_CORRUPTED) in self.node_faults.active:
+                return ActionResult(False, "a record is damaged", {"refused": 1})
+            self.up.add(action.node)
+        elif isinstance(action, BumpClock | StrobeClock):
+            return ActionResult(True, "", {"moved_ms": 5})
+        elif isinstance(action, ResetClock):
+            return ActionResult(True, "", {"off_ms": 5})
+        elif isinstance(action, CorruptRecord):
+            return ActionResult(True, "", {"damaged": 1})
+        elif (
+            isinstance(action, HealDisk)
+            and action.fault == DISK_FULL
+            and action.node in self.crashed_on_full_disk
+        ):
+            self.crashed_on_full_disk.discard(action.node)
+            return ActionResult(True, "", {"refused": 1, "ended": 1})
+        elif isinstance(action, PauseNode):
+            self.paused.add(action.node)
+            return ActionResult(True, "", {"state": "stopped"})
+        elif isinstance(action, ResumeNode):
+            self.paused.discard(action.node)
+        elif isinstance(action, WipeNode):
+            return self._wipe(action.node)
+        elif isinstance(action, RunAdminOp):
+            return admin_op_result(self._change_membership(action.op))
+        return ActionResult(True)
+
+    def _wipe(self, node: str) -> ActionResult:
+        record_count, self.disks[node] = self.disks[node], 0
+        if node in self.members:
+            self.wiped_members.add(node)
+        return ActionResult(True, "", {"records": record_count})
+
+    def _change_membership(self, op: Op) -> Op:
+        """A change of members, done if a majority runs; one that is exchanged stays a member."""
+        running = self.up - self.paused
+        outcome = self.membership_outcomes.pop(0) if self.membership_outcomes else "ok"
+        if sum(node in running for node in self.members) < len(self.members) // 2 + 1:
+            outcome = "lost"
+        if outcome in ("ok", "late"):
+            others = [node for node in self.members if node != op.value]
+            self.members = tuple(sorted([*others, *([op.value] if op.f != "remove-node" else [])]))
+        if outcome == "ok":
+            return ok(op, list(self.members))
+        return fail(op, "refused") if outcome == "fail" else info(op, "timeout")
+
+    @property
+    def is_healed(self) -> bool:
+        is_running = (
+            self.up == {*self.nodes, *self.managers} and not self.paused and not self.link_faults
+        )
+        return is_running and self.members == self.nodes and not self.node_faults.active
+
+    def inject_fault(
+        self, nemesis: Any, f: str, targets: Any = None, package: str = "p"
+    ) -> FaultReport:
+        """Inject one op; its report."""
+        value = {"package": package} | ({"targets": targets} if targets is not None else {})
+        return self.inject(nemesis, Op(0, 0, NEMESIS, INFO, f, value))[1]
+
+    def inject(self, nemesis: Any, op: Op) -> tuple[Op, FaultReport]:
+        coroutine = run_nemesis_op(op, nemesis, self.view(), self.rng)
+        outcomes: list[ActionResult] | None = None
+        try:
+            while True:
+                outcomes = [*map(self.apply_action, coroutine.send(outcomes))]  # type: ignore[arg-type]
+        except StopIteration as stop:
+            completion: Op = stop.value
+        assert completion.type == INFO and completion.process == NEMESIS
+        return completion, msgspec.convert(completion.value, FaultReport)
+
+
+REQUIRED_FAULT_OPTIONS: dict[str, dict[str, Any]] = {  # options, by fault
+    "upgrade": {"to": {"version": 2}},
+    "exec": {"command": ["migrate"]},
+}
+
+
+def make_fault_package(fault: str, name: str = "", seed: int = 1, **options: Any) -> NemesisPackage:
+    """Build a package from the options of a plan's entry."""
+    entry = REQUIRED_FAULT_OPTIONS.get(fault, {}) | options
+    return build_package(
+        REGISTRY[fault], entry, Random(seed), 5 * SECOND, name or fault_history_name(fault)
+    )
+
+
+def run_fault_packages(
+    cluster: FakeFaultCluster, packages: Sequence[NemesisPackage], time_limit: Nanos = 60 * SECOND
+) -> list[tuple[Op, FaultReport]]:
+    """Run packages as a plan does, until all is healed: each invocation with its report."""
+    composed = compose_packages(packages)
+    reports: list[tuple[Op, FaultReport]] = []
+
+    def inject_and_record(op: Op) -> Op:
+        reports.append((op, cluster.inject(composed.nemesis, op)[1]))
+        return op
+
+    main = gen.time_limit(time_limit, gen.nemesis(gen.map(inject_and_record, composed.generator)))
+    run_generator(
+        gen.phases(main, gen.nemesis(gen.map(inject_and_record, composed.final_generator))), 1
+    )
+    return reports

@@ -1,0 +1,132 @@
+"""A node in a process with a disk that syncs only when it is let: what has left it, and when.
+
+Writes the ids of the replies that have come, as one JSON list each time, and the number of syncs at
+the end. Argument: the folder, and "order" or "group".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+import uvloop
+
+from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.drivers.live import control_channel
+from weaklink.harness.drivers.live.network.connections import (
+    LOOPBACK,
+    FrameCodec,
+    FramedConnection,
+    connect_authenticated,
+)
+from weaklink.harness.drivers.live.node_main import NodeRuntime
+from weaklink.harness.testing.echo_system import EchoRequest, EchoSystem
+
+SECRET = b"of this run"
+
+
+class GatedFsync:
+    """Stands in the way of os.fsync: each sync waits until it is let through."""
+
+    def __init__(self) -> None:
+        self._real_fsync = os.fsync
+        self._permits = threading.Semaphore(0)
+        self.sync_count = 0
+        os.fsync = self._sync
+
+    def _sync(self, fd: int) -> None:
+        assert self._permits.acquire(timeout=5)
+        self._real_fsync(fd)
+        self.sync_count += 1
+
+    def allow_one_sync(self) -> None:
+        self._permits.release()
+
+
+class NodeTestClient:
+    """A controller and a client of one node that runs in this process."""
+
+    def __init__(self) -> None:
+        self.reply_ids: list[int] = []
+        self.control_messages: asyncio.Queue[Any] = asyncio.Queue()
+        self.channel = control_channel.ControlChannel(
+            control_channel.FromNode, self.control_messages.put_nowait, lambda: None
+        )
+
+    async def open(self, directory: Path) -> None:
+        loop = asyncio.get_running_loop()
+        self.node = NodeRuntime(loop)
+        controller_socket, node_socket = socket.socketpair()
+        await loop.create_unix_connection(lambda: self.channel, sock=controller_socket)
+        await loop.create_unix_connection(lambda: self.node.channel, sock=node_socket)
+        spec = SystemSpec("weaklink.harness.testing.echo_system:system", 1)
+        self.channel.send(
+            control_channel.ConfigureNode(
+                "n1", spec, "1", 1, str(directory / "wal"), {}, LOOPBACK, (0, 0), SECRET
+            )
+        )
+        listening = await self.control_messages.get()
+        self.channel.send(control_channel.ActivateNode(time.monotonic_ns()))
+        assert await self.control_messages.get() == control_channel.NodeReady()
+        codec = FrameCodec(EchoSystem.message)
+        connection = FramedConnection(codec, lambda _, reply: self.reply_ids.append(reply.id))
+        self.connection = await connect_authenticated(
+            SECRET, lambda: connection, (LOOPBACK, listening.client_port)
+        )
+
+    def send_request(self, request_id: int, f: str) -> None:
+        self.connection.send("c0", EchoRequest(request_id, f, request_id))
+
+
+async def wait_briefly() -> None:
+    await asyncio.sleep(0.05)
+
+
+def print_json(value: Any) -> None:
+    sys.stdout.write(json.dumps(value) + "\n")
+
+
+async def run_ordering_scenario(client: NodeTestClient, disk: GatedFsync) -> None:
+    """Reads and writes by turns, then one sync after the other."""
+    for request_id, f in enumerate(("echo", "put", "echo", "put", "echo")):
+        client.send_request(request_id, f)
+        await wait_briefly()
+    print_json(client.reply_ids)
+    for _ in range(2):
+        disk.allow_one_sync()
+        await wait_briefly()
+        print_json(client.reply_ids)
+
+
+async def run_group_commit_scenario(client: NodeTestClient, disk: GatedFsync) -> None:
+    """Many writes while the first is being synced."""
+    for request_id in range(20):
+        client.send_request(request_id, "put")
+        await asyncio.sleep(0.002)
+    disk.allow_one_sync()
+    disk.allow_one_sync()
+    await wait_briefly()
+    print_json(client.reply_ids)
+
+
+async def main(directory: Path, scenario: str) -> None:
+    client = NodeTestClient()
+    await client.open(directory)
+    disk = GatedFsync()
+    await {"order": run_ordering_scenario, "group": run_group_commit_scenario}[scenario](
+        client, disk
+    )
+    print_json(disk.sync_count)
+    sys.stdout.flush()
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    uvloop.run(main(Path(sys.argv[1]), sys.argv[2]))

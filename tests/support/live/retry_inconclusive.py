@@ -1,0 +1,26 @@
+"""Live runs on machines of any speed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.store.run_result import RunResult
+
+
+def run_until_conclusive(
+    plan: Plan, results: Path, retention: Retention = Retention.HISTORIES
+) -> RunResult:
+    """What comes of a live run. Where too little happened to say, as on a slow machine, it is run
+    again for twice the time, and again."""
+    for factor in (1, 2, 4, 8):
+        extended_plan = replace(plan, time_limit=factor * plan.time_limit)
+        result = run_plan(extended_plan, RunOptions(results_dir=results, retention=retention))
+        if result.exit != EXIT_UNKNOWN:
+            break
+    return result

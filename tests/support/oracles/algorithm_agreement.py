@@ -1,0 +1,267 @@
+"""Whether every algorithm says of a small history what trying every order says.
+
+The algorithms are those that `decide` goes through: what is registered in monitors/registry.py,
+unique values, both searches and the kernel, each where it applies; the searches once more on the
+model as a user would write it, with nothing but `initial` and `step`; and `check` as a whole.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+from unittest import mock
+
+from msgspec import Struct
+
+from tests.support.oracles import linearizability
+from tests.support.oracles.linearizability import are_ops_linearizable
+from weaklink import LinearizabilityChecker
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.checker.linearizability.checker import choose_partitioning
+from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.encode.operations import Operation, as_op_table, take_prefix
+from weaklink.checker.linearizability.monitors import register
+from weaklink.checker.linearizability.monitors.bad_prefix import UNDECIDED
+from weaklink.checker.linearizability.monitors.registry import MONITORS
+from weaklink.checker.linearizability.search.common import (
+    EventScan,
+    MemoryMeter,
+    SearchProgress,
+    run_to_completion,
+)
+from weaklink.checker.linearizability.search.depth_first import depth_first_search
+from weaklink.checker.linearizability.search.frontier import frontier_search
+from weaklink.checker.linearizability.search.lazy_insert import (
+    PUT_OPERATIONS,
+    LazyInsertScan,
+    lazy_insert_search,
+)
+from weaklink.checker.linearizability.search.native import depth_first as native_depth_first
+from weaklink.checker.linearizability.search.native.beam import beam_search
+from weaklink.checker.linearizability.search.native.tables import TabulatedSteps, build_state_table
+from weaklink.checker.linearizability.search.stack_dag import stack_dag_search
+from weaklink.checker.models.base import Model, freeze, strict_key
+from weaklink.checker.models.collections import StackModel
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import INVOKE
+
+MAX_TABLE_SIZE = 50, 500  # states and entries of a table, beyond which the kernel is not asked
+
+SLOW_MODELS = ("priority-queue",)  # a state is a set of many: seconds to try so many states in
+
+
+class AlgorithmVerdict(Struct, frozen=True):
+    """What an algorithm says: whether it is linearizable, the rank of the return that ends a
+    violating prefix (-1 for none), and whether that prefix is said to be the shortest."""
+
+    valid: bool
+    violation_rank: int = -1
+    is_shortest: bool = True
+
+
+class AgreementReport(Struct, frozen=True):
+    """What trying every order says of a history, and what each algorithm that applies to it; where
+    they do not agree, `disagreement` says how."""
+
+    valid: bool
+    verdicts: dict[str, AlgorithmVerdict]
+    disagreement: str | None = None
+
+
+class MinimalModel(Model):
+    """A model as a user writes it: only the two methods, so that kinds have to be found out."""
+
+    def __init__(self, model: Any) -> None:
+        self._model = model
+        self.interpret_failure = model.interpret_failure
+
+    def initial(self) -> Any:
+        return self._model.initial()
+
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        return self._model.step(state, f, value, result)
+
+
+def compare_algorithms(
+    registered_model: Any, history: History, thorough: bool = True
+) -> AgreementReport:
+    """Ask all. `registered_model` is a model as it is registered; `thorough` also asks the bare model and
+    whether the violating prefix is the shortest."""
+    valid = linearizability.is_linearizable(registered_model, history)
+    verdict = (
+        Verdict.VALID if _is_valid_by_key(registered_model, history, valid) else Verdict.INVALID
+    )
+    result = LinearizabilityChecker(registered_model).check(history, UnlimitedBudget())
+    verdicts = {
+        f"check: {name}": AlgorithmVerdict(valid) for name in result.data.get("algorithms", ())
+    }
+    if result.verdict != verdict:
+        return AgreementReport(
+            valid, verdicts, f"check says {result.verdict} ({result.cause}), not {verdict}"
+        )
+    model, ops = encode_for_search(registered_model, history)
+    verdicts.update(_run_searches(model, ops, thorough))
+    verdicts.update(_run_monitors(model, ops))
+    disagreement = _find_disagreement(model, ops, verdicts, valid, thorough)
+    return AgreementReport(valid, verdicts, disagreement)
+
+
+def _is_valid_by_key(registered_model: Any, history: History, valid: bool) -> bool:
+    """Whether the history is valid as `check` takes it. Where it judges each key by itself it knows
+    more than the whole does of what was first at equal times
+    (checker/linearizability/encode/operations.py)."""
+    keys = {strict_key(freeze(op.key)) for op in history.ops}
+    if len(keys) < 2 or not choose_partitioning(history, registered_model, "key")[1]:
+        return valid
+    subhistories = [[op for op in history.ops if strict_key(freeze(op.key)) == key] for key in keys]
+    return all(
+        linearizability.is_linearizable(registered_model, History(subhistory))
+        for subhistory in subhistories
+    )
+
+
+def encode_for_search(registered_model: Any, history: History) -> tuple[Any, Sequence[Operation]]:
+    """The model that judges the history, of one key at the most, and the tasks."""
+    model, split = choose_partitioning(history, registered_model, "key")
+    ops_by_key = encode_history(history, model, split).ops_by_key
+    if len(ops_by_key) > 1:  # each key by itself: the others are asked of the whole
+        model, ops_by_key = (
+            registered_model,
+            encode_history(history, registered_model, None).ops_by_key,
+        )
+    ops: Sequence[Operation] = ops_by_key[0] if ops_by_key else []
+    return model.specialize([op.f for op in ops]), ops
+
+
+def _run_searches(
+    model: Any, ops: Sequence[Operation], thorough: bool
+) -> dict[str, AlgorithmVerdict]:
+    """What the searches say."""
+    verdicts = {
+        "frontier": run_search(frontier_search, model, ops),
+        "depth-first": run_search(depth_first_search, model, ops),
+    }
+    verdicts.update(run_collection_searches(model, ops))
+    scan = EventScan(model, ops)
+    is_small = scan.table.expand_all(*MAX_TABLE_SIZE)
+    if is_small:
+        states = build_state_table(model, as_op_table(ops))
+        scan_steps = TabulatedSteps(scan.table.to_arrays(), as_op_table(ops))
+        for source, steps in (
+            ("scan", scan_steps),
+            ("steps", TabulatedSteps(states, as_op_table(ops)) if states else scan_steps),
+        ):
+            for suffix, bits in (("", native_depth_first.MAX_OPEN_OPS), (", without a dive", 0)):
+                with mock.patch.object(native_depth_first, "MAX_OPEN_OPS", bits):
+                    verdict = run_compiled_search(model, steps)
+                verdicts[f"frontier kernel, by {source}{suffix}"] = verdict
+    if thorough and (is_small or model.name not in SLOW_MODELS):
+        verdicts["frontier, bare model"] = run_search(frontier_search, MinimalModel(model), ops)
+    return verdicts
+
+
+def run_collection_searches(model: Any, ops: Sequence[Operation]) -> dict[str, AlgorithmVerdict]:
+    """What the searches for queues, stacks and lists say, where it is one."""
+    verdicts = {}
+    if type(model) in PUT_OPERATIONS:
+        verdicts["by answers"] = _finish_search(
+            lazy_insert_search(LazyInsertScan(model, ops), SearchProgress())
+        )
+    if type(model) is StackModel:
+        verdicts["all stacks"] = run_search(stack_dag_search, model, ops)
+    return verdicts
+
+
+def run_search(
+    search: Callable[..., Any], model: Any, ops: Sequence[Operation]
+) -> AlgorithmVerdict:
+    """What a search says."""
+    return _finish_search(search(EventScan(model, ops), SearchProgress()))
+
+
+def run_compiled_search(model: Any, steps: TabulatedSteps) -> AlgorithmVerdict:
+    """What the compiled search says. It claims the shortest violation if it proves all before."""
+    progress = SearchProgress()
+    end = run_to_completion(beam_search(model, steps, MemoryMeter(1 << 40), progress))
+    if end is None:
+        return AlgorithmVerdict(True)
+    return AlgorithmVerdict(
+        False, end, not any(progress.proved_rank < ret < end for ret in steps.return_ranks())
+    )
+
+
+def _finish_search(search: Any) -> AlgorithmVerdict:
+    end = run_to_completion(search)
+    return AlgorithmVerdict(True) if end is None else AlgorithmVerdict(False, end)
+
+
+def _run_monitors(model: Any, ops: Sequence[Operation]) -> dict[str, AlgorithmVerdict]:
+    """What the algorithms without a search say, where they apply; kernels at both speeds."""
+    verdicts = {}
+
+    def run_monitor(name: str, coroutine: Any) -> None:
+        end = run_to_completion(coroutine)
+        if end != UNDECIDED:
+            verdicts[name] = AlgorithmVerdict(end is None, -1 if end is None else end)
+
+    for name, monitor in MONITORS.items():
+        if monitor.is_applicable(model, ops):
+            with mock.patch("weaklink.checker.base.jit.COMPILE_MODE", "never"):
+                run_monitor(name, monitor.find_first_violation(model, ops))
+    if register.is_applicable(model, ops):
+        with mock.patch("weaklink.checker.base.jit.COMPILE_MODE", "always"):
+            run_monitor("unique values, kernel", register.find_first_violation(model, ops))
+    return verdicts
+
+
+def _find_disagreement(
+    model: Any,
+    ops: Sequence[Operation],
+    verdicts: dict[str, AlgorithmVerdict],
+    valid: bool,
+    thorough: bool,
+) -> str | None:
+    """How what the algorithms say differs from what is true, or from one another."""
+    shortest_rank = verdicts["frontier"].violation_rank
+    for name, verdict in verdicts.items():
+        if verdict.valid != valid:
+            return f"{name} says {'valid' if verdict.valid else 'invalid'}"
+        if name.startswith("check: ") or valid:
+            continue
+        if verdict.is_shortest and verdict.violation_rank != shortest_rank:
+            return f"{name} says that rank {verdict.violation_rank} ends the violation, not {shortest_rank}"
+        if (
+            not verdict.is_shortest
+            and verdict.violation_rank != shortest_rank
+            and are_ops_linearizable(model, take_prefix(ops, verdict.violation_rank))
+        ):
+            return (
+                f"{name} says that rank {verdict.violation_rank} ends a violation, and it is none"
+            )
+    if thorough and not valid:
+        if are_ops_linearizable(model, take_prefix(ops, shortest_rank)):
+            return f"what ends at rank {shortest_rank} is no violation"
+        if not are_ops_linearizable(model, take_prefix(ops, shortest_rank - 1)):
+            return f"what ends at rank {shortest_rank} is not the shortest violation"
+    return None
+
+
+def minimize_history(history: History, is_failing: Callable[[History], bool]) -> History:
+    """The history without any operation that it is bad without as well."""
+    minimized = history
+    invocations = [op.index for op in history.ops if op.type == INVOKE]
+    for index in invocations:
+        candidate = _remove_op(minimized, index)
+        if is_failing(candidate):
+            minimized = candidate
+    return minimized
+
+
+def _remove_op(history: History, index: int) -> History:
+    """The history without one operation."""
+    removed = {index}
+    for op, partner in zip(history.ops, history.partner, strict=True):
+        if op.index == index and partner >= 0:
+            removed.add(history.ops[partner].index)
+    return History([op for op in history.ops if op.index not in removed])

@@ -1,0 +1,92 @@
+"""A judge that needs no search: every reply has its position, and the log says what stood there.
+
+It replays the log of a node and holds the replies against it: each value, each refusal, and that
+positions refine real time. Independent of the systems' own code and of the checkers.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from typing import Any
+
+from weaklink.harness.history.node_state import NodeState
+from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
+
+VersionsByKey = dict[Any, tuple[list[int], list[Any]]]  # key: positions of its changes, values
+
+
+def replay_log(node_state: NodeState) -> VersionsByKey:
+    """What each key was, from which position on."""
+    versions: VersionsByKey = {}
+    applied: set[tuple[Any, Any]] = set()
+    for entry in node_state.log:
+        command = entry.get("command")
+        request = (entry.get("client"), entry.get("seq"))
+        if command is None or request in applied:
+            continue
+        applied.add(request)
+        kind, key = command["type"], command["key"]
+        positions, values = versions.setdefault(key, ([], []))
+        previous = values[-1] if values else None
+        if kind == "Swap" and previous != command["old"]:
+            continue
+        value = command["new" if kind == "Swap" else "value"]
+        positions.append(entry["index"])
+        values.append(value)
+    return versions
+
+
+def value_at(versions: VersionsByKey, key: Any, position: int) -> Any:
+    """The value of a key in the state at a position."""
+    positions, values = versions.get(key, ([], []))
+    index = bisect_right(positions, position)
+    return values[index - 1] if index else None
+
+
+def find_log_mismatches(
+    history: Iterable[Op], node_state: NodeState, *, fresh_reads: bool
+) -> list[str]:
+    """All that is wrong with a history of register operations; `fresh_reads` where reads must see
+    what was acknowledged before them."""
+    versions = replay_log(node_state)
+    problems: list[str] = []
+    floors: dict[int, tuple[int, int]] = {}  # at the call: highest position of all, of the session
+    max_position = 0
+    session_positions: dict[Any, int] = {}
+    for op in history:
+        if not op.is_client or op.type == INFO:
+            continue
+        client = f"c{op.process}"
+        if op.type == INVOKE:
+            floors[op.process] = (max_position, session_positions.get(client, 0))
+            continue
+        key = op.key
+        if op.type == FAIL and op.error == "timeout":
+            continue
+        prefix = f"{op}: "
+        position = op.position
+        is_write = op.f != "read" and op.type == OK
+        if is_write:
+            new = op.value if op.f == "write" else op.value[1]
+            if (
+                versions.get(key, ([], []))[0].count(position) != 1
+                or value_at(versions, key, position) != new
+            ):
+                problems.append(prefix + "its write is not in the log")
+            if op.f == "cas" and value_at(versions, key, position - 1) != op.value[0]:
+                problems.append(prefix + "it did not replace the old value")
+        elif op.f == "read" and value_at(versions, key, position) != op.value:
+            problems.append(prefix + f"the value there was {value_at(versions, key, position)}")
+        elif op.f == "cas" and op.value[1] in versions.get(key, ([], []))[1]:
+            problems.append(prefix + "refused, yet done")
+        elif op.error == "precondition-failed" and value_at(versions, key, position) != op.observed:
+            problems.append(prefix + f"the value there was {value_at(versions, key, position)}")
+        global_floor, session_floor = floors[op.process]
+        min_position = global_floor if is_write or fresh_reads else session_floor
+        if position < min_position or (is_write and position == min_position):
+            problems.append(prefix + f"it began after position {min_position} had been seen")
+        if is_write or fresh_reads:
+            max_position = max(max_position, position)
+        session_positions[client] = max(session_positions.get(client, 0), position)
+    return problems

@@ -1,0 +1,112 @@
+"""The checker `faults-applied`: whether each fault took hold."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.builders.histories import MS, build_history, fault_op, ok_op
+from weaklink import (
+    FaultsAppliedChecker,
+)
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
+from weaklink.harness.history.history import History
+
+
+def run_checker(checker: Checker, history: History) -> CheckResult:
+    return checker.check(history, UnlimitedBudget())
+
+
+def partition_events(start: float, end: float, package: str = "", **evidence: int) -> list[Any]:
+    report = {"fault": "partition", "package": package}
+    return [
+        *fault_op(start, "start-partition", **report, state="installed", shape="[n1] | [n2]"),
+        *fault_op(end, "stop-partition", **report, state="healed", proof=evidence),
+    ]
+
+
+def test_applied_faults_are_valid_with_metrics() -> None:
+    history = build_history(partition_events(0, 10, dropped=3), partition_events(20, 30, dropped=4))
+    assert run_checker(FaultsAppliedChecker(), history) == CheckResult(
+        Verdict.VALID, None, {"partition": {"asked": 2, "installed": 2, "dropped": 7}}
+    )
+    assert (
+        run_checker(FaultsAppliedChecker(), build_history(ok_op(0, 1, 0, "read", 1))).verdict
+        == Verdict.VALID
+    )
+
+
+@pytest.mark.parametrize(
+    ("rows", "cause"),
+    [
+        (partition_events(0, 10), "partition was installed once but dropped no message"),
+        (
+            fault_op(0, "start-partition", fault="partition", state="installed"),
+            "partition was never healed, so nothing proves that it did anything",
+        ),
+        (
+            fault_op(0, "kill", fault="kill", state="skipped", why="n1 is down"),
+            "kill was asked for once and never took hold (n1 is down)",
+        ),
+        (fault_op(0, "pause"), "pause was asked for once and never took hold (it says nothing)"),
+        (
+            [(0, "nemesis", "info", "pause", None)],
+            "pause was asked for once and never took hold (it never came back)",
+        ),
+        (
+            [
+                *fault_op(0, "start-packet", fault="packet", state="installed"),
+                *fault_op(5, "stop-packet", fault="packet", state="healed", proof={"dropped": 3}),
+            ],
+            "packet was installed once but delayed, lost, doubled and reordered no message",
+        ),
+        (
+            [
+                *partition_events(0, 10, dropped=3),
+                *fault_op(20, "start", fault="kill", state="skipped", why="nothing to heal"),
+            ],
+            "no kill was ever asked for",
+        ),
+        (
+            [*partition_events(0, 10, "a", dropped=3), *partition_events(20, 30, "b")],
+            "partition was installed once but dropped no message",
+        ),
+    ],
+)
+def test_unapplied_faults_are_unknown(rows: list[Any], cause: str) -> None:
+    result = run_checker(FaultsAppliedChecker(), build_history(rows))
+    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, cause)
+
+
+def test_kills_and_pauses_count_as_applied_when_started() -> None:
+    rows = [
+        *fault_op(0, "kill", fault="kill", state="skipped", why="n1 is down"),
+        *fault_op(2, "kill", fault="kill", state="installed", targets=["n1"], proof={"signal": 9}),
+        *fault_op(9, "pause", fault="pause", state="installed", targets=["n2"]),
+    ]
+    assert run_checker(FaultsAppliedChecker(), build_history(rows)).verdict == Verdict.VALID
+
+
+def test_expected_fault_that_was_never_scheduled_is_unknown() -> None:
+    result = run_checker(
+        FaultsAppliedChecker(["kill"]), build_history(partition_events(0, 10, dropped=1))
+    )
+    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, "no kill was ever asked for")
+
+
+def test_fault_intervals_overlap_by_package_and_run_to_the_end() -> None:
+    history = build_history(
+        partition_events(0, 10, "a"),
+        partition_events(5, 20, "b"),
+        fault_op(15, "kill", fault="kill", state="installed"),
+    )
+    assert [
+        (b.label, b.start // MS, b.end // MS, b.ended) for b in find_fault_intervals(history)
+    ] == [
+        ("partition [n1] | [n2]", 1, 11, True),
+        ("partition [n1] | [n2]", 6, 21, True),
+        ("kill", 16, 21, False),
+    ]

@@ -1,0 +1,116 @@
+"""Required evidence: a valid verdict on too little is unknown."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.builders.histories import build_history, fault_op, ok_op
+from tests.unit.checker.run.test_faults_applied import partition_events
+from weaklink import (
+    CasRegisterModel,
+    LinearizabilityChecker,
+    ThresholdChecker,
+)
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.schema import Thresholds
+
+
+def run_checker(checker: Checker, history: History) -> CheckResult:
+    return checker.check(history, UnlimitedBudget())
+
+
+def failed_op(start: float, end: float, process: int, f: str, error: Any) -> list[Any]:
+    return [(start, process, "invoke", f, None), (end, process, "fail", f, None, {"error": error})]
+
+
+def ok_ops(writes: int, reads: dict[str, int]) -> list[list[Any]]:
+    """That many ok operations, one after the other, 1 ms each."""
+    parts = [ok_op(i, i + 0.5, 0, "write", 1, node="n1") for i in range(writes)]
+    start = writes
+    for node, count in reads.items():
+        parts += [ok_op(start + i, start + i + 0.5, 0, "read", 1, node=node) for i in range(count)]
+        start += count
+    return parts
+
+
+def check_thresholds(history: History, **thresholds: int) -> CheckResult:
+    checker = ThresholdChecker(
+        LinearizabilityChecker(CasRegisterModel()),
+        Thresholds(**thresholds),
+        ("read", "write"),
+        ("n1", "n2"),
+    )
+    assert checker.name == "linearizable"
+    return run_checker(checker, history)
+
+
+def test_enough_evidence_is_valid() -> None:
+    assert check_thresholds(build_history(*ok_ops(10, {"n1": 9, "n2": 1}))).verdict == Verdict.VALID
+
+
+@pytest.mark.parametrize(
+    ("parts", "shortfall"),
+    [
+        (ok_ops(9, {"n1": 9, "n2": 1}), "9 of 10 ok operations 'write'"),
+        (ok_ops(10, {"n1": 10}), "0 of 1 ok reads answered by n2"),
+        (
+            [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)],
+            "0 of 1 ok operations during partition",
+        ),
+        ([], "0 of 10 ok operations 'read'; 0 of 10 ok operations 'write'; 0 of 1 ok reads "
+             "answered by n1; 0 of 1 ok reads answered by n2"),
+    ],
+)  # fmt: skip
+def test_too_little_evidence_is_unknown(parts: list[Any], shortfall: str) -> None:
+    result = check_thresholds(build_history(*parts))
+    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, f"too little observed: {shortfall}")
+
+
+def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:
+    served = ok_ops(10, {"n1": 9, "n2": 1})
+
+    def kill(node: str) -> list[Any]:
+        return [
+            *fault_op(50, "kill", fault="kill", state="installed", package=node, targets=[node]),
+            *fault_op(90, "start", fault="kill", state="healed", package=node),
+        ]
+
+    def verdict(*parts: list[Any]) -> str:
+        nodes = ("n1", "n2", "n3")
+        checker = ThresholdChecker(
+            LinearizabilityChecker(CasRegisterModel()),
+            Thresholds(reads_per_node=0),
+            ("read",),
+            nodes,
+        )
+        return run_checker(checker, build_history(*served, *parts)).verdict
+
+    partition_fields = {"fault": "partition", "package": "", "targets": ["n3"]}
+    isolate_n3 = [
+        *fault_op(45, "start-partition", state="installed", **partition_fields),
+        *fault_op(80, "stop-partition", state="healed", **partition_fields),
+    ]
+    assert verdict(kill("n1")) == Verdict.UNKNOWN
+    assert verdict(kill("n1"), isolate_n3, ok_op(46, 48, 0, "read", 1)) == Verdict.VALID
+
+
+def test_ok_ops_during_faults_threshold_can_be_met_or_disabled() -> None:
+    during = [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(2, 9, dropped=1)]
+    assert check_thresholds(build_history(*during)).verdict == Verdict.VALID
+    idle = [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)]
+    assert (
+        check_thresholds(build_history(*idle), min_ok_ops_during_faults=0).verdict == Verdict.VALID
+    )
+
+
+def test_invalid_stays_invalid_on_little_evidence() -> None:
+    assert check_thresholds(build_history(ok_op(0, 1, 0, "read", 9))).verdict == Verdict.INVALID
+
+
+def test_system_that_fails_every_operation_is_never_valid() -> None:
+    history = build_history(*(failed_op(i, i + 0.5, 0, "read", "refused") for i in range(500)))
+    assert check_thresholds(history).verdict == Verdict.UNKNOWN

@@ -1,0 +1,311 @@
+"""The conformance suite notices a driver that breaks a promise: here, the simulator made worse."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.nemesis import ActionResult
+from weaklink.harness.drivers.sim.cluster import (
+    SimClient,
+    SimDisk,
+    SimEndpoint,
+    SimNetwork,
+    SimNode,
+)
+from weaklink.harness.drivers.sim.driver import SimDriver
+from weaklink.harness.drivers.sim.fault_target import SimCluster
+from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
+from weaklink.harness.testing import driver_conformance as conformance
+from weaklink.harness.testing.driver_conformance import ConformanceCheck, run_conformance_checks
+
+_original_apply_fault = SimNetwork.add
+_original_heal = SimNetwork.heal
+_original_set_clock = SimCluster.set_clock
+
+
+def _ignore_link_fault(self: SimNetwork, action: Any) -> None:
+    """Takes note of a disturbance that then does nothing."""
+    links = action.links
+    _original_apply_fault(self, action)
+    for link in links:
+        self.rules_for(*link).is_healthy = True
+        self.rules_for(*link).drop_faults = []
+
+
+def _apply_in_both_directions(self: SimNetwork, action: Any) -> None:
+    reverse_links = tuple((b, a) for a, b in action.links)
+    _original_apply_fault(self, replace(action, links=action.links + reverse_links))
+
+
+def _heal_all_tags(self: SimNetwork, tag: str) -> dict[str, int]:
+    evidence = {active_tag: _original_heal(self, active_tag) for active_tag in list(self.active)}
+    for active_tag in evidence:
+        self.active.setdefault(active_tag, None)  # type: ignore[arg-type]
+    return evidence[tag]
+
+
+def _never_sync(self: SimDisk) -> None:
+    self.unsynced.clear()
+
+
+def _always_append(self: SimDisk, effect: Any) -> None:
+    self.records.append(effect.record)
+
+
+def _sync_late(self: StateMachineSimulator, endpoint: Any, first: Any, rest: Any) -> None:
+    """Carries on before the disk has the record."""
+    endpoint.disk.write(first)
+    self.schedule(self.now + 10**8, lambda node, _: node.disk.sync(), endpoint)
+
+
+def _keep_timers(self: SimEndpoint) -> None:
+    pass
+
+
+def _pretend_to_pause(self: Any, name: str) -> ActionResult:
+    self.nodes[name].paused = True
+    return ActionResult(True, "", {"state": "stopped"})
+
+
+def _drop_inbox_on_resume(self: Any, name: str) -> ActionResult:
+    node = self.nodes[name]
+    node.paused = False
+    node.inbox.clear()
+    self._sim.unblock(node)
+    return ActionResult(True)
+
+
+def _do_nothing(self: Any, *_: Any) -> None:
+    pass
+
+
+def _reuse_retired_client(self: Any, client: SimClient, process: int) -> None:
+    """The thread's next process gets the client whose outcome is unknown."""
+    self._by_process[process + self._config.concurrency] = self._by_process.pop(process)
+
+
+def _wipe_nothing(self: Any, name: str) -> ActionResult:
+    return ActionResult(True, "", {"records": len(self.nodes[name].disk.records)})
+
+
+def _trust_latest_report(self: Any, data: Any) -> None:
+    self.current = tuple(data["members"])
+
+
+def _observe_all(self: Any, client: SimClient, op: Any) -> None:
+    self._on_observed(op)
+
+
+def _always_report_ok(self: Any, client: SimClient, op: Any) -> None:
+    client.pending_ops.clear()
+    self._on_admin_completed(replace(op, type="ok"))
+
+
+def _pretend_to_set_clock(self: Any, action: Any) -> ActionResult:
+    return ActionResult(True, "", {"moved_ms": 100_000, "off_ms": 100_000})
+
+
+def _shift_timers_with_clock(self: Any, action: Any) -> ActionResult:
+    """A clock that is bumped takes the timers along."""
+    outcome, node = _original_set_clock(self, action), self.nodes[action.node]
+    for timer in node.timers.values():
+        timer.deadline = max(self._sim.now, timer.deadline - getattr(action, "delta", 0))
+        self._sim._queue_timer(node, timer, timer.deadline)
+    return outcome
+
+
+def _keep_unsynced_writes(self: SimDisk, rng: Any, *, torn: bool) -> dict[str, int]:
+    """As a kill leaves it."""
+    lost = len(self.unsynced)
+    self.sync()
+    return {"lost": lost, **({"torn": 1} if torn else {})}
+
+
+def _ignore_full_disk(self: StateMachineSimulator, node: SimNode) -> bool:
+    """A node that cannot write goes on as if it had."""
+    node.disk.rejected_writes += node.disk.full
+    return False
+
+
+def _ignore_corrupt_record(self: SimDisk) -> tuple[Any, ...]:
+    """From the records before the damaged one."""
+    return tuple(self.records[: self.damaged_index])
+
+
+def _never_reject(*_: Any) -> str:
+    return ""
+
+
+SEEDED_BUGS: tuple[tuple[str, Callable[..., Any], ConformanceCheck], ...] = (
+    (
+        "drivers.sim.cluster.Network.disturb",
+        _ignore_link_fault,
+        conformance.check_partition_drops_messages,
+    ),
+    (
+        "drivers.sim.cluster.Network.disturb",
+        _ignore_link_fault,
+        conformance.check_clients_can_be_partitioned,
+    ),
+    (
+        "drivers.sim.cluster.Network.disturb",
+        _ignore_link_fault,
+        conformance.check_delay_increases_latency,
+    ),
+    (
+        "drivers.sim.cluster.Network.disturb",
+        _ignore_link_fault,
+        conformance.check_packet_loss_is_applied_and_counted,
+    ),
+    (
+        "drivers.sim.cluster.Network.disturb",
+        _ignore_link_fault,
+        conformance.check_duplication_is_applied_and_counted,
+    ),
+    (
+        "drivers.sim.cluster.Network.disturb",
+        _ignore_link_fault,
+        conformance.check_reordering_is_applied_and_counted,
+    ),
+    (
+        "drivers.sim.cluster.Network.disturb",
+        _apply_in_both_directions,
+        conformance.check_one_way_partition_allows_reverse_traffic,
+    ),
+    (
+        "drivers.sim.cluster.Network.mend",
+        _heal_all_tags,
+        conformance.check_link_faults_heal_independently,
+    ),
+    (
+        "drivers.sim.cluster.Disk.sync",
+        _never_sync,
+        conformance.check_acknowledged_writes_survive_kill,
+    ),
+    (
+        "drivers.sim.cluster.Disk._apply",
+        _always_append,
+        conformance.check_snapshot_replaces_earlier_records,
+    ),
+    (
+        "drivers.sim.cluster.Disk._apply",
+        _always_append,
+        conformance.check_compaction_preserves_records,
+    ),
+    (
+        "drivers.sim.simulator.Simulator._persist",
+        _sync_late,
+        conformance.check_acknowledged_writes_survive_kill,
+    ),
+    (
+        "drivers.sim.cluster.Endpoint.forget_timers",
+        _keep_timers,
+        conformance.check_kill_cancels_timers,
+    ),
+    (
+        "drivers.sim.fault_target.SimCluster.pause",
+        _pretend_to_pause,
+        conformance.check_pause_defers_input_and_preserves_state,
+    ),
+    (
+        "drivers.sim.fault_target.SimCluster.resume",
+        _drop_inbox_on_resume,
+        conformance.check_pause_defers_input_and_preserves_state,
+    ),
+    (
+        "drivers.sim.client_pool.ClientPool._retire",
+        _reuse_retired_client,
+        conformance.check_info_retires_process,
+    ),
+    ("faults.injection.Roles.clear", _do_nothing, conformance.check_role_with_highest_epoch_wins),
+    (
+        "faults.injection.Members.note",
+        _trust_latest_report,
+        conformance.check_view_has_latest_membership,
+    ),
+    (
+        "drivers.sim.fault_target.SimCluster.wipe",
+        _wipe_nothing,
+        conformance.check_wiped_node_starts_empty,
+    ),
+    (
+        "drivers.sim.client_pool.ClientPool.on_observe",
+        _observe_all,
+        conformance.check_admin_op_blocks_next_action,
+    ),
+    (
+        "drivers.sim.client_pool.ClientPool._finish_administration",
+        _always_report_ok,
+        conformance.check_unanswered_admin_op_times_out,
+    ),
+    (
+        "drivers.sim.fault_target.SimCluster.dumps",
+        lambda self: {},
+        conformance.check_final_states_and_logs_are_saved,
+    ),
+    (
+        "drivers.sim.fault_target.SimCluster.set_clock",
+        _pretend_to_set_clock,
+        conformance.check_clock_bump_and_reset,
+    ),
+    (
+        "drivers.sim.fault_target.SimCluster.set_clock",
+        _pretend_to_set_clock,
+        conformance.check_clock_strobe_oscillates,
+    ),
+    (
+        "drivers.sim.fault_target.SimCluster.set_clock",
+        _shift_timers_with_clock,
+        conformance.check_timers_ignore_clock_bumps,
+    ),
+    (
+        "drivers.sim.cluster.Disk.lose",
+        _keep_unsynced_writes,
+        conformance.check_power_failure_loses_only_unsynced_writes,
+    ),
+    (
+        "drivers.sim.cluster.Disk.lose",
+        _keep_unsynced_writes,
+        conformance.check_torn_write_is_discarded,
+    ),
+    (
+        "drivers.sim.simulator.Simulator._has_no_room",
+        _ignore_full_disk,
+        conformance.check_node_exits_on_full_disk,
+    ),
+    (
+        "drivers.sim.cluster.Disk.load",
+        _ignore_corrupt_record,
+        conformance.check_corrupt_record_prevents_start,
+    ),
+    (
+        "faults.injection.Ills.note",
+        _do_nothing,
+        conformance.check_redundant_node_faults_are_skipped,
+    ),
+    (
+        "drivers.sim.driver.refusal",
+        _never_reject,
+        conformance.check_inapplicable_actions_are_skipped,
+    ),
+)
+
+
+@pytest.mark.parametrize(
+    ("target", "replacement", "check"),
+    SEEDED_BUGS,
+    ids=[f"{target}-{check.__name__}" for target, _, check in SEEDED_BUGS],
+)
+def test_conformance_suite_detects_seeded_driver_bug(
+    target: str,
+    replacement: Callable[..., Any],
+    check: ConformanceCheck,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(f"weaklink.harness.{target}", replacement)
+    with pytest.raises((AssertionError, KeyError)):
+        run_conformance_checks(SimDriver, None, check)

@@ -1,0 +1,201 @@
+"""Watch events and what became of sessions: on whose lane, with which words, in every picture."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import MS
+from weaklink.harness.contracts.checker import Anomaly, DependencyEdge
+from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.workload import SystemInfo
+from weaklink.harness.history.formatting import format_call_label
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.op import INVOKE, OK, Op, observation
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.report.html.run_page import _list_run_facts
+from weaklink.harness.report.plots import anomaly, panels, timeline
+from weaklink.harness.report.plots.swimlanes import (
+    SESSION_MARK,
+    WATCH_EVENT_MARK,
+    ObservationMark,
+    build_marks,
+    count_observations,
+    describe_observation,
+    index_calls,
+    lay_out_marks,
+    list_observations,
+)
+
+
+def make_call(process: int, start: int, end: int, session: str) -> Call:
+    invocation = Op(-1, start * MS, process, INVOKE, "getData", "/a")
+    return Call(invocation, replace(invocation, time=end * MS, type=OK, session=session))
+
+
+def make_event(time: int, session: str, value: Any = ("changed", "/a"), f: str = "watch") -> Op:
+    return replace(observation(f, value, session=session, node="n2"), time=time * MS, index=time)
+
+
+def test_marker_is_on_lane_of_nearest_call_of_its_session() -> None:
+    calls = [make_call(0, 0, 5, "0x1"), make_call(1, 10, 12, "0x1"), make_call(2, 6, 7, "0x2")]
+    events = [make_event(time, "0x1") for time in (1, 6, 9, 30)] + [
+        make_event(6, "0x2"),
+        make_event(6, "0x3"),
+    ]
+    assert [mark.process for mark in build_marks(events, calls)] == [0, 0, 1, 1, 2]
+
+
+def test_marker_label_describes_the_event() -> None:
+    assert describe_observation(make_event(0, "0x1", ["deleted", "/a"])) == "deleted /a"
+    assert describe_observation(make_event(0, "0x1", "moved", "session")) == "moved to n2"
+    assert describe_observation(make_event(0, "0x1", "expired", "session")) == "expired"
+
+
+def test_page_counts_watch_and_session_events() -> None:
+    events = [make_event(0, "0x1"), make_event(1, "0x1"), make_event(2, "0x1", "opened", "session")]
+    assert count_observations(events) == [("watch events", "2 changed"), ("sessions", "1 opened")]
+    facts = dict(
+        _list_run_facts(
+            Plan("x", ComponentSpec("zookeeper"), ComponentSpec("tree")),
+            SystemInfo("zookeeper", DriverKind.SIM),
+            History(events),
+        )
+    )
+    assert facts["watch events"] == "2 changed" and count_observations([]) == []
+
+
+def test_page_lists_hosts_unless_local() -> None:
+    plan = Plan("x", ComponentSpec("craq"), ComponentSpec("register"), nodes=1)
+    assert (
+        dict(_list_run_facts(plan, SystemInfo("craq", DriverKind.SIM), History([])))["system"]
+        == "craq, 1 node"
+    )
+    assert "hosts" not in dict(
+        _list_run_facts(plan, SystemInfo("craq", DriverKind.SIM), History([]))
+    )
+    remote_plan = replace(plan, hosts=("ssh://root@a", "ssh://root@b:23"))
+    assert (
+        dict(_list_run_facts(remote_plan, SystemInfo("craq", DriverKind.SIM), History([])))["hosts"]
+        == "ssh://root@a, ssh://root@b:23"
+    )
+    assert (
+        dict(
+            _list_run_facts(
+                replace(plan, hosts="namespaces"), SystemInfo("craq", DriverKind.SIM), History([])
+            )
+        )["hosts"]
+        == "namespaces"
+    )
+
+
+def test_labels_stay_in_bounds_and_important_ones_have_priority() -> None:
+    markers = [
+        ObservationMark(i * MS, WATCH_EVENT_MARK, 0, f"changed /path/{i}", i) for i in range(30)
+    ]
+    labels = lay_out_marks(markers, lambda time: 100 + 5 * time / MS, (90.0, 300.0), 7.5, [17])
+    assert [label.mark for label in labels] == markers
+    visible = sorted((label.text_x, label.text) for label in labels if label.text)
+    assert (labels[17].text == "" and visible == []) or labels[17].text
+    edge_labels = lay_out_marks([markers[29]], lambda time: 298.0, (90.0, 300.0), 7.5, [])
+    assert edge_labels[0].text == "changed /path/29" and edge_labels[0].text_x < 250
+
+
+def watch_history() -> History:
+    ops = [
+        Op(0, 0, 0, INVOKE, "getData", ["/a", True]),
+        Op(1, MS, 0, OK, "getData", [5, {"czxid": 7}], node="n1", session="0x1", seq=1),
+        replace(make_event(2, "0x1", "moved", "session"), index=2),
+        Op(3, 3 * MS, 1, INVOKE, "setData", ["/a", 6, -1]),
+        Op(4, 4 * MS, 1, OK, "setData", {"czxid": 7}, node="n2", session="0x2", seq=1),
+        replace(make_event(9, "0x1"), index=5),
+    ]
+    return History(ops)
+
+
+@pytest.mark.parametrize("plot_kind", ["timeline", "anomaly"])
+def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) -> None:
+    history, path = watch_history(), tmp_path / "x.svg"
+    if plot_kind == "timeline":
+        timeline.plot_timeline(path, history, panels.list_fault_bands(history), [], concurrency=2)
+        text = path.read_text()
+    else:
+        violation = Anomaly("wrong event: ...", 0, (0, 3), (0, 3), (0, 9 * MS), observations=(5,))
+        anomaly.plot_anomaly(
+            path,
+            violation,
+            index_calls(history),
+            [],
+            list_observations(history.ops),
+            title="t",
+            png=False,
+        )
+        text = path.read_text()
+        assert "changed /a" in text and "moved to n2" in text
+    assert "watch event" in text and "what became of a session" in text
+    assert [mark.kind for mark in build_marks(list_observations(history.ops), history.calls)] == [
+        SESSION_MARK,
+        WATCH_EVENT_MARK,
+    ]
+
+
+def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
+    history, path = watch_history(), tmp_path / "x.svg"
+    edge = DependencyEdge(0, 3, "zxid", "1.7 is before 1.9")
+    violation = Anomaly(
+        "lost watch: ...", 0, (0, 3), (0, 3), (0, 9 * MS), (edge,), violation_label="lost watch",
+        position_labels=((3, "zxid 1:9"),), notes=("log 1.9: setData /a 6", "log 1.10: noop"),
+    )  # fmt: skip
+    anomaly.plot_anomaly(
+        path,
+        violation,
+        index_calls(history),
+        [],
+        list_observations(history.ops),
+        title="t",
+        png=False,
+    )
+    text = path.read_text()
+    for expected in (
+        "lost watch<",
+        "process 1 → n2 · zxid 1:9",
+        "log 1.9: setData",
+        "log 1.10: noop",
+    ):
+        assert expected in text, expected
+    assert "cannot be placed" not in text
+
+
+def test_history_without_events_has_no_marker_legend(tmp_path: Path) -> None:
+    history = History(watch_history().ops[:2])
+    timeline.plot_timeline(tmp_path / "x.svg", history, [], [], concurrency=2)
+    assert "watch event" not in (tmp_path / "x.svg").read_text()
+
+
+@pytest.mark.parametrize(
+    ("f", "value", "response", "expected"),
+    [
+        ("create", ["/a", 0, ""], ["/a", {"czxid": 1}], "create /a 0 → /a"),
+        ("create", ["/a-", 5, "es"], ["/a-7", {"czxid": 1}], "create /a- 5 es → /a-7"),
+        ("setData", ["/a", -1, -1], {"czxid": 1}, "setData /a -1 ✓"),
+        ("delete", ["/a", 0], None, "delete /a 0 ✓"),
+        ("exists", ["/a", True], {"czxid": 1}, "exists /a watch → there"),
+        ("exists", ["/a", False], None, "exists /a → nothing"),
+        ("getData", "/a", [5, {"czxid": 1}], "getData /a → 5"),
+        ("getChildren", "/a", [["b", "c"], {"czxid": 1}], 'getChildren /a → ["b", "c"]'),
+        ("lead", None, {"token": 4294967319, "requests": 4}, "lead → token 1:23"),
+        ("write", 3, [4294967319, 3], "write 3 → token 1:23"),
+        ("write", 3, [4294967319, 4], "write 3 → [4294967319, 4]"),
+        ("resign", None, {"requests": 1}, "resign ✓"),
+        ("multi", [["delete", "/a", -1]], [None], "multi (delete /a) ✓"),
+    ],
+)
+def test_znode_ops_are_formatted(f: str, value: Any, response: Any, expected: str) -> None:
+    invocation = Op(0, 0, 0, INVOKE, f, value)
+    assert (
+        format_call_label(Call(invocation, replace(invocation, type=OK, value=response)))
+        == expected
+    )

@@ -1,0 +1,88 @@
+"""A broken invariant is said first, in the terminal, on the page and in the list of runs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from weaklink.harness.base.exit_codes import EXIT_FAILED
+from weaklink.harness.cli.summary import format_reasons, format_verdicts
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.report.html.run_page import (
+    build_verdict_rows as rows,
+    format_heading,
+    summarize_verdicts,
+)
+from weaklink.harness.store.campaign_stats import load_run_summaries
+from weaklink.harness.store.run_result import CheckOutcome
+
+VIOLATION_MESSAGE = "n2 is broken; the run was stopped there, at 6.278 s"
+NOT_HEALED_MESSAGE = "packet was never healed"
+RESULTS = {
+    "linearizable": CheckOutcome(Verdict.VALID, Verdict.VALID),
+    "faults-applied": CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, NOT_HEALED_MESSAGE),
+    "invariants": CheckOutcome(Verdict.INVALID, Verdict.VALID, VIOLATION_MESSAGE),
+}
+
+
+def test_terminal_reports_invariant_violation_before_other_verdicts() -> None:
+    text = format_verdicts("craq", RESULTS, EXIT_FAILED)
+    assert text == "craq: an invariant is broken, NOT as the plan expects; linearizable until then"
+    assert format_reasons(RESULTS) == [
+        f"invariants: {VIOLATION_MESSAGE}",
+        f"faults-applied: the run was stopped early: {NOT_HEALED_MESSAGE}",
+    ]
+
+
+def test_page_reports_violation_first_and_explains_the_early_stop() -> None:
+    table = rows(RESULTS)
+    text, tone = summarize_verdicts(RESULTS)
+    assert (
+        format_heading(RESULTS) == f"An invariant is broken: {VIOLATION_MESSAGE.partition(';')[0]}"
+    )
+    assert text == "An invariant is broken; linearizable until then"
+    assert tone == "bad"
+    assert [row.name for row in table] == ["invariants", "linearizable", "faults-applied"]
+    assert table[2].message == f"the run was stopped early: {NOT_HEALED_MESSAGE}"
+
+
+def test_page_reports_expected_invariant_violation() -> None:
+    expected = {
+        **RESULTS,
+        "invariants": CheckOutcome(Verdict.INVALID, Verdict.INVALID, VIOLATION_MESSAGE),
+    }
+    assert summarize_verdicts(expected)[0].startswith("An invariant is broken, as the plan expects")
+    invariants_only = {"invariants": expected["invariants"]}
+    assert format_heading(invariants_only).startswith("As expected: an invariant is broken: ")
+
+
+def test_run_list_shows_invariant_violation_as_summary(tmp_path: Path) -> None:
+    directory = tmp_path / "a-plan" / "20260101T100000.000+0000"
+    directory.mkdir(parents=True)
+    run_result = {"plan": "a-plan", "exit": 1, "results": msgspec.to_builtins(RESULTS)}
+    (directory / "results.json").write_bytes(msgspec.json.encode(run_result))
+    (run,) = load_run_summaries(tmp_path)
+    assert VIOLATION_MESSAGE.partition(";")[0] in run.headline
+
+
+def test_completed_run_does_not_attribute_unhealed_fault_to_early_stop() -> None:
+    completed = {**RESULTS, "invariants": CheckOutcome(Verdict.VALID, Verdict.VALID)}
+    assert (
+        format_verdicts("craq", completed, 2)
+        == "craq: linearizable, as expected; faults-applied unknown"
+    )
+    assert format_reasons(completed) == [f"faults-applied: {NOT_HEALED_MESSAGE}"]
+    assert (
+        format_heading(completed)
+        == f'No verdict from the check "faults-applied": {NOT_HEALED_MESSAGE}'
+    )
+
+
+def test_terminal_quotes_name_of_violated_property() -> None:
+    text = format_verdicts(
+        "api",
+        {"each order is charged": CheckOutcome(Verdict.INVALID, Verdict.VALID, is_property=True)},
+        EXIT_FAILED,
+    )
+    assert text == 'api: "each order is charged" is broken, NOT as the plan expects'

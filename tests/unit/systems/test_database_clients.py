@@ -1,0 +1,87 @@
+"""What holds of every foreign database, without one at hand."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from importlib.util import find_spec, module_from_spec
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from weaklink.harness.contracts.external_system import NodeAddress
+from weaklink.harness.history.op import invoke
+from weaklink.systems import EXTERNAL_SYSTEMS
+from weaklink.systems.external.nats import NatsClient
+from weaklink.systems.external.rabbitmq import classify_error
+from weaklink.systems.external.redis import definite_error_code
+
+
+# which needs no more
+@pytest.mark.parametrize("name", sorted({*EXTERNAL_SYSTEMS} - {"program", "services"}))
+def test_system_can_be_built_without_its_client_library(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    module, _, factory = EXTERNAL_SYSTEMS[name].partition(":")
+    for library in ("kazoo", "redis", "nats", "aio_pika", "asyncpg", "asyncmy"):
+        monkeypatch.setitem(sys.modules, library, None)  # an import of it fails
+    spec = find_spec(module)
+    assert spec is not None and spec.loader is not None
+    fresh = module_from_spec(spec)
+    spec.loader.exec_module(fresh)
+    assert getattr(fresh, factory)(nodes=3).nodes == ("n1", "n2", "n3")
+
+
+def test_write_rejected_by_redis_replica_is_definite_failure() -> None:
+    exceptions = pytest.importorskip("redis.exceptions")
+    read_only_error = exceptions.ReadOnlyError("You can't write against a read only replica.")
+    assert definite_error_code(read_only_error) == "not-leader"
+    assert (
+        definite_error_code(exceptions.ResponseError("NOREPLICAS Not enough good replicas"))
+        == "refused"
+    )
+    assert definite_error_code(exceptions.ResponseError("ERR syntax error")) is None
+
+
+@pytest.mark.parametrize(
+    ("error", "add_outcome", "elements_outcome"),
+    [
+        ("js.errors.NoStreamResponseError", "fail", "fail"),  # nobody was there to take it
+        ("errors.TimeoutError", "info", "fail"),
+        ("errors.ConnectionClosedError", "info", "fail"),
+        ("js.errors.ServiceUnavailableError", "info", "fail"),
+        ("js.errors.NotFoundError", "info", "ok"),  # the stream is gone, with all that was in it
+    ],
+)
+def test_unacknowledged_nats_publish_is_indeterminate(
+    error: str, add_outcome: str, elements_outcome: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    module, _, name = error.rpartition(".")
+    error_class = getattr(pytest.importorskip(f"nats.{module}"), name)
+    monkeypatch.setattr("weaklink.systems.external.nats.STREAM_RETRY_DELAYS_S", ())
+
+    async def raise_error(*_: Any, **__: Any) -> Any:
+        raise error_class
+
+    stream = SimpleNamespace(publish=raise_error, stream_info=raise_error)
+    connection = SimpleNamespace(is_connected=True, jetstream=lambda timeout: stream)
+    client = NatsClient(NodeAddress("n1", "127.0.0.1", {"client": 1}), connection, 1.0)
+    completions = [asyncio.run(client.invoke(invoke(f, 1, key=1))) for f in ("add", "elements")]
+    assert [op.type for op in completions] == [add_outcome, elements_outcome]
+
+
+def test_unconfirmed_rabbitmq_publish_is_indeterminate_unless_returned() -> None:
+    exceptions = pytest.importorskip("aio_pika.exceptions")
+    frames = pytest.importorskip("pamqp.commands").Basic
+
+    def classify(error: BaseException) -> tuple[str, str]:
+        completion = classify_error(invoke("enqueue", 1, key=1), error)
+        return completion.type, completion.error[0]
+
+    returned = frames.Return(312, "NO_ROUTE", "", "q1")
+    publish_error = exceptions.PublishError(SimpleNamespace(delivery=returned), returned)
+    assert classify(publish_error) == ("fail", "refused")
+    assert classify(exceptions.DeliveryError(None, frames.Nack(1))) == ("info", "refused")
+    assert classify(exceptions.ChannelInvalidStateError("closed")) == ("info", "connection-lost")
+    assert classify(ConnectionResetError()) == ("info", "connection-lost")

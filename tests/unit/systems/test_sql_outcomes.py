@@ -1,0 +1,100 @@
+"""What comes of an operation in SQL, whose connection may fail at any statement."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from weaklink.harness.history.op import FAIL, INFO, Op, invoke
+from weaklink.systems.external import galera, postgres
+from weaklink.systems.external.database_options import GaleraOptions
+from weaklink.systems.external.sql import SqlClient, SqlStatementError
+
+
+class FailingSqlConnection:
+    """Holds one row, and fails at a statement."""
+
+    node = "n1"
+    rows_affected: int | None = None
+
+    def __init__(self, fail_at: str = "never", code: str | None = None) -> None:
+        self.fail_at, self.code, self.statements = fail_at, code, list[str]()
+
+    async def execute(self, statement: str, *values: str) -> Sequence[Any]:
+        self.statements.append(statement.split()[0])
+        if statement.startswith(self.fail_at):
+            raise SqlStatementError(OSError("lost"), self.code)
+        return [["5"]] if statement.startswith("select") else ()
+
+    def close(self) -> None:
+        self.statements.append("close")
+
+
+def run_op(op: Op, connection: FailingSqlConnection) -> Op:
+    async def connect() -> FailingSqlConnection:
+        return connection
+
+    return asyncio.run(SqlClient("n1", postgres.POSTGRES_DIALECT, connect).invoke(op))
+
+
+WRITE = invoke("write", 1, key=1)
+READ_ONLY_TXN = invoke("txn", [["r", 1, None], ["r", 2, None]])
+
+
+@pytest.mark.parametrize(
+    ("op", "fail_at", "code", "outcome"),
+    [
+        (WRITE, "insert", None, (FAIL, "unavailable")),
+        (WRITE, "commit", None, (INFO, "connection-lost")),
+        (WRITE, "commit", "busy", (FAIL, "busy")),
+        (READ_ONLY_TXN, "commit", None, (FAIL, "unavailable")),
+    ],
+)
+def test_only_lost_commit_makes_write_indeterminate(
+    op: Op, fail_at: str, code: str | None, outcome: tuple[str, str]
+) -> None:
+    connection = FailingSqlConnection(fail_at, code)
+    completion = run_op(op, connection)
+    assert (completion.type, completion.error[0]) == outcome
+    assert connection.statements[-1] == "close"
+
+
+def test_failed_cas_reports_observed_value_and_rolls_back() -> None:
+    connection = FailingSqlConnection()
+    completion = run_op(invoke("cas", (4, 6), key=1), connection)
+    assert (completion.type, completion.error, completion.observed) == (
+        FAIL,
+        "precondition-failed",
+        5,
+    )
+    assert connection.statements == ["begin", "select", "rollback"]
+
+
+def test_classifies_definite_postgres_errors() -> None:
+    asyncpg = pytest.importorskip("asyncpg")
+    assert postgres.definite_error_code(asyncpg.SerializationError("")) == "busy"
+    assert postgres.definite_error_code(asyncpg.ReadOnlySQLTransactionError("")) == "not-leader"
+    assert postgres.definite_error_code(asyncpg.AdminShutdownError("")) is None
+    assert postgres.definite_error_code(asyncpg.ConnectionDoesNotExistError("")) is None
+
+
+def test_classifies_definite_galera_errors() -> None:
+    errors = pytest.importorskip("asyncmy.errors")
+    assert galera.definite_error_code(errors.OperationalError(1213, "Deadlock found")) == "busy"
+    assert (
+        galera.definite_error_code(errors.OperationalError(1180, "Not connected to Primary"))
+        is None
+    )
+    assert galera.definite_error_code(errors.OperationalError(2013, "Lost connection")) is None
+
+
+def test_percent_sign_in_setup_statement_is_escaped() -> None:
+    database, connection = (
+        galera.GaleraSystem(options=GaleraOptions(setup=("select(5%2)",))),
+        FailingSqlConnection(),
+    )
+    asyncio.run(database.run_setup(connection))
+    assert connection.statements[-1] == "select(5%%2)"

@@ -1,0 +1,235 @@
+"""Workloads on programs that a plan describes: what the program has itself is asked for in one
+operation each, under the name that people give it. A client that can do `txn` gets the same from
+lists, as our own systems do."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from random import Random
+from typing import Any, Literal
+
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
+
+from weaklink.checker.workloads.bank import BankChecker
+from weaklink.checker.workloads.counter import CounterBoundsChecker
+from weaklink.checker.workloads.mutex import MutexChecker
+from weaklink.checker.workloads.queues import TotalQueueChecker
+from weaklink.harness import generator as gen
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.base.options import Count, Duration, PositiveDuration
+from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, SubOp
+from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import FAIL, OK, Op, invoke, ok
+from weaklink.workloads import build_register_workload, snapshot_isolation
+from weaklink.workloads.counter_set_comments import LEDGER_WORKLOADS, LedgerOptions
+from weaklink.workloads.queue import QUEUE_WORKLOADS, QueueOptions
+from weaklink.workloads.register import (
+    FINAL_READ_ATTEMPTS,
+    FINAL_READ_RETRY_DELAY,
+    FeedbackGenerator,
+    RegisterOptions,
+)
+from weaklink.workloads.snapshot_isolation import BankOptions
+from weaklink.workloads.zookeeper_recipes.critical_section import (
+    RETRY_DELAY,
+    LockOpGenerator,
+    OpAdapter,
+    RecipeClientWrapper,
+    complete_ok,
+    propagate_failure,
+)
+
+RELEASE_RETRY_TIMEOUT = 5 * SECOND  # for a release that never reached the store
+
+
+class DrainQueuesGenerator(Struct, frozen=True):
+    """Dequeues from one queue after the other until nothing is left there. `pending` is the dequeue
+    that is under way; a queue that gives the same values again and again is left after `repeats_left`
+    of them."""
+
+    keys: tuple[Any, ...]
+    pending: gen.Generator | None = None
+    repeats_left: int = 100
+    seen_values: frozenset[str] = frozenset()
+
+    wants_events = True
+
+    def op(self, ctx: gen.Context) -> gen.Step:
+        """The next dequeue, tried again until it is answered."""
+        if not self.keys:
+            return None
+        dequeue = self.pending or gen.retry(
+            [invoke("dequeue", key=self.keys[0])], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
+        )
+        step = dequeue.op(ctx)
+        if step is None:  # nobody answers
+            return DrainQueuesGenerator(self.keys[1:]).op(ctx)
+        return step[0], replace(self, pending=step[1])
+
+    def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Go on with the next queue once this one is empty."""
+        assert self.pending is not None
+        if event.type == OK and event.value is not None:
+            value = str(event.value)
+            repeats_left = self.repeats_left - (value in self.seen_values)
+            if repeats_left:
+                return DrainQueuesGenerator(
+                    self.keys, None, repeats_left, self.seen_values | {value}
+                )
+        if event.type == OK or (event.type == FAIL and event.code == "empty"):
+            return DrainQueuesGenerator(self.keys[1:])
+        return replace(self, pending=self.pending.update(ctx, event))
+
+
+class ProgramQueueOptions(QueueOptions):
+    """Enqueue and dequeue unique values, and check that none is lost.
+
+    Attributes:
+        duplicates: Allow a value to be dequeued twice, as at-least-once queues do.
+    """
+
+    keys: Count = 1
+    duplicates: bool = True
+
+
+def build_queue_workload(
+    options: ProgramQueueOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """Build the workload. At the end, one client drains the queues."""
+    base = QUEUE_WORKLOADS["total-queue"](options, nodes=nodes, rng=rng)
+    return replace(
+        base,
+        name="queue",
+        final_generator=gen.on_threads(
+            [0], DrainQueuesGenerator(tuple(numbered_keys(options.keys)))
+        ),
+        checkers={"queue": TotalQueueChecker(duplicates=options.duplicates)},
+        native_operations=frozenset({"enqueue", "dequeue"}),
+    )
+
+
+class ProgramCounterOptions(LedgerOptions):
+    """Increment and read counters."""
+
+    keys: Count = 1
+
+
+def build_counter_workload(
+    options: ProgramCounterOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """Build a counter workload that always adds 1."""
+    base = LEDGER_WORKLOADS["jepsen:counter"](options, nodes=nodes, rng=rng)
+    return replace(
+        base,
+        name="counter",
+        generator=gen.map(lambda op: replace(op, value=1) if op.f == "add" else op, base.generator),
+        checkers={"counter": CounterBoundsChecker()},
+        native_operations=base.workload_operations,
+    )
+
+
+def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
+    """As `build_bank_workload` on our own systems, where the accounts may have something on them at first: the
+    total is that of the first read."""
+    base = snapshot_isolation.build_bank_workload(options, nodes=nodes, rng=rng)
+    return replace(
+        base,
+        checkers={"bank": BankChecker(accounts=(), negative=True)},
+        native_operations=base.workload_operations,
+    )
+
+
+def build_cas_register_workload(
+    options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """As `cas-register` elsewhere. What there is no value of is written: hardly any program has a
+    compare-and-set for that, and some would take a null for no condition at all."""
+    base = build_register_workload.build_cas_register_workload(options, nodes=nodes, rng=rng)
+    return replace(base, generator=gen.map(_replace_null_cas_with_write, base.generator))
+
+
+def _replace_null_cas_with_write(op: Op) -> Op:
+    if op.f != "cas" or op.value[0] is not None:
+        return op
+    return replace(op, f="write", value=op.value[1])
+
+
+class ProgramLockSettings(Struct, frozen=True):
+    """How long (ns) a holder works before it releases the lock."""
+
+    hold_time: Nanos
+
+
+class ProgramLockClient(OpAdapter):
+    """A client that holds one lock at a time, and gives back the token that it got with it."""
+
+    _token: Any = None
+
+    def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
+        """Acquire, work or release."""
+        if op.f == "work":
+            yield RecipeSleep(self.settings.hold_time)
+            return ok(op)
+        if op.f == "acquire":
+            acquired: Op = yield SubOp("acquire", key=op.key)
+            if acquired.type == FAIL:
+                # somebody has it, and is to have a turn to release it
+                yield RecipeSleep(2 * RETRY_DELAY)
+            self._token = acquired.value
+            return (
+                complete_ok(op, acquired.value, acquired)
+                if acquired.type == OK
+                else propagate_failure(op, acquired)
+            )
+        while True:
+            released: Op = yield SubOp("release", self._token, key=op.key)
+            if released.type == OK:
+                return complete_ok(op, self._token, released)
+            if released.code != "unavailable" or self.now > now + RELEASE_RETRY_TIMEOUT:
+                return propagate_failure(op, released)
+            yield RecipeSleep(RETRY_DELAY)
+
+
+class ProgramLockOptions(WorkloadOptions):
+    """Acquire, hold and release locks, and check mutual exclusion.
+
+    Attributes:
+        keys: The number of locks.
+        hold_time: How long a client holds a lock.
+        lease: The time after which a lock expires, or `session` if it is released when its
+            holder's connection closes. By default a lock never expires.
+    """
+
+    keys: Count = 1
+    hold_time: Duration = 20 * MS
+    lease: Literal["session"] | PositiveDuration | UnsetType = UNSET
+
+
+def build_lock_workload(
+    options: ProgramLockOptions, *, nodes: Sequence[NodeId], rng: Random
+) -> Workload:
+    """Build a workload of clients that take turns holding a lock."""
+    keys = numbered_keys(options.keys)
+    lease = options.lease if isinstance(options.lease, int) else None
+    source = LockOpGenerator(keys, ["work"], rng)
+    return Workload(
+        name="lock",
+        required_operations=frozenset({"acquire", "release"}),
+        generator=FeedbackGenerator(source, gen.to_generator(source)),
+        final_generator=gen.to_generator(source.next_final_release),
+        checkers={"lock": MutexChecker(lease, session_bound=options.lease == "session")},
+        wrap_client=RecipeClientWrapper(ProgramLockClient, ProgramLockSettings(options.hold_time)),
+        workload_operations=frozenset({"acquire", "release"}),
+        keys=len(keys),
+    )
+
+
+PROGRAM_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
+    "cas-register": build_cas_register_workload,
+    "queue": build_queue_workload,
+    "counter": build_counter_workload,
+    "bank": build_bank_workload,
+    "lock": build_lock_workload,
+}
