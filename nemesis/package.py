@@ -92,8 +92,8 @@ def schedule_fault(
 ) -> NemesisPackage:
     """Return a package whose start and stop operations follow `schedule`.
 
-    Each start operation carries one of `targets`. A nemesis may define `round_`, its own sequence
-    of operations for one injection, and `lasts`, its default duration.
+    Each start operation carries one of `targets`. A nemesis may define `fault_cycle`, its own sequence
+    of operations for one injection, and `default_duration`, its default duration.
 
     Raises:
         OptionError: If the schedule lacks an option that this fault needs.

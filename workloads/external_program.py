@@ -22,7 +22,7 @@ from weaklink.harness.client.composite_ops import RecipeCoroutine, RecipeSleep, 
 from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbered_keys
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke, ok
-from weaklink.workloads import build_register_workload, snapshot_isolation
+from weaklink.workloads import register, snapshot_isolation
 from weaklink.workloads.counter_set_comments import LEDGER_WORKLOADS, LedgerOptions
 from weaklink.workloads.queue import QUEUE_WORKLOADS, QueueOptions
 from weaklink.workloads.register import (
@@ -146,7 +146,7 @@ def build_cas_register_workload(
 ) -> Workload:
     """As `cas-register` elsewhere. What there is no value of is written: hardly any program has a
     compare-and-set for that, and some would take a null for no condition at all."""
-    base = build_register_workload.build_cas_register_workload(options, nodes=nodes, rng=rng)
+    base = register.build_cas_register_workload(options, nodes=nodes, rng=rng)
     return replace(base, generator=gen.map(_replace_null_cas_with_write, base.generator))
 
 

@@ -240,12 +240,12 @@ def _build_workload(
     return Workload(
         **{
             "name": name,
-            "needs": frozenset({"rpc"}),
+            "required_operations": frozenset({"rpc"}),
             "generator": generator,
-            "final": None,
+            "final_generator": None,
             "checkers": checkers,
-            "wrap": RecipeClientWrapper(MaelstromWorkloadClient, RPCS_BY_WORKLOAD.get(name)),
-            "asks": frozenset(op_names),
+            "wrap_client": RecipeClientWrapper(MaelstromWorkloadClient, RPCS_BY_WORKLOAD.get(name)),
+            "workload_operations": frozenset(op_names),
             **overrides,
         }
     )

@@ -64,7 +64,7 @@ class PrefilledModel(ModelWrapper):
         )
         if problem := find_invalid_op(model, [(f, argument, UNKNOWN) for f, argument in init_ops]):
             raise ValueError(problem[1])
-        super().__init__(model, set(MODEL_MEMBERS) - {"of"})
+        super().__init__(model, set(MODEL_MEMBERS) - {"specialize"})
         self._initial_state: Hashable = model.initial()
         for f, argument in init_ops:
             self._initial_state = model.step(self._initial_state, f, argument, UNKNOWN)

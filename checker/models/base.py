@@ -112,7 +112,7 @@ class Model:
 
 
 MODEL_MEMBERS = tuple(
-    name for name in vars(Model) if not name.startswith("_") and name != "defines"
+    name for name in vars(Model) if not name.startswith("_") and name != "overrides"
 )
 
 
@@ -126,7 +126,7 @@ class ModelWrapper(Model):
     the defaults for the rest."""
 
     def __init__(
-        self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "lands")
+        self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "resulting_state")
     ) -> None:
         self.model = model
         for name in members:

@@ -191,7 +191,7 @@ class MultiKeyState:
         return MultiKeyState, (self.states, self.strict_keys)  # hashes of texts are a process's own
 
     def __repr__(self) -> str:
-        return f"Keys({self.states})"
+        return f"MultiKeyState({self.states})"
 
 
 class MultiKeyModel(Model):

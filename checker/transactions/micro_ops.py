@@ -157,8 +157,8 @@ def split_by_key(txns: TransactionTable) -> TransactionTable:
         np.unique(txns.process, return_inverse=True)[1][pairs // key_count] * key_count
         + pairs % key_count
     )
-    txn_fields = ("at", "done", "outcome", "call", "ret")
-    micro_op_fields = ("place", "is_read", "key", "is_write", "value", "size")
+    txn_fields = ("invoke_index", "completion_index", "outcome", "call", "ret")
+    micro_op_fields = ("position", "is_read", "key", "is_write", "value", "size")
     return replace(
         txns,
         txn=txn,

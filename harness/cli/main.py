@@ -479,16 +479,16 @@ def bugs(
 
     if list_:
         return int(commands.list_bugs(system))
-    exit_code = commands.bugs(
+    exit_code = commands.run_bug_search(
         system,
         only or [],
         seeds=seeds,
-        correct=correct,
+        control_runs=correct,
         jobs=jobs,
         results=results,
         table_path=table,
-        explores=explore,
-        from_outside=outside,
+        fuzz=explore,
+        black_box=outside,
     )
     return int(exit_code)
 
@@ -525,7 +525,9 @@ def claims(
     if list_:
         return int(commands.list_claims())
     return int(
-        commands.claims(names or [], live=live, jobs=jobs, results=results, table_path=table)
+        commands.measure_claims(
+            names or [], live=live, jobs=jobs, results=results, table_path=table
+        )
     )
 
 

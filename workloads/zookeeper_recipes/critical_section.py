@@ -69,11 +69,11 @@ def holder_settings_kwargs(options: HolderOptions, margin: Nanos = 30 * SECOND) 
     """
     pause_duration = options.session * 3 // 2 + SECOND
     return {
-        "freeze": options.pause_probability,
-        "freeze_for": pause_duration,
-        "die": options.crash_probability,
-        "patience": options.retry_timeout,
-        "limit": options.retry_timeout + pause_duration + margin,
+        "pause_probability": options.pause_probability,
+        "pause_duration": pause_duration,
+        "crash_probability": options.crash_probability,
+        "retry_timeout": options.retry_timeout,
+        "op_timeout": options.retry_timeout + pause_duration + margin,
     }
 
 

@@ -164,7 +164,7 @@ class OperationTable(Sequence[Operation]):
     __hash__ = None  # type: ignore[assignment]
 
     def __repr__(self) -> str:
-        return f"Tasks({self._materialize()!r})"
+        return f"OperationTable({self._materialize()!r})"
 
     def _materialize(self) -> list[Operation]:
         if self._ops is None:

@@ -64,7 +64,7 @@ class ExternalDisks:
         )
         if self._requested_backend == DiskBackend.AUTO and self._disk_actions == {PowerFailure}:
             for backend, module in BACKEND_MODULES.items():
-                if not any([await host.call(module.why_not) for host in hosts]):
+                if not any([await host.call(module.unavailable_reason) for host in hosts]):
                     self.backend = backend
                     break
 
@@ -84,7 +84,7 @@ class ExternalDisks:
         # who serves it may be killed while it mounts
         if member.name not in self._cleanup_registered:
             self._cleanup_registered.add(member.name)
-            temporary_paths = [f"{directory}/{name}" for name in module.LITTER]
+            temporary_paths = [f"{directory}/{name}" for name in module.TEMPORARY_DIRECTORIES]
             member.host.register_cleanup(["rm", "-r", "-f", *temporary_paths])
             if self.backend not in IN_PLACE_BACKENDS:
                 member.host.register_cleanup(["fusermount3", "-u", "-z", "-q", f"{directory}/data"])

@@ -118,7 +118,7 @@ class ImportMonitor:
             self._count_calls(_PlaceholderArgv, name)
         self._count_calls(_PlaceholderSettings, "__missing__")
         self._count_calls(machinery.SourceFileLoader, "set_data", self._on_compile)
-        self._patch(channel, "say", _abort_preload)
+        self._patch(channel, "send", _abort_preload)
         self._patch(builtins, "__import__", self._wrap_import(builtins.__import__))
         load = _bootstrap._load_unlocked  # type: ignore[attr-defined]
         self._patch(_bootstrap, "_load_unlocked", self._wrap_load(load))
@@ -273,7 +273,7 @@ def _preload_modules(
 def _serve_forks() -> "Any":
     """Returns in each fork, with what it is to be."""
     wall, statements, withheld_variables = channel.read_frame(0)
-    patch(channel, me=_PlaceholderSettings(wall=wall, seed="template", is_scheduled=False))
+    patch(channel, settings=_PlaceholderSettings(wall=wall, seed="template", is_scheduled=False))
     sys.argv = _PlaceholderArgv([""])
     clock.initialize(0)
     os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())  # else sysconfig asks for $HOME
