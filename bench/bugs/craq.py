@@ -19,6 +19,7 @@ from weaklink.bugs.inject import (
     SystemPatch,
     harmless_variant,
     liveness_bug,
+    make_subclass,
     patch_node,
     safety_bug,
 )
@@ -57,7 +58,7 @@ def _patch_cell(
     """Replicas with such cells."""
     return patch_node(
         *mixins,
-        store_type=type("PlantedStore", (VersionedStore,), {"cell_type": cell_class}),
+        store_type=make_subclass("PlantedStore", (VersionedStore,), cell_type=cell_class),
         **component_types,
     )
 
@@ -736,7 +737,7 @@ def double_timeouts(system: Any) -> Any:
         lease=2 * timeouts.lease,
         failure_timeout=2 * timeouts.failure_timeout,
     )
-    return copy_with(system, times=doubled)
+    return copy_with(system, timeouts=doubled)
 
 
 PLAIN_CHAIN_OPTIONS: dict[str, Any] = {"apportioned": False}
@@ -745,13 +746,13 @@ PLAIN_CHAIN_OPTIONS: dict[str, Any] = {"apportioned": False}
 VARIANTS: dict[str, SeededVariant] = {
     "head-read": safety_bug(
         "the head answers reads, with what is not committed yet",
-        patch_node(reading_type=HeadReads),
+        patch_node(read_path_type=HeadReads),
         "chain-spread",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "mid-read": safety_bug(
         "the middle answers reads, with what is not committed yet",
-        patch_node(reading_type=MiddleReads),
+        patch_node(read_path_type=MiddleReads),
         "chain-spread",
         **PLAIN_CHAIN_OPTIONS,
     ),
@@ -841,8 +842,8 @@ VARIANTS: dict[str, SeededVariant] = {
     "backprop-latest-only": safety_bug(
         "a head that joins is carried only the newest version of each key",
         patch_node(
-            reading_type=craq_features.FallsBackToClean,
-            joining_type=craq_features.TransfersOnlyNewest,
+            read_path_type=craq_features.FallsBackToClean,
+            catch_up_type=craq_features.TransfersOnlyNewest,
         ),
         "craq-join-head",
         caught_by=INVARIANTS,
@@ -860,7 +861,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "joining-middle-greets": safety_bug(
         "a node that joins in the middle has its successor drop what it lacks itself",
-        patch_node(joining_type=craq_features.SyncsSuccessorEarly),
+        patch_node(catch_up_type=craq_features.SyncsSuccessorEarly),
         "craq-join-middle",
         caught_by=INVARIANTS,
     ),
@@ -879,17 +880,17 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "dirty-newest": safety_bug(
         "the newest version is answered, committed or not",
-        patch_node(reading_type=ReadsNewestDirty),
+        patch_node(read_path_type=ReadsNewestDirty),
         "craq-kill-middle",
     ),
     "clean-without-query": safety_bug(
         "a dirty key is answered without asking the tail",
-        patch_node(reading_type=CleanWithoutQuery),
+        patch_node(read_path_type=CleanWithoutQuery),
         "craq-slow-replica",
     ),
     "query-neighbour": safety_bug(
         "a replica asks its successor, not the tail, which version is committed",
-        patch_node(reading_type=QueriesSuccessor),
+        patch_node(read_path_type=QueriesSuccessor),
         "craq-slow-replica",
     ),
     "ack-marks-all": safety_bug(
@@ -899,7 +900,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "ack-deletes-newer": safety_bug(
         "an acknowledged version has the newer ones deleted",
-        _patch_cell(AckDeletesNewer, reading_type=craq_features.FallsBackToClean),
+        _patch_cell(AckDeletesNewer, read_path_type=craq_features.FallsBackToClean),
         "craq-slow-replica",
     ),
     "gc-early": safety_bug(
@@ -931,20 +932,20 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "bound-ignored": safety_bug(
         "a replica answers what it has, however long it may be behind",
-        patch_node(freshness_type=AlwaysFresh),
+        patch_node(staleness_type=AlwaysFresh),
         "craq-bounded",
         "craq-bounded-versions",
         caught_by="bounded-staleness",
     ),
     "bound-without-lease": safety_bug(
         "how old a clean value may be is not counted from the lease's end",
-        patch_node(freshness_type=craq_features.IgnoresLease),
+        patch_node(staleness_type=craq_features.IgnoresLease),
         "craq-bounded",
         caught_by="bounded-staleness",
     ),
     "bound-from-newest": safety_bug(
         "how old a dirty key's value may be is counted from its newest version, not its oldest",
-        patch_node(freshness_type=craq_features.CountsFromNewest),
+        patch_node(staleness_type=craq_features.CountsFromNewest),
         "craq-bounded-joining",
         caught_by="bounded-staleness",
     ),
@@ -956,13 +957,13 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "restart-goes-back": safety_bug(
         "a replica that was started again answers older versions than before",
-        patch_node(freshness_type=craq_features.ForgetsRestart),
+        patch_node(staleness_type=craq_features.ForgetsRestart),
         "craq-eventual-steady",
         caught_by="bounded-staleness",
     ),
     "told-goes-back": safety_bug(
         "a replica answers an older version than the one that the tail told it of",
-        patch_node(freshness_type=craq_features.ForgetsReturnedVersions),
+        patch_node(staleness_type=craq_features.ForgetsReturnedVersions),
         "craq-eventual-steady",
         caught_by="bounded-staleness",
     ),
@@ -978,31 +979,33 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "commit-before-all-voted": safety_bug(
         "a transaction is committed without the votes of the chains that it only writes to",
-        patch_node(across_type=craq_features.SkipsWriteOnlyVotes),
+        patch_node(two_phase_commit_type=craq_features.SkipsWriteOnlyVotes),
         "shard-txn",
         caught_by="transactions",
     ),
     "abort-forgotten": safety_bug(
         "a chain that votes after an abort is told to commit",
-        patch_node(across_type=craq_features.ForgetsAborts),
+        patch_node(two_phase_commit_type=craq_features.ForgetsAborts),
         "shard-txn",
         caught_by=INVARIANTS,
     ),
     "coordinator-forgets": safety_bug(
         "the other chains are told a decision that may yet be lost",
-        patch_node(across_type=craq_features.AnnouncesBeforeLogged),
+        patch_node(two_phase_commit_type=craq_features.AnnouncesBeforeLogged),
         "shard-txn-heads",
         caught_by=INVARIANTS,
     ),
     "vote-before-commit": safety_bug(
         "a chain votes yes with a Prepare that may yet be lost",
-        patch_node(across_type=craq_features.VotesBeforeLogged),
+        patch_node(two_phase_commit_type=craq_features.VotesBeforeLogged),
         "shard-txn-heads",
         caught_by="transactions",
     ),
     "keys-not-locked": safety_bug(
         "updates are let through while a transaction over several chains has their key",
-        _patch_cell(craq_features.IgnoresMissingVersion, across_type=craq_features.LocksNothing),
+        _patch_cell(
+            craq_features.IgnoresMissingVersion, two_phase_commit_type=craq_features.LocksNothing
+        ),
         "shard-txn",
         caught_by="transactions",
     ),
@@ -1014,13 +1017,13 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "voter-gives-up": safety_bug(
         "a chain that has voted aborts by itself when it hears nothing for two seconds",
-        patch_node(across_type=craq_features.AbortsUnilaterally),
+        patch_node(two_phase_commit_type=craq_features.AbortsUnilaterally),
         "shard-txn-storm",
         caught_by=INVARIANTS,
     ),
     "read-under-prepare": safety_bug(
         "the older version is answered while a transaction over several chains is not decided",
-        patch_node(reading_type=craq_features.ReadsDuringPrepare),
+        patch_node(read_path_type=craq_features.ReadsDuringPrepare),
         "shard-txn-slow",
         caught_by="transactions",
     ),
@@ -1037,26 +1040,27 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "handover-early": safety_bug(
         "keys are delivered to the other chain before their own has ended with them",
-        patch_node(moving_type=craq_features.DeliversEarly),
+        patch_node(migration_type=craq_features.DeliversEarly),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-by-layout": safety_bug(
         "a replica answers for what the layout it knows says is its chain's",
-        patch_node(moving_type=craq_features.TrustsLayout),
+        patch_node(migration_type=craq_features.TrustsLayout),
         "shard-spread",
     ),
     "source-keeps-serving": safety_bug(
         "replicas go on answering reads of keys that have moved to another chain",
         patch_node(
-            moving_type=craq_features.ServesMovedKeys, store_type=craq_features.KeepsMovedKeys
+            migration_type=craq_features.ServesMovedKeys, store_type=craq_features.KeepsMovedKeys
         ),
         "shard-spread",
     ),
     "source-takes-behind": safety_bug(
         "updates are taken behind the handover of their keys",
         patch_node(
-            moving_type=craq_features.AcceptsDuringHandover, store_type=craq_features.KeepsMovedKeys
+            migration_type=craq_features.AcceptsDuringHandover,
+            store_type=craq_features.KeepsMovedKeys,
         ),
         "shard-move",
         caught_by=INVARIANTS,
@@ -1075,7 +1079,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "moved-said-early": safety_bug(
         "the manager is told that a range has moved before that is committed",
-        patch_node(moving_type=craq_features.ReportsMoveEarly),
+        patch_node(migration_type=craq_features.ReportsMoveEarly),
         "shard-storm",
         caught_by=INVARIANTS,
     ),
@@ -1087,20 +1091,20 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "move-resets-versions": safety_bug(
         "versions of keys that have moved are counted from 1 again",
-        patch_node(moving_type=craq_features.ResetsMovedVersions),
+        patch_node(migration_type=craq_features.ResetsMovedVersions),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-twice": safety_bug(
         "what is delivered twice is taken twice, over what was written since",
-        patch_node(moving_type=craq_features.ReappliesDelivery),
+        patch_node(migration_type=craq_features.ReappliesDelivery),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-under-lock": safety_bug(
         "keys move though a transaction that is not decided has them",
         patch_node(
-            moving_type=craq_features.MovesLockedKeys, store_type=craq_features.KeepsMovedKeys
+            migration_type=craq_features.MovesLockedKeys, store_type=craq_features.KeepsMovedKeys
         ),
         "shard-txn-move",
         caught_by=INVARIANTS,
@@ -1120,7 +1124,7 @@ VARIANTS: dict[str, SeededVariant] = {
     "ack-lost-never-clean": liveness_bug(
         "a version whose acknowledgement is lost stays dirty until its key is written again",
         patch_node(
-            SingleAckNode, store_type=MarksOnlyAckedVersion, freshness_type=DirtyIsNeverFresh
+            SingleAckNode, store_type=MarksOnlyAckedVersion, staleness_type=DirtyIsNeverFresh
         ),
         "craq-packet",
         caught_by="convergence",
@@ -1136,7 +1140,7 @@ VARIANTS: dict[str, SeededVariant] = {
         "entries are sent again after 30 ms", patch_node(link_type=ResendsSoon)
     ),
     "always-asks": harmless_variant(
-        "the tail is asked of every read", patch_node(reading_type=AlwaysQueriesTail)
+        "the tail is asked of every read", patch_node(read_path_type=AlwaysQueriesTail)
     ),
     "cas-on-newest": harmless_variant(
         "a compare-and-set is compared with the newest", patch_node(CasOnNewest)
@@ -1146,25 +1150,25 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "impatient-home": harmless_variant(
         "a transaction waits 200 ms for its votes",
-        patch_node(across_type=craq_features.ShortVoteTimeout),
+        patch_node(two_phase_commit_type=craq_features.ShortVoteTimeout),
     ),
     "heads-say-twice": harmless_variant(
         "heads say everything twice to one another",
-        patch_node(across_type=craq_features.DuplicatesTxnMessages),
+        patch_node(two_phase_commit_type=craq_features.DuplicatesTxnMessages),
     ),
     "new-head-aborts": harmless_variant(
         "a head aborts the transactions that another has begun",
-        patch_node(across_type=craq_features.NewHeadAborts),
+        patch_node(two_phase_commit_type=craq_features.NewHeadAborts),
     ),
     "moves-by-ones": harmless_variant(
-        "keys move one by one", patch_node(moving_type=craq_features.MovesOneKeyPerChunk)
+        "keys move one by one", patch_node(migration_type=craq_features.MovesOneKeyPerChunk)
     ),
     "delivers-twice": harmless_variant(
-        "all that moves is sent twice", patch_node(moving_type=craq_features.DeliversTwice)
+        "all that moves is sent twice", patch_node(migration_type=craq_features.DeliversTwice)
     ),
     "asks-at-every-move": harmless_variant(
         "the tail is asked of every read of a key that is to move",
-        patch_node(moving_type=craq_features.QueriesTailDuringMove),
+        patch_node(migration_type=craq_features.QueriesTailDuringMove),
     ),
     "shy-of-lease": harmless_variant(
         "replicas believe in three quarters of a lease", patch_node(EndsLeaseEarly)

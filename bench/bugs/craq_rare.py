@@ -157,23 +157,23 @@ class TrustsNodeClock(ChainManager):
 VARIANTS: dict[str, SeededVariant] = {
     "any-sync": rare_bug(
         "what a predecessor said of an earlier log is taken for this one's",
-        patch_node(joining_type=AcceptsAnySync),
+        patch_node(catch_up_type=AcceptsAnySync),
     ),
     "prepares-again": rare_bug(
         "a transaction that is over is prepared again by a late copy",
-        patch_node(across_type=PreparesAgain),
+        patch_node(two_phase_commit_type=PreparesAgain),
     ),
     "bound-without-margin": rare_bug(
         "how old a value may be is counted as if all clocks went at one speed",
-        patch_node(freshness_type=IgnoresClockDrift),
+        patch_node(staleness_type=IgnoresClockDrift),
     ),
     "query-grace": rare_bug(
         "a tail says which version is committed for 200 ms after its lease",
-        patch_node(reading_type=RepliesAfterLease),
+        patch_node(read_path_type=RepliesAfterLease),
     ),
     "any-version": rare_bug(
         "the tail's answer about one read is taken for one about the next",
-        patch_node(reading_type=AcceptsAnyVersionReply),
+        patch_node(read_path_type=AcceptsAnyVersionReply),
     ),
     "fence-without-margin": rare_bug(
         "the manager waits for a lease as if all clocks went at one speed",
@@ -188,7 +188,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "cut-not-written": rare_bug(
         "entries that a returning node dropped are back in its log after a restart",
-        patch_node(joining_type=TruncatesOnlyInMemory),
+        patch_node(catch_up_type=TruncatesOnlyInMemory),
     ),
     "joining-forgotten": rare_bug(
         "a node that is still joining counts as a member once another node is lost",

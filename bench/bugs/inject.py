@@ -12,12 +12,27 @@ INVARIANTS = "invariants"  # what catches a variant by looking into the nodes
 SystemPatch = Callable[[Any], Any]
 
 
+def make_subclass(
+    name: str, bases: tuple[type[Any], ...], /, **component_types: type[Any]
+) -> type[Any]:
+    """Create a subclass of `bases` that overrides the given class attributes.
+
+    Raises:
+        AttributeError: If no base has one of the attributes, so the override would have no effect.
+    """
+    for attribute in component_types:
+        if not any(hasattr(base, attribute) for base in bases):
+            raise AttributeError(f"{bases[-1].__name__} has no attribute {attribute!r} to override")
+    return type(name, bases, dict(component_types))
+
+
 def patch_node(*mixins: type[Any], **component_types: type[Any]) -> SystemPatch:
     """Makes a system's nodes also instances of `mixins`, with these parts (`store_type`, ...)."""
 
     def patch(system: Any) -> Any:
         return copy_with(
-            system, node_type=type("Planted", (*mixins, system.node_type), dict(component_types))
+            system,
+            node_type=make_subclass("Planted", (*mixins, system.node_type), **component_types),
         )
 
     return patch

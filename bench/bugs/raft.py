@@ -10,7 +10,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs.inject import INVARIANTS, SystemPatch, harmless_variant, liveness_bug, safety_bug
+from weaklink.bugs.inject import (
+    INVARIANTS,
+    SystemPatch,
+    harmless_variant,
+    liveness_bug,
+    make_subclass,
+    safety_bug,
+)
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.state_machine import Effect, Persist
 from weaklink.harness.contracts.workload import SeededVariant, copy_with
@@ -41,9 +48,9 @@ def patch_raft(mixin: type[Any] | None = None, **component_types: type[Any]) -> 
     def patch(system: Any) -> Any:
         node_class: type[Any] = system.node_type
         bases = (node_class.raft_type,) if mixin is None else (mixin, node_class.raft_type)
-        raft_class = type("PlantedRaft", bases, dict(component_types))
+        raft_class = make_subclass("PlantedRaft", bases, **component_types)
         return copy_with(
-            system, node_type=type("PlantedNode", (node_class,), {"raft_type": raft_class})
+            system, node_type=make_subclass("PlantedNode", (node_class,), raft_type=raft_class)
         )
 
     return patch
@@ -218,7 +225,7 @@ def double_timeouts(system: Any) -> Any:
     """Elections and heartbeats at half the pace."""
     timing: RaftTimeouts = system.timeouts
     doubled = replace(timing, election=2 * timing.election, heartbeat=2 * timing.heartbeat)
-    return copy_with(system, timing=doubled)
+    return copy_with(system, timeouts=doubled)
 
 
 VARIANTS: dict[str, SeededVariant] = {
@@ -301,7 +308,9 @@ VARIANTS: dict[str, SeededVariant] = {
     "hasty-changes": safety_bug(
         "members change before the change before is committed",
         patch_raft(
-            leader_type=type("Hasty", (RaftLeader,), {"changes_type": OverlappingConfigChanges})
+            leader_type=make_subclass(
+                "Hasty", (RaftLeader,), reconfigurator_type=OverlappingConfigChanges
+            )
         ),
         "raft-member",
         caught_by=INVARIANTS,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from weaklink.bugs.inject import (
     SystemPatch,
     harmless_variant,
+    make_subclass,
     patch_node,
     patch_state_machine,
     safety_bug,
@@ -35,7 +36,9 @@ from weaklink.systems.raft.raft import LeaderLease, RaftElection, RaftLeader, Ra
 
 def patch_lease(lease_class: type[LeaderLease]) -> SystemPatch:
     """Replaces the leases of a store's leaders."""
-    return patch_raft(leader_type=type("PlantedLeader", (RaftLeader,), {"lease_type": lease_class}))
+    return patch_raft(
+        leader_type=make_subclass("PlantedLeader", (RaftLeader,), lease_type=lease_class)
+    )
 
 
 # --- operations
@@ -202,7 +205,7 @@ class HalfLengthLease(LeaderLease):
 
 def disable_leases(system: Any) -> Any:
     """Leaders have no leases."""
-    return copy_with(system, timing=replace(system.timeouts, lease=0))
+    return copy_with(system, timeouts=replace(system.timeouts, lease=0))
 
 
 KV_PLAN, TXN_PLAN, LEASE_PLAN = "raft-kv", "raft-txn", "raft-lease"

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from weaklink.bugs.inject import (
     SystemPatch,
     harmless_variant,
+    make_subclass,
     patch_node,
     patch_state_machine,
     safety_bug,
@@ -56,7 +57,7 @@ from weaklink.systems.zookeeper.state_machine import (
 def _patch_tree(tree_class: type[DataTree]) -> SystemPatch:
     """Replaces the tree of a service's servers."""
     return patch_state_machine(
-        type("PlantedMachine", (ZooKeeperStateMachine,), {"znodes_type": tree_class})
+        make_subclass("PlantedMachine", (ZooKeeperStateMachine,), tree_type=tree_class)
     )
 
 
@@ -66,7 +67,7 @@ def patch_client_link(link_class: type[SessionLink]) -> SystemPatch:
     def patch(system: Any) -> Any:
         return copy_with(
             system,
-            client_type=type("PlantedClient", (system.client_type,), {"link_type": link_class}),
+            client_type=make_subclass("PlantedClient", (system.client_type,), link_type=link_class),
         )
 
     return patch
@@ -587,7 +588,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "lost-pipelined-write": _zookeeper_bug(
         "the leader loses a write and proposes the later ones of its session; the log takes them",
-        lambda system: patch_node(leading_type=ProposesOutOfOrder)(
+        lambda system: patch_node(session_tracker_type=ProposesOutOfOrder)(
             patch_state_machine(IgnoresLostWrite)(system)
         ),
         PIPELINE_PLAN,
@@ -602,7 +603,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "old-server-not-fenced": _zookeeper_bug(
         "a write by a server that its session has left is done, be it done already",
-        lambda system: patch_node(leading_type=ProposesUnfenced)(
+        lambda system: patch_node(session_tracker_type=ProposesUnfenced)(
             patch_state_machine(AppliesUnfenced)(system)
         ),
         MOVES_PLAN,
@@ -632,7 +633,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "expired-session-writes": _zookeeper_bug(
         "writes of a session that is over are done",
-        lambda system: patch_node(leading_type=ProposesForExpiredSession)(
+        lambda system: patch_node(session_tracker_type=ProposesForExpiredSession)(
             patch_state_machine(AppliesForExpiredSession)(system)
         ),
         SESSIONS_PLAN,
@@ -677,7 +678,7 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "expires-early": _zookeeper_bug(
         "sessions expire though their clients are heard",
-        patch_node(leading_type=ExpiresEarly),
+        patch_node(session_tracker_type=ExpiresEarly),
         SESSIONS_PLAN,
     ),
     "timeout-shortened": _zookeeper_bug(
@@ -690,14 +691,14 @@ VARIANTS: dict[str, SeededVariant] = {
     ),
     "one-write-at-a-time": _harmless_in_all_plans(
         "a session's next write goes to the leader when the one before is done",
-        patch_node(attached_type=ForwardsOneWriteAtATime),
+        patch_node(connection_type=ForwardsOneWriteAtATime),
     ),
     "asks-twice": _harmless_in_all_plans(
         "clients send every request twice", patch_client_link(SendsRequestsTwice)
     ),
     "syncs-everything": _harmless_in_all_plans(
         "every read is a sync, too",
-        patch_node(SyncsEverything, attached_type=HoldsWritesBehindReads),
+        patch_node(SyncsEverything, connection_type=HoldsWritesBehindReads),
     ),
     "snapshot-every-7": _harmless_in_all_plans(
         "a snapshot after every seven entries", _patch_snapshot_interval(7)

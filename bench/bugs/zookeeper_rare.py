@@ -68,7 +68,7 @@ class ProposesDuplicates(LeaderSessionTracker):
 def allow_late_duplicates(system: Any) -> Any:
     """Leaders propose late copies, and servers do them."""
     return patch_state_machine(AppliesLateDuplicates)(
-        patch_node(leading_type=ProposesDuplicates)(system)
+        patch_node(session_tracker_type=ProposesDuplicates)(system)
     )
 
 

@@ -39,7 +39,9 @@ def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
         count_messages(runner, "messages-chain", f"nodes={n}").sent_by("n1") for n in CHAIN_LENGTHS
     ]
     leader_sent = [
-        count_messages(runner, "messages-raft", f"nodes={n}").max_sent("Append", "Committed")
+        count_messages(runner, "messages-raft", f"nodes={n}").max_sent(
+            "AppendEntries", "CommitNotice"
+        )
         for n in CHAIN_LENGTHS
     ]
     reads = sum(count_ok_ops([run], "read") for run in runs)
@@ -195,7 +197,7 @@ def _collect_chains_by_epoch(run: ExperimentRun) -> dict[int, set[str]]:
     """The chains that were granted in each epoch."""
     chains: dict[int, set[str]] = defaultdict(set)
     for event in run.trace.events:
-        if event.kind == "Grant" and not event.was_sent:
+        if event.kind == "LeaseGrant" and not event.was_sent:
             for config in event.message.layout.chains:
                 chains[config.epoch].add(" ".join(config.nodes))
     return dict(chains)
@@ -251,7 +253,7 @@ def _count_replies_by_chain(run: ExperimentRun) -> tuple[Counter[int], int]:
     own_replies: Counter[int] = Counter()
     misrouted = 0
     for event in run.trace.events:
-        if event.kind == "Grant":
+        if event.kind == "LeaseGrant":
             layout = event.message.layout
         elif event.kind == "Request" and event.source[0] == "c":
             keys[event.message.client, event.message.id] = event.message.key

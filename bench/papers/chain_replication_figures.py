@@ -253,7 +253,7 @@ def _measure_recovery_phases(run: ExperimentRun) -> dict[str, float]:
     config_times = [
         event.time
         for event in events
-        if event.kind == "Grant"
+        if event.kind == "LeaseGrant"
         and not event.was_sent
         and event.target in chain
         and event.message.layout.version == epoch
@@ -270,11 +270,11 @@ def _measure_recovery_phases(run: ExperimentRun) -> dict[str, float]:
     replies = [
         e for e in events if e.kind == "Reply" and not e.was_sent and e.message.epoch == epoch
     ]
-    redirect_times = {id(e.message): e.time for e in events if e.kind == "Moved" and e.was_sent}
+    redirect_times = {id(e.message): e.time for e in events if e.kind == "Redirect" and e.was_sent}
     redirect_delay = next(
         e.time - redirect_times[id(e.message)]
         for e in events
-        if e.kind == "Moved" and not e.was_sent
+        if e.kind == "Redirect" and not e.was_sent
     )
     return {
         "configured": (max(config_times) - start) / MS,
@@ -288,7 +288,7 @@ def _find_reconfiguration(run: ExperimentRun) -> tuple[Nanos, tuple[NodeId, ...]
     """When the manager first sends a layout with a node less, the chain and its epoch."""
     nodes = run.plan.nodes
     for event in run.trace.events:
-        if event.kind == "Grant" and event.was_sent:
+        if event.kind == "LeaseGrant" and event.was_sent:
             (config,) = event.message.layout.chains
             if 0 < len(config.nodes) < nodes:
                 return event.time, config.nodes, config.epoch

@@ -55,7 +55,9 @@ def _measure_messages(runner: ExperimentRunner) -> ClaimMeasurement:
         for name, plan in MESSAGE_PLANS.items()
         for n in CLUSTER_SIZES
     }
-    leader_sent = [counts["Raft", n].max_sent("Append", "Committed") for n in CLUSTER_SIZES]
+    leader_sent = [
+        counts["Raft", n].max_sent("AppendEntries", "CommitNotice") for n in CLUSTER_SIZES
+    ]
     head_sent = [counts["chain", n].sent_by("n1") for n in CLUSTER_SIZES]
     max_sent = [counts["chain", n].max_sent() for n in CLUSTER_SIZES]
     loads = {(name, n): count.find_busiest_node()[1] for (name, n), count in counts.items()}

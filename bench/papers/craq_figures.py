@@ -126,7 +126,7 @@ def _measure_point(
         overrides.append("system.apportioned=false")
     run = runner.simulate(MIXED_PLAN, *overrides, check=False, trace=not plain)
     version_replies = sum(
-        p.kind == "Version"
+        p.kind == "VersionReply"
         for p in run.trace.iter_delivered(THROUGHPUT_WINDOW.since, THROUGHPUT_WINDOW.until)
     )
     return MixedLoadPoint(
@@ -299,7 +299,9 @@ def _has_expected_order(medians: dict[str, float], calls: dict[str, list[Call]])
 
 def split_clean_and_dirty_reads(run: ExperimentRun) -> tuple[list[Call], list[Call]]:
     """The reads that were answered at once, and those for which a node asked the tail."""
-    queried = {(p.message.client, p.message.id) for p in run.trace.iter_sent() if p.kind == "Query"}
+    queried = {
+        (p.message.client, p.message.id) for p in run.trace.iter_sent() if p.kind == "VersionQuery"
+    }
     counts: dict[str, int] = {}
     dirty = set()
     for call in run.history.calls:  # a client numbers what it does

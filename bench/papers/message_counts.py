@@ -71,7 +71,9 @@ def _sum_for_node(counts: CountsByNodeAndKind, node: NodeId, kinds: tuple[str, .
 
 
 # What goes round whether anybody asks for anything or not: liveness, leases, sessions.
-BACKGROUND_KINDS = frozenset({"Beat", "Ping", "Pong", "Grant", "Heard"})
+BACKGROUND_KINDS = frozenset(
+    {"PeerHeartbeat", "LeaseRequest", "LeaseGrant", "SessionPing", "SessionPong", "TouchSessions"}
+)
 
 
 def count_messages(runner: ExperimentRunner, plan: str, *overrides: str) -> MessagesPerOp:
@@ -122,9 +124,9 @@ def _exclude_background(events: Sequence[MessageEvent]) -> Iterator[MessageEvent
             continue
         if event.was_sent and event.from_timer and event.source[0] == "n":
             background.add(id(event.message))
-        if event.kind == "Append" and not event.was_sent:
+        if event.kind == "AppendEntries" and not event.was_sent:
             unanswered[event.source, event.target].append(id(event.message) in background)
-        elif event.kind in ("Appended", "Rejected") and event.was_sent:
+        elif event.kind in ("AppendAccepted", "AppendRejected") and event.was_sent:
             if unanswered[event.target, event.source].popleft():
                 background.add(id(event.message))
         if id(event.message) not in background:

@@ -38,7 +38,7 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         count_ok_ops(partition_runs, "read"),
     )
     guarantee_runs = runner.simulate_seeds("zookeeper-guarantee", seeds=SEEDS)
-    leader_sent = [counts.max_sent("Append", "Committed") for counts in writes]
+    leader_sent = [counts.max_sent("AppendEntries", "CommitNotice") for counts in writes]
     return ClaimMeasurement(
         paper="writes go through the leader; a read asks nobody else, and may be old; more servers "
         "add read throughput, not write throughput",

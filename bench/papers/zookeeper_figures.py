@@ -60,9 +60,9 @@ def _fit_service_times(n: int) -> tuple[str, ...]:
     read_ns = n * SECOND // PAPER_READS[n]
     write_ns = SECOND // PAPER_WRITES[n] - (n - 1) * SEND_COST_NS
     return (
-        f"service_times.request/getdata={read_ns}ns",
-        f"service_times.request/setdata={write_ns}ns",
-        f"service_times.forward/setdata={write_ns}ns",
+        f"service_times.sessionrequest/getdata={read_ns}ns",
+        f"service_times.sessionrequest/setdata={write_ns}ns",
+        f"service_times.forwardedwrite/setdata={write_ns}ns",
     )
 
 

@@ -94,6 +94,8 @@ def copy_with(component: Any, **attributes: Any) -> Any:
     """A copy of what was built, with these attributes replaced."""
     clone = copy(component)
     for name, value in attributes.items():
+        if not hasattr(clone, name):
+            raise AttributeError(f"{type(clone).__name__} has no attribute {name!r} to replace")
         setattr(clone, name, value)
     return clone
 

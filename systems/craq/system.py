@@ -207,11 +207,11 @@ class Craq(StateMachineSystem):
             return manager_node
         args = (node_id, self.nodes, self.manager_nodes, self.timeouts, rng)
         zookeeper_options = (
-            {"servers": self.zookeeper_servers, "session": self.session_timeout}
+            {"servers": self.zookeeper_servers, "session_timeout": self.session_timeout}
             if self.zookeeper_servers
             else {}
         )
-        read_options = {"apportioned": self.apportioned, "tolerance": self.staleness_bound}
+        read_options = {"apportioned": self.apportioned, "staleness_bound": self.staleness_bound}
         replica: NodeStateMachine = self.node_type(*args, **read_options, **zookeeper_options)
         return replica
 

@@ -424,5 +424,5 @@ class StickySessionClient(ZkSessionClient):
 
 def make_sticky_client_type(client_type: type[ZkSessionClient]) -> type[ZkSessionClient]:
     """A client's type, planted bugs and all, for people."""
-    link_type = type("StayingLink", (StickySessionLink, client_type.link_type), {})
-    return type("StayingClient", (StickySessionClient, client_type), {"link_type": link_type})
+    link_type = type("StickySessionLink", (StickySessionLink, client_type.link_type), {})
+    return type("StickySessionClient", (StickySessionClient, client_type), {"link_type": link_type})

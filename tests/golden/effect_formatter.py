@@ -29,8 +29,10 @@ from weaklink.systems.raft.message import (
 )
 from weaklink.systems.zookeeper.message import ZnodeStat
 
-ZXID_FIELDS = frozenset({"position", "zxid", "seen", "floor", "czxid", "mzxid", "pzxid"})
-RANDOM_FIELDS = frozenset({"mark", "token"})  # numbers drawn at random: said as #1, #2, ...
+ZXID_FIELDS = frozenset(
+    {"position", "zxid", "last_seen_zxid", "min_zxid", "czxid", "mzxid", "pzxid"}
+)
+RANDOM_FIELDS = frozenset({"disk_id", "token"})  # numbers drawn at random: said as #1, #2, ...
 
 
 class EffectFormatter:
@@ -71,7 +73,7 @@ class EffectFormatter:
         if isinstance(value, bytes):
             return f"<{len(value)} bytes>"
         if isinstance(value, dict):
-            if field_name == "known":
+            if field_name == "peer_disk_ids":
                 return f"{{{' '.join(f'{n}{self._alias(m)}' for n, m in value.items())}}}"
             is_stat = value.keys() >= {"czxid", "cversion"}
             return (

@@ -12,8 +12,8 @@ time_limit: 6s
 recovery_time: 0s
 service_times:                    # ten times those of craq-mixed.yaml, so that there is ten times less to simulate
   request/read: 487us     # given (figure 5)
-  query: 92.5us           # calibrated (figure 8)
-  version: 260us          # calibrated (figure 8)
+  versionquery: 92.5us           # calibrated (figure 8)
+  versionreply: 260us          # calibrated (figure 8)
   request/write: 1614us   # calibrated (figure 5)
   update: 1614us          # taken to be that of the head
   ack: 200us              # a guess

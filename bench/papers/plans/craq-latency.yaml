@@ -8,8 +8,8 @@ time_limit: 1s
 recovery_time: 0s
 service_times:                    # those of craq-mixed.yaml
   request/read: 48.7us    # given (figure 5)
-  query: 9.25us           # calibrated (figure 8)
-  version: 26us           # calibrated (figure 8)
+  versionquery: 9.25us           # calibrated (figure 8)
+  versionreply: 26us           # calibrated (figure 8)
   request/write: 161.4us  # calibrated (figure 5)
   update: 161.4us         # taken to be that of the head
   ack: 20us               # a guess

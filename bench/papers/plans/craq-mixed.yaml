@@ -9,8 +9,8 @@ time_limit: 400ms
 recovery_time: 0s
 service_times:
   request/read: 48.7us    # given: 1 / 20,552 reads a second of one node (figure 5, CR-3)
-  query: 9.25us           # calibrated: 0.19 of a read, from what the tail still reads at saturation (figure 8)
-  version: 26us           # calibrated: what its asker has with the answer, from the dirty reads there (figure 8)
+  versionquery: 9.25us           # calibrated: 0.19 of a read, from what the tail still reads at saturation (figure 8)
+  versionreply: 26us           # calibrated: what its asker has with the answer, from the dirty reads there (figure 8)
   request/write: 161.4us  # calibrated: with the ack 1 / 5,514 writes a second of the head (figure 5)
   update: 161.4us         # taken to be that of the head
   ack: 20us               # a guess; only its sum with the above is known

@@ -12,6 +12,6 @@ service_times:
   request/write: 161.4us  # calibrated: with the ack 1 / 5,514 writes a second of the head (figure 5, CRAQ-3)
   update: 161.4us         # taken to be that of the head
   ack: 20us               # a guess; only its sum with the above is known
-  query: 9.25us           # calibrated: 0.19 of a read (figure 8)
-  version: 26us           # calibrated (figure 8)
+  versionquery: 9.25us           # calibrated: 0.19 of a read (figure 8)
+  versionreply: 26us           # calibrated (figure 8)
 driver_options: {latency: 200us, jitter: 0, fsync: 0, cooldown: 50ms, check_every: 1000000}

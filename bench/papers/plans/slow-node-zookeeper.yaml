@@ -8,7 +8,7 @@ time_limit: 20s
 concurrency: 1
 rate: 20
 service_times:
-  append: 1ms
+  appendentries: 1ms
   nodes: {n3: 10}
 driver_options: {latency: 200us, jitter: 0, fsync: 0}
 thresholds: {min_ok_ops: 0, reads_per_node: 0}

@@ -12,7 +12,7 @@ service_times:
   request: 500us
   update: 500us
   ack: 500us
-  query: 500us
-  version: 500us
+  versionquery: 500us
+  versionreply: 500us
 driver_options: {latency: 2ms, jitter: 0, fsync: 0}
 thresholds: {min_ok_ops: 0, reads_per_node: 0}

@@ -9,12 +9,12 @@ workload: {name: register, keys: 20, read_ratio: 0.9, read_mode: sync}
 time_limit: 5s
 concurrency: 30
 service_times:
-  request: 500us
-  forward: 500us
-  append: 500us
-  appended: 500us
-  committed: 500us
-  askindex: 500us
-  index: 500us
+  sessionrequest: 500us
+  forwardedwrite: 500us
+  appendentries: 500us
+  appendaccepted: 500us
+  commitnotice: 500us
+  readindex: 500us
+  readindexreply: 500us
 driver_options: {latency: 2ms, jitter: 0, fsync: 0}
 thresholds: {min_ok_ops: 0, reads_per_node: 0}

@@ -11,9 +11,9 @@ concurrency: 20n
 time_limit: 5s
 recovery_time: 0s
 service_times:                      # four times those of zookeeper-throughput.yaml, so that there is four times less to simulate
-  request/getdata: 120us
-  request/setdata: 106.8us
-  forward/setdata: 106.8us
-  append: 31.2us
-  send: {append: 31.2us}
+  sessionrequest/getdata: 120us
+  sessionrequest/setdata: 106.8us
+  forwardedwrite/setdata: 106.8us
+  appendentries: 31.2us
+  send: {appendentries: 31.2us}
 driver_options: {latency: 100us, jitter: 20us, fsync: 0, warmup: 2s, cooldown: 50ms, check_every: 100000}

@@ -8,10 +8,10 @@ concurrency: 20n
 time_limit: 220ms
 recovery_time: 0s
 service_times:
-  request/getdata: 30us    # fitted to table 1, 100 % reads: servers / 30 us is within 15 % of all five
+  sessionrequest/getdata: 30us    # fitted to table 1, 100 % reads: servers / 30 us is within 15 % of all five
   # A write costs the leader 18.9 + 7.8 N us (fitted to table 1, 0 % reads, five points), as
-  request/setdata: 26.7us  # 18.9 + 7.8, at the server that its client asked (a guess, but for the leader), and
-  forward/setdata: 26.7us  # 18.9 + 7.8 at the leader, for another server's client
-  append: 7.8us            # an entry, at a follower: taken to be what it costs to send
-  send: {append: 7.8us}    # an entry, at the leader, for each follower
+  sessionrequest/setdata: 26.7us  # 18.9 + 7.8, at the server that its client asked (a guess, but for the leader), and
+  forwardedwrite/setdata: 26.7us  # 18.9 + 7.8 at the leader, for another server's client
+  appendentries: 7.8us            # an entry, at a follower: taken to be what it costs to send
+  send: {appendentries: 7.8us}    # an entry, at the leader, for each follower
 driver_options: {latency: 100us, jitter: 0, fsync: 0, warmup: 6s, cooldown: 50ms, check_every: 1000000}

@@ -265,7 +265,7 @@ def parse_timing(text: str) -> PorcupineTiming:
     """A cell of the table.
 
     >>> parse_timing("0.3-1.2 s"), parse_timing("no verdict in 60 s, 2 GB").is_lower_bound, parse_timing("not tried").ms
-    (Figure(text='0.3-1.2 s', ms=300.0, is_beyond=False), True, None)
+    (PorcupineTiming(text='0.3-1.2 s', ms=300.0, is_lower_bound=False), True, None)
     """
     match = _TIME_PATTERN.search(text)
     is_lower_bound = text.startswith(("no verdict", "out of memory"))

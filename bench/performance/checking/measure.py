@@ -240,11 +240,11 @@ print(json.dumps([
 
 CHECK_ETCD_REPORT_SCRIPT = """
 import json, pathlib, resource, sys, time
-from weaklink.checker.etcd.checker import judge
-from weaklink.checker.base.budget import Unlimited
-from weaklink.harness.history.formats.etcd_report import opened
-with opened(pathlib.Path(sys.argv[1])) as report:
-    result = judge(report, Unlimited())
+from weaklink.checker.etcd.checker import check_report
+from weaklink.checker.base.budget import UnlimitedBudget
+from weaklink.harness.history.formats.etcd_report import open_report
+with open_report(pathlib.Path(sys.argv[1])) as report:
+    result = check_report(report, UnlimitedBudget())
 print(json.dumps([
     result.verdict, result.cause, ["replay by revision"],
     time.process_time() * 1000, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10,
@@ -325,7 +325,7 @@ def _time_import() -> float:
     """Seconds of `import weaklink` and of what a user imports from it."""
     code = (
         "import time; begun = time.perf_counter(); "
-        "from weaklink import CasRegister, Model, check; print(time.perf_counter() - begun)"
+        "from weaklink import CasRegisterModel, Model, check; print(time.perf_counter() - begun)"
     )
     return median(float(_run_python("-c", code)) for _ in range(IMPORT_RUNS))
 

@@ -311,7 +311,7 @@ def test_update_waiting_at_replaced_head_is_redirected() -> None:
     chains.deliver_until(TxnVote)
     chains.update("append", Y, 9)
     chains.reconfigure_chain(1, "n4", "n3")
-    assert [type(response).__name__ for _, response in chains.client_replies] == ["Moved"]
+    assert [type(response).__name__ for _, response in chains.client_replies] == ["Redirect"]
 
 
 @pytest.mark.parametrize("name", ALL_NODES)

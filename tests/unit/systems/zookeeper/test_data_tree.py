@@ -143,7 +143,7 @@ def test_multi_sees_its_own_writes() -> None:
     ops = (Create("/a"), Create("/a/b"), SetData("/a", 1, 0), CheckVersion("/a", 1), Delete("/a/b"))
     result = znodes.apply_write(Multi(ops), 1, 10, "0x1")
     assert isinstance(result, ZkSuccess) and [v and type(v).__name__ for v in result.value] == [
-        *("list", "list", "Stat"),
+        *("list", "list", "ZnodeStat"),
         *(None, None),
     ]
     assert {stat(znodes, p).czxid for p in ("/a",)} == {1} and stat(znodes, "/a").pzxid == 1

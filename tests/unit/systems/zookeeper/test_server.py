@@ -302,7 +302,7 @@ def test_watch_event_precedes_replies_from_the_new_state() -> None:
     follower.request(SetData("/a", 2)).request(GetData("/a"))
     follower.replicate(RaftEntry(1, SESSION, 2, SessionTxn(1, 0, SetData("/a", 2))))
     kinds = [type(item).__name__ for item in follower.stream]
-    assert kinds == ["Answer", "Event", "Answer", "Answer"]
+    assert kinds == ["SessionReply", "WatchNotification", "SessionReply", "SessionReply"]
 
 
 def test_failed_or_non_watching_query_leaves_no_watch() -> None:
