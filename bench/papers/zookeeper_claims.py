@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.papers.experiment import (
     EXACT_COUNT,
     LECTURE,
     SIMULATION,
     ClaimMeasurement,
+    ExperimentRun,
     ExperimentRunner,
     PaperClaim,
     all_have_verdict,
@@ -38,6 +41,7 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         count_ok_ops(partition_runs, "read"),
     )
     guarantee_runs = runner.simulate_seeds("zookeeper-guarantee", seeds=SEEDS)
+    valid_runs = sum(all_have_verdict([run], "zookeeper") for run in guarantee_runs)
     leader_sent = [counts.max_sent("AppendEntries", "CommitNotice") for counts in writes]
     return ClaimMeasurement(
         paper="writes go through the leader; a read asks nobody else, and may be old; more servers "
@@ -45,7 +49,7 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         ours=f"with 3, 5, 7 servers a read takes {join_numbers(counts.total for counts in reads)} messages, its "
         f"request and its answer; a write takes {join_numbers(counts.total for counts in writes)}, of which the "
         f"leader sends {join_numbers(leader_sent)}; {stale_reads:,} of {total_reads:,} reads were old while one server was cut "
-        f"off; writes linearizable in {len(guarantee_runs)} of {len(guarantee_runs)} runs under faults",
+        f"off; writes linearizable in {valid_runs} of {len(guarantee_runs)} runs under faults",
         how=EXACT_COUNT,
         holds=all(counts.total == 2 for counts in reads)
         and all(m == 2 * (n - 1) for n, m in zip(ENSEMBLE_SIZES, leader_sent, strict=True))
@@ -118,16 +122,18 @@ def _measure_sync_reads(runner: ExperimentRunner) -> ClaimMeasurement:
     )
 
 
+def _count_mixed_reads(runs: Iterable[ExperimentRun]) -> int:
+    return sum(run.checks["config"].data["broken"].get("mixed configuration", 0) for run in runs)
+
+
 def _measure_ready_file(runner: ExperimentRunner) -> ClaimMeasurement:
     watched = runner.simulate_seeds("recipes/config", seeds=FEW_SEEDS)
     unwatched = runner.simulate_seeds("recipes/config-without-watch", seeds=FEW_SEEDS)
-    mixed = sum(
-        run.checks["config"].data["broken"].get("mixed configuration", 0) for run in unwatched
-    )
+    mixed_with_watch, mixed = _count_mixed_reads(watched), _count_mixed_reads(unwatched)
     return ClaimMeasurement(
         paper="whoever sees Ready reads the whole configuration; who watches it hears of its "
         "deletion before any part of the next",
-        ours=f"with the watch 0 of {sum_metric(watched, 'config', 'reads'):,} reads were a mix of two "
+        ours=f"with the watch {mixed_with_watch} of {sum_metric(watched, 'config', 'reads'):,} reads were a mix of two "
         f"configurations; without it {mixed} of {sum_metric(unwatched, 'config', 'reads'):,}",
         how=SIMULATION,
         holds=all_have_verdict(watched, "config")

@@ -11,7 +11,7 @@ Nodes are moved and never copied. They keep the line and the path at which the u
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
@@ -75,6 +75,14 @@ class RenamedKey(BaseRenameRule, frozen=True):
     is_setting: bool = True
 
 
+class RenamedMessageKinds(BaseRenameRule, frozen=True):
+    """The keys of the mapping at `path` are `tag` or `tag/operation`. `tags` maps old to new."""
+
+    scope: RenameScope
+    path: str
+    tags: Mapping[str, str]
+
+
 class RenamedValue(BaseRenameRule, frozen=True):
     """The string `old` at `path` is now `new`. With `in_text`, also as a word of a longer one."""
 
@@ -115,7 +123,9 @@ class RewriteRule(BaseRenameRule, frozen=True):
     rewrite: Callable[[PlanNode], str | None]
 
 
-RenameRule = RenamedKey | RenamedValue | RenamedComponent | RemovedOption | RewriteRule
+RenameRule = (
+    RenamedKey | RenamedMessageKinds | RenamedValue | RenamedComponent | RemovedOption | RewriteRule
+)
 
 
 class _RenameTarget(NamedTuple):
@@ -225,6 +235,8 @@ class PlanRenamer:
         for parent, key, node in list(_select(component.node, rule.path)):
             if isinstance(rule, RenamedKey):
                 self._rename_key(parent, key, rule.new, rule.convert)
+            elif isinstance(rule, RenamedMessageKinds):
+                self._rename_message_kinds(node, rule.tags)
             elif isinstance(rule, RenamedValue):
                 self._rename_value(node, rule)
             elif isinstance(rule, RewriteRule):
@@ -264,6 +276,12 @@ class PlanRenamer:
             parent.value[new] = self._merge(existing, node)
         value = f": {str(node.value).lower()}" if convert and isinstance(node.value, bool) else ""
         self._warn(node, f"`{old}` is deprecated; use `{new}{value}`")
+
+    def _rename_message_kinds(self, node: PlanNode, tags: Mapping[str, str]) -> None:
+        for kind, _ in list(node.children()):
+            tag, slash, operation = str(kind).partition("/")
+            if tag in tags:
+                self._rename_key(node, kind, tags[tag] + slash + operation, None)
 
     def _merge(self, existing: PlanNode, override: PlanNode) -> PlanNode:
         """Return `existing` with the one value that an override sets at or below it."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from weaklink.harness.plan.application_renames import REQUEST_RENAMES, SYSTEM_RENAMES
+from weaklink.harness.plan.message_renames import MESSAGE_RENAMES
 from weaklink.harness.plan.rename_rules import (
     RemovedOption,
     RenamedComponent,
@@ -166,6 +167,7 @@ RENAMES = (
     *_DATABASES,
     *_WORKLOADS,
     *_FAULTS,
+    *MESSAGE_RENAMES,
     *REQUEST_RENAMES,
 )
 

@@ -8,8 +8,8 @@ workload: {name: register, keys: 200, read_ratio: 0.5}
 time_limit: 2400ms
 concurrency: 25
 service_times:
-  request/read: 500us     # a tenth of Chain Replication 5.1
-  request/write: 5ms
-  write: 2ms
+  toyrequest/read: 500us     # a tenth of Chain Replication 5.1
+  toyrequest/write: 5ms
+  toywrite: 2ms
 driver_options: {latency: 100us, jitter: 0, fsync: 0}
 thresholds: {min_ok_ops: 0, reads_per_node: 0}
