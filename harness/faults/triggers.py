@@ -1,7 +1,7 @@
 """Moments: what a fault's `trigger` can wait for. Pure.
 
 A moment is a text: a role ("leader"), a state that a node begins ("joining"), a change of members
-("member-added"), or a verb and what it is about ("sends install", "creates *.snap"). Drivers look
+("member-added"), or a verb and what it is about ("sends installsnapshot", "creates *.snap"). Drivers look
 only for those that a plan names, and tell the generator by a line of f "state".
 """
 
@@ -80,7 +80,7 @@ class TriggerEvent(Options):
 
     def find_errors(self) -> Iterator[OptionError]:
         if len(events := self.specified_events()) != 1:
-            message = "expected exactly one event, such as {sends: Install}; use a list for several"
+            message = "expected exactly one event, such as {sends: InstallSnapshot}; use a list for several"
             yield OptionError((), message)
         for verb, pattern in events:
             yield from _check_pattern(verb, pattern, (verb,))
@@ -117,7 +117,7 @@ class ScheduleOptions(Options):
         duration: How long the fault lasts once it is applied. Requires `at` or `trigger`.
         every: The time between the starts of two injections. Requires `at`.
         trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
-            (`joining`) or does something (`{sends: Install}`). A list means any of its entries.
+            (`joining`) or does something (`{sends: InstallSnapshot}`). A list means any of its entries.
         trigger_delay: The time between the trigger and the injection.
         not_before: Inject only once, on the first trigger at or after this time.
     """
@@ -182,8 +182,8 @@ _REQUIRED_KEYS = {
 def parse_triggers(options: Mapping[str, Any]) -> list[str]:
     """Return the trigger names of a fault whose options are valid.
 
-    >>> parse_triggers({"trigger": ["leader", {"sends": "Install"}, {"creates": "*.snap"}]})
-    ['leader', 'sends install', 'creates *.snap']
+    >>> parse_triggers({"trigger": ["leader", {"sends": "InstallSnapshot"}, {"creates": "*.snap"}]})
+    ['leader', 'sends installsnapshot', 'creates *.snap']
     """
     if "trigger" not in options:
         return []

@@ -68,8 +68,8 @@ def client_ops(history: History) -> list[Op]:
 @pytest.mark.parametrize(
     ("setup_fault", "trigger", "description"),
     [
-        (PARTITION_FOLLOWER, {"sends": "Install"}, "sends Install"),
-        (PARTITION_FOLLOWER, {"receives": "install"}, "receives Install"),
+        (PARTITION_FOLLOWER, {"sends": "InstallSnapshot"}, "sends InstallSnapshot"),
+        (PARTITION_FOLLOWER, {"receives": "installsnapshot"}, "receives InstallSnapshot"),
         (PARTITION_FOLLOWER, {"persists": "Snapshot"}, "persists Snapshot"),
         (PARTITION_FOLLOWER, "snapshot", "says snapshot"),
         (PARTITION_FOLLOWER | {"targets": "leader"}, "leader", "becomes leader"),
@@ -94,7 +94,7 @@ def test_fault_hits_the_trigger_node_and_replays_with_fixed_times(
 
 
 def test_power_failure_on_persist_precedes_the_sync():
-    fault = {"fault": "lose-unsynced", "trigger": {"persists": "Suffix"}, "duration": "100ms"}
+    fault = {"fault": "lose-unsynced", "trigger": {"persists": "LogSuffix"}, "duration": "100ms"}
     failures = [
         e
         for e in nemesis_events(run_history(make_plan(fault | {"interval": "300ms"})))
@@ -131,8 +131,8 @@ def test_triggers_fire_with_the_live_driver():
     ("options", "message"),
     [
         ({"trigger": "leeder"}, "did you mean 'leader'"),
-        ({"trigger": "Install"}, "did you mean {sends: Install}"),
-        ({"trigger": {"sends": "Instal"}}, "did you mean 'Install'"),
+        ({"trigger": "InstallSnapshot"}, "did you mean {sends: InstallSnapshot}"),
+        ({"trigger": {"sends": "InstallSnapsho"}}, "did you mean 'InstallSnapshot'"),
         ({"trigger": {"writes": "*"}}, "`writes` cannot be seen in 'raft'"),
     ],
 )
@@ -174,9 +174,9 @@ def test_only_complete_log_lines_and_matching_files_fire_triggers():
 def test_common_record_is_rare_after_an_unusual_message():
     fired = []
     matcher = TriggerSet(["persists rare"], lambda *args: fired.append(args))
-    for message in ["Append"] * 100 + ["Install"]:
+    for message in ["AppendEntries"] * 100 + ["InstallSnapshot"]:
         matcher.on_typed_event("n1", "receives", message)
-        matcher.on_typed_event("n1", "persists", "Image")
+        matcher.on_typed_event("n1", "persists", "SnapshotRecord")
     assert len(fired) == 5 + 1
 
 
