@@ -135,7 +135,7 @@ def resolve_model(
     A first value is read as a history's `value_format` were. Raises UserError that says what is wrong.
 
     >>> type(resolve_model("register")).__name__, resolve_model("semaphore:3").initial()
-    ('Register', 0)
+    ('RegisterModel', 0)
     >>> resolve_model("register:[1]").initial(), resolve_model("register:x").initial()
     (((1,),), ('x',))
     """

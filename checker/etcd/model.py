@@ -146,7 +146,7 @@ def hash_if_long(value: ValueOrHash) -> ValueOrHash:
     """A long value as its hash (FNV-1a). Reports hash what is read, but not all that is put.
 
     >>> hash_if_long(ValueOrHash("short")).hash, hash_if_long(ValueOrHash("The quick brown fox jumps over the lazy dog"))
-    (0, Value(value='', hash=76545936))
+    (0, ValueOrHash(value='', hash=76545936))
     """
     data = value.value.encode()
     if len(data) < MIN_HASHED_BYTES:

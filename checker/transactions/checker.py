@@ -26,7 +26,7 @@ from weaklink.checker.transactions.isolation_levels import (
     STRICT_SERIALIZABLE,
     IsolationLevel,
     implied_levels,
-    parse_level as named,
+    parse_level,
 )
 from weaklink.checker.transactions.micro_ops import (
     TransactionTable,
@@ -86,7 +86,7 @@ class TransactionChecker:
     ) -> None:
         if not isinstance(level, str):
             raise ValueError(f"a level of isolation has a name, not {level!r}")
-        self._levels = tuple(dict.fromkeys(map(named, level.split(","))))
+        self._levels = tuple(dict.fromkeys(map(parse_level, level.split(","))))
         self._initial = initial
         names = allow if isinstance(allow, (list, tuple)) else str(allow).split(",")
         self._allowed = {_parse_allowed_anomaly(str(name).strip()) for name in names if name}

@@ -33,7 +33,7 @@ def parse_ssh_target(text: str) -> SshTarget:
     """Read such an address. Raises UserError, which never repeats a password.
 
     >>> parse_ssh_target("ssh://root@n1:2222")
-    Remote(host='n1', user='root', port=2222)
+    SshTarget(host='n1', user='root', port=2222)
     >>> str(parse_ssh_target("ssh://n1"))
     'ssh://n1'
     """

@@ -77,7 +77,7 @@ def write_report(
         partial(
             write_failure,
             system=system,
-            picture=find_first_plot(run_dir),
+            plot_path=find_first_plot(run_dir),
             notes=run_notes,
             warning=warning,
             error=error,

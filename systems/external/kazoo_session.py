@@ -29,7 +29,7 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness.contracts.external_system import ObservationCallback
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import observation as line
+from weaklink.harness.history.op import observation
 
 KAZOO_LOGGER = logging.getLogger("weaklink.kazoo")
 KAZOO_LOGGER.addHandler(logging.NullHandler())
@@ -256,7 +256,7 @@ class KazooSession:
             return  # the connection was lost: that is said otherwise
         self._watches.pop((kind, path), None)
         self._emit_observation(
-            line("watch", [event_name, path], session=self._session_id, node=self._node)
+            observation("watch", [event_name, path], session=self._session_id, node=self._node)
         )
 
     def _report_state(self, event: str, is_connected: bool) -> None:
@@ -267,7 +267,9 @@ class KazooSession:
         if event:
             zxid = self._kazoo.last_zxid or UNSET
             self._emit_observation(
-                line("session", event, session=self._session_id, node=self._node, position=zxid)
+                observation(
+                    "session", event, session=self._session_id, node=self._node, position=zxid
+                )
             )
 
     def _emit_observation(self, op: Any) -> None:

@@ -18,7 +18,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from weaklink.checker.zookeeper_recipes.counter import CounterRecipeChecker as CountChecker
+from weaklink.checker.zookeeper_recipes.counter import CounterRecipeChecker
 from weaklink.checker.zookeeper_recipes.herd_effect import CounterRetryChecker
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
@@ -177,7 +177,7 @@ def counter(options: CounterRecipeOptions, *, nodes: Sequence[NodeId], rng: Rand
         final_generator=gen.retry(
             [invoke("read", key=key) for key in keys], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
         ),
-        checkers={"counter": CountChecker()},
+        checkers={"counter": CounterRecipeChecker()},
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(
             CounterRecipeClient, CounterRecipeSettings(timeout, 0, timeout + 60 * SECOND)
@@ -210,7 +210,7 @@ def counter_herd(options: CounterHerdOptions, *, nodes: Sequence[NodeId], rng: R
         final_generator=gen.retry(
             [invoke("read", key=1)], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
         ),
-        checkers={"counter": CountChecker(), "retries": CounterRetryChecker()},
+        checkers={"counter": CounterRecipeChecker(), "retries": CounterRetryChecker()},
         system_options=options.system_options(),
         wrap_client=RecipeClientWrapper(CounterRecipeClient, settings),
         workload_operations=frozenset({"increment", "requests"}),

@@ -27,7 +27,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.drivers.live import clocks
 from weaklink.harness.drivers.live.control_channel import ClockReading
-from weaklink.harness.drivers.live.disks import wal as log
+from weaklink.harness.drivers.live.disks import wal
 
 HostCall = Callable[..., Awaitable[Any]]
 ClockReader = Callable[[], Awaitable[ClockReading]]
@@ -41,8 +41,8 @@ async def reset_faults(call: HostCall, wal_path: Path) -> None:
     await call(
         clocks.write_clock_fault, str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE)), 0, 0, 0
     )
-    await call(log.set_sync_delay, str(wal_path), 0)
-    await call(log.set_disk_full, str(wal_path), False)
+    await call(wal.set_sync_delay, str(wal_path), 0)
+    await call(wal.set_disk_full, str(wal_path), False)
 
 
 async def apply_clock_fault(
@@ -95,22 +95,22 @@ async def _sample_max_offset(read_clock: ClockReader, period: Nanos) -> Nanos:
 async def apply_disk_fault(action: DiskAction, call: HostCall, wal_path: Path) -> ActionResult:
     """Do this to a node's disk; the proof is what its disk layer counted."""
     if isinstance(action, SlowDisk):
-        await call(log.set_sync_delay, str(wal_path), action.delay)
+        await call(wal.set_sync_delay, str(wal_path), action.delay)
     elif isinstance(action, FillDisk):
-        await call(log.set_disk_full, str(wal_path), True)
+        await call(wal.set_disk_full, str(wal_path), True)
     elif isinstance(action, CorruptRecord):
         try:
             return ActionResult(
                 True,
                 "",
-                await call(log.corrupt_record, str(wal_path), action.position, action.last),
+                await call(wal.corrupt_record, str(wal_path), action.position, action.last),
             )
         except InfrastructureError as error:
             return ActionResult(False, f"{action.node}: {error}")
     elif action.fault == DISK_FULL:
-        return ActionResult(True, "", await call(log.set_disk_full, str(wal_path), False))
+        return ActionResult(True, "", await call(wal.set_disk_full, str(wal_path), False))
     else:
-        return ActionResult(True, "", await call(log.set_sync_delay, str(wal_path), 0))
+        return ActionResult(True, "", await call(wal.set_sync_delay, str(wal_path), 0))
     return ActionResult(True)
 
 
@@ -119,5 +119,5 @@ async def discard_unsynced_records(
 ) -> dict[str, int]:
     """Take from a killed node all that it had not synced, or a part of that."""
     fraction = rng.random() if torn else 0.0
-    lost: dict[str, int] = await call(log.discard_unsynced, str(wal_path), torn, fraction)
+    lost: dict[str, int] = await call(wal.discard_unsynced, str(wal_path), torn, fraction)
     return lost

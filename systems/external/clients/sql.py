@@ -70,7 +70,7 @@ class SqlStatement(Struct, frozen=True):
         does a whole text in quotes that has some. Raises ValueError.
 
         >>> SqlStatement.parse("select v from t where k = 'k{key}' and n % 2 = {value}")
-        Statement(text='select v from t where k = %s and n %% 2 = %s', values=('k{key}', '{value}'))
+        SqlStatement(text='select v from t where k = %s and n %% 2 = %s', parameters=('k{key}', '{value}'))
         """
         parameters: list[str] = []
 

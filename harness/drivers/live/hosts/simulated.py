@@ -50,9 +50,9 @@ T = TypeVar("T")
 
 def call_simulator(*request: Any) -> Any:
     """The world's answer. Raises InfrastructureError where it says why something cannot be done."""
-    from weaklink_guest import channel as line
+    from weaklink_guest import channel
 
-    response = line.request(*request)
+    response = channel.request(*request)
     if isinstance(response, tuple) and response[:1] == ("error",):
         raise pickle.loads(response[1])
     return response

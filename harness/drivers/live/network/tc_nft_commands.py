@@ -178,7 +178,7 @@ class PacketMatch(Struct, frozen=True):
     def format_nft(self, fault_id: int) -> str:
         """The rule, as nft wants it.
 
-        >>> PacketMatch(INBOUND, "10.77.0.2", port=7100).text(3)
+        >>> PacketMatch(INBOUND, "10.77.0.2", port=7100).format_nft(3)
         'ip saddr 10.77.0.2 tcp dport 7100 counter meta mark set meta mark | 0x40000000 comment "3"'
         """
         ip, tcp = ("saddr", "dport") if self.direction == INBOUND else ("daddr", "sport")

@@ -46,7 +46,7 @@ _real_pids: dict[int, int] = {}  # real numbers, by those of the world
 _real_children: dict[int, tuple[str, int]] = {}  # by number, the program and its pidfd
 _zombies: list[int] = []
 # The threads that are in `fork`, and the number of the child once it has one.
-_forking: "dict[threads.Thread, int | None]" = {}
+_forking: "dict[threads.GuestThread, int | None]" = {}
 parent_pid = 0
 
 
@@ -208,7 +208,7 @@ def _simulated_fork_exec(*arguments: "Any") -> int:
 
 
 def _add_simulator_env(
-    environment: dict[bytes, bytes], sim_pid: int, inherited: "dict[int, sockets.State]"
+    environment: dict[bytes, bytes], sim_pid: int, inherited: "dict[int, sockets.SocketState]"
 ) -> dict[bytes, bytes]:
     """The environment for a Python that comes in as this process, with these sockets."""
     path = environment.get(b"PYTHONPATH", b"").split(b":")
