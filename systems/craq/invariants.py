@@ -382,8 +382,8 @@ def compute_migrated_state(log: Sequence[ChainEntry], handover: SlotHandover) ->
 def describe_entry(entry: ChainEntry) -> str:
     """An entry in a few words.
 
-    >>> from weaklink.systems.craq.message import Write
-    >>> describe_entry(ChainEntry(282, 5, "c5", 35, (Write(3, 7, [1, 2]),)))
+    >>> from weaklink.systems.craq.message import VersionedWrite
+    >>> describe_entry(ChainEntry(282, 5, "c5", 35, (VersionedWrite(3, 7, [1, 2]),)))
     'entry 282 (epoch 5; request 35 of c5; writes 3=[1, 2] as version 7)'
     >>> describe_entry(ChainEntry(282, 5, "", 0, (), error="left out"))
     "entry 282 (epoch 5; error 'left out'; writes nothing)"

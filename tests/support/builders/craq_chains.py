@@ -47,7 +47,7 @@ class ManualChain:
     ) -> None:
         self.now: Nanos = 1 * MS
         self.names = tuple(f"n{i + 1}" for i in range(count))
-        self.options: dict[str, Any] = {"apportioned": apportioned, "tolerance": tolerance}
+        self.options: dict[str, Any] = {"apportioned": apportioned, "staleness_bound": tolerance}
         self.in_flight: list[tuple[str, str, Any]] = []
         self.client_replies: list[tuple[str, Any]] = []
         self.pings: list[LeaseRequest] = []

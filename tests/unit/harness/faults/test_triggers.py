@@ -116,7 +116,11 @@ def test_trigger_that_never_fires_changes_nothing():
 def test_triggers_fire_with_the_live_driver():
     faults = [
         {"fault": "pause", "trigger": {verb: name}, "not_before": "0s", "duration": "10ms"}
-        for verb, name in (("sends", "Written"), ("receives", "Write"), ("persists", "Write"))
+        for verb, name in (
+            ("sends", "ToyWriteAck"),
+            ("receives", "ToyWrite"),
+            ("persists", "ToyWrite"),
+        )
     ]
     history = run_history(
         make_plan(*faults, system="toy", driver="live", time_limit="1s", recovery_time="0s")

@@ -51,8 +51,8 @@ class CraqRandomNemesis(RandomNemesis):
     """To the general storm: kills and pauses by role, a slow node, a node that hears nobody or is
     heard by nobody, and a node cut off from the managers alone."""
 
-    def plan(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        return super().plan(op, replace(view, nodes=(*view.nodes, *view.managers)), rng)
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
+        return super().plan_actions(op, replace(view, nodes=(*view.nodes, *view.managers)), rng)
 
     def _nodes_with_random_role(self, view: ClusterView, rng: Random) -> tuple[str, ...]:
         return view.nodes_with_role(rng.choice(ROLES))
