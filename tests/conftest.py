@@ -80,5 +80,5 @@ def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
         return ((index, item, fn(item)) for index, item in enumerate(items))
 
     for module in ("cli.execution", "cli.commands.shrink", "runner.isolation"):
-        monkeypatch.setattr(f"weaklink.harness.{module}.carry_out", run_sequentially)
+        monkeypatch.setattr(f"weaklink.harness.{module}.imap_unordered", run_sequentially)
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])

@@ -174,7 +174,7 @@ def test_infrastructure_errors_and_bundled_invariants_have_their_own_codes() -> 
         for path in FILES
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call)
-        and getattr(node.func, "id", "") in ("InfrastructureError", "InvariantViolated")
+        and getattr(node.func, "id", "") in ("InfrastructureError", "InvariantViolationError")
     ]
     assert calls
     assert [location for location, keywords in calls if "code" not in keywords] == []

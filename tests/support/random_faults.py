@@ -50,14 +50,14 @@ REQUIRED_ACTIONS = frozenset(
 class RandomNemesis:
     """A nemesis whose "storm" does anything at random and whose "calm" heals all."""
 
-    needs = REQUIRED_ACTIONS
+    required_actions = REQUIRED_ACTIONS
 
     def __init__(self, kinds: Sequence[str | FaultChooser]) -> None:
         self.kinds = tuple(kinds)
         self.tags: dict[str, None] = {}
         self.tag_count = 0
 
-    def plan(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
+    def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         if op.f == "calm":
             return self._heal_all(view)
         for kind in rng.choices(self.kinds, k=9):
@@ -66,7 +66,9 @@ class RandomNemesis:
                 return actions  # and not a start where all are up
         return ()
 
-    def done(self, op: Op, actions: Sequence[Action], outcomes: Sequence[ActionResult]) -> Op:
+    def complete_op(
+        self, op: Op, actions: Sequence[Action], outcomes: Sequence[ActionResult]
+    ) -> Op:
         return replace(op, type=INFO, value=[str(a) for a in actions])
 
     def _heal_all(self, view: ClusterView) -> list[Action]:

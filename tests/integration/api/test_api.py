@@ -114,9 +114,9 @@ def test_plan_in_code_accepts_classes_and_functions(weaklink: RunPlanFixture) ->
     faults = [{"fault": combined_fault, "interval": "1s", "node": "n3"}]
     plan = {**PLAN, "nemesis": faults, "checkers": [EveryNodeResponded]}
     outcome = weaklink({**plan, "workload": {"name": register_workload, "share": 0.3}}, "seed=5")
-    assert outcome.seed == 5 and outcome.plan == "Toy-register"
-    assert outcome.results["Answered"].verdict == "valid"
-    fault_counts = outcome.results["faults-applied"].data["fault all_at_once"]
+    assert outcome.seed == 5 and outcome.plan == "ToySystem-register_workload"
+    assert outcome.results["EveryNodeResponded"].verdict == "valid"
+    fault_counts = outcome.results["faults-applied"].data["fault combined_fault"]
     assert (
         fault_counts["installed"] > 1 and fault_counts["killed"] > 1 and fault_counts["stopped"] > 1
     )

@@ -36,9 +36,9 @@ pytestmark = pytest.mark.xdist_group("cli")  # `made` is made once
 
 # A node of nothing that answers nobody, and one whose very making fails.
 BROKEN_SYSTEM_SOURCE = """
-from weaklink.systems.toy import Toy
+from weaklink.systems.toy import ToySystem
 
-class Broken(Toy):
+class Broken(ToySystem):
     def node(self, me, rng):
         raise RuntimeError("no such luck")
 """
@@ -495,7 +495,7 @@ def test_junit_distinguishes_failure_from_unknown_verdict(
     assert (root.get("tests"), root.get("failures"), root.get("errors")) == ("3", "1", "1")
 
 
-@pytest.mark.usefixtures("here")
+@pytest.mark.usefixtures("in_process_runs")
 def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     def campaign(seed: int) -> tuple[int, str]:
         code = main(

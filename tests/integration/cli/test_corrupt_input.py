@@ -60,7 +60,7 @@ def test_corrupted_history_gives_verdict_or_usage_error(
     seeds: Seeds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    models = [*MODELS, "list-append", "zookeeper", "staleness"]
+    models = [*MODELS, "list-append", "zookeeper", "bounded-staleness"]
     for seed in seeds(10):
         rng = Random(seed)
         original = rng.choice(HISTORIES)

@@ -38,15 +38,15 @@ from pathlib import Path
 
 import weaklink
 from weaklink.harness.base.errors import PlanError, SourceLocation
-from weaklink.systems.toy import Toy
+from weaklink.systems.toy import ToySystem
 
-@weaklink.for_plans
-class Own(Toy):
+@weaklink.plugin
+class Own(ToySystem):
     pass
 
 def noted(piece):
-    text = (piece.folder / "plan.yaml").read_text()
-    (piece.folder / "shrunk.yaml").write_text(f"{text}, smaller")
+    text = (piece.run_dir / "plan.yaml").read_text()
+    (piece.run_dir / "shrunk.yaml").write_text(f"{text}, smaller")
 
 def hashed(word):
     return hash(word)
@@ -57,7 +57,7 @@ def handled(word):
     if word == "hangs":
         time.sleep(600)
     if word == "is wrong":
-        raise PlanError.at(SourceLocation("x.yaml", 1), "a", "invalid-yaml")
+        raise PlanError.from_location(SourceLocation("x.yaml", 1), "a", "invalid-yaml")
     if word.startswith("/"):  # says which worker it is at, and waits
         Path(word, str(os.getppid())).touch()
         while not Path(word, "go").exists():
@@ -180,7 +180,7 @@ CLIENT_SOURCE = """
 import sys
 from cluster_own import handled
 from weaklink.harness.cli.executors import dask as cluster
-list(cluster.carry_out(sys.argv[1], handled, [sys.argv[2]], 0))
+list(cluster.imap_unordered(sys.argv[1], handled, [sys.argv[2]], 0))
 """
 
 

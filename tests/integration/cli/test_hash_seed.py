@@ -13,13 +13,14 @@ from weaklink.harness.base.hash_seed import RANDOM_HASH_SEED_WARNING
 
 PROTOCOL_SOURCE = """
 from msgspec import Struct
-from weaklink import SECOND, Ask, Core, Script, Send, Sleep, StateMachineSystem, info, ok
+from weaklink import SECOND, CoroutineClient, NodeStateMachine, Send, SendAndWait, Sleep
+from weaklink import StateMachineSystem, info, ok
 
 class Value(Struct, frozen=True, tag=True):
     id: int
     value: int | None = None
 
-class Node(Core):
+class Node(NodeStateMachine):
     value = None
 
     def receive(self, source, message, now):
@@ -31,7 +32,7 @@ def ask(op, now):
         yield Sleep(len(word) * 1000)
         if len(word) == 3:
             break
-    reply = yield Ask("n1", Value(op.index, op.value), SECOND)
+    reply = yield SendAndWait("n1", Value(op.index, op.value), SECOND)
     return ok(op, reply.message.value, node="n1") if reply else info(op, "timeout")
 
 class Sets(StateMachineSystem):
@@ -41,12 +42,12 @@ class Sets(StateMachineSystem):
         return Node()
 
     def client(self, me, home, rng):
-        return Script(ask, timeout=SECOND)
+        return CoroutineClient(ask, timeout=SECOND)
 """
 WORKLOAD_SETTINGS = {"workload": {"name": "register", "keys": 1}, "time_limit": "2s", "rate": 50}
 PLAN = {"system": "sets:Sets", "nodes": 1, "seed": 3, **WORKLOAD_SETTINGS}
 WEAKLINK = str(Path(sys.executable).with_name("weaklink"))
-RUN_PLAN_TEMPLATE = "print(weaklink.run({plan!r}, results={results!r}).notes)"
+RUN_PLAN_TEMPLATE = "print(weaklink.run({plan!r}, results_dir={results!r}).notes)"
 
 
 @pytest.fixture(autouse=True)
@@ -103,7 +104,7 @@ def test_campaign_history_is_independent_of_hash_seed_and_jobs(campaign: str):
 
 
 def test_reexec_fixes_hash_seed_and_restores_users_value():
-    code = "import os; from weaklink.harness.base.hash_seed import start_again; start_again(); "
+    code = "import os; from weaklink.harness.base.hash_seed import reexec_with_fixed_hash_seed; reexec_with_fixed_hash_seed(); "
     code += "print(hash('n1'), os.environ.get('PYTHONHASHSEED'))"
     one, two, unset = (
         run_command(seed, sys.executable, "-c", code).split() for seed in ("1", "2", "")

@@ -121,12 +121,12 @@ PROJECT_FILES = {  # of somebody who has folders of the names that our rooms hav
     "workloads/notes.txt": "",
     "harness/notes.txt": "",
     "mymodule.py": """
-from weaklink import for_plans
-from weaklink.systems.toy import Toy
+from weaklink import plugin
+from weaklink.systems.toy import ToySystem
 
-@for_plans
+@plugin
 def factory(nodes):
-    return Toy(nodes=nodes)
+    return ToySystem(nodes=nodes)
 """,
     "mine.yaml": PLAN,
     "craq.yaml": PLAN.replace('"mymodule:factory"', "craq").replace("nodes: 1", "nodes: 3"),

@@ -120,7 +120,7 @@ def test_failure_that_no_longer_reproduces_keeps_its_signature() -> None:
     assert read_json_files() == converted
 
 
-@pytest.mark.usefixtures("here")
+@pytest.mark.usefixtures("in_process_runs")
 @pytest.mark.parametrize("command", [["run"], ["chaos", "--budget", "0s", "--seed", "0"]])
 def test_commands_that_run_plans_convert_first(
     command: list[str], monkeypatch: pytest.MonkeyPatch
@@ -162,7 +162,7 @@ def test_report_and_index_of_an_old_run_can_be_written(name: str) -> None:
     )
 
 
-@pytest.mark.usefixtures("here")
+@pytest.mark.usefixtures("in_process_runs")
 def test_replay_of_an_old_run_gives_the_same_history() -> None:
     old = saved_run("toy")
     assert main(["replay", str(old)]) == 1

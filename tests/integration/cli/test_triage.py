@@ -20,17 +20,17 @@ from weaklink.harness.store.triage import load_triage
 pytestmark = [pytest.mark.real, pytest.mark.ci]
 
 SYSTEM_TEMPLATE = """
-from weaklink import for_plans
+from weaklink import plugin
 from weaklink.bugs.craq import VARIANTS
 from weaklink.harness.base.options import convert_options
 from weaklink.systems.craq.system import Craq, CraqOptions
 
 
-@for_plans
+@plugin
 def store(nodes, **options):
     built = Craq(nodes, convert_options(CraqOptions, options))
     for bug in {bugs!r}:
-        built = VARIANTS[bug].make(built)
+        built = VARIANTS[bug].apply(built)
     return built
 """
 PLANS = {
@@ -86,7 +86,7 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     real_render = report.write_report
-    request.getfixturevalue("here")
+    request.getfixturevalue("in_process_runs")
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)

@@ -32,11 +32,11 @@ SPLIT_BRAIN_PLAN = ROOT / "plans/demo/toy-split-brain.yaml"
 # A system of one's own that leaves a trace where it is imported.
 USER_SYSTEM_SOURCE = """
 from pathlib import Path
-from weaklink.systems.toy import Toy
+from weaklink.systems.toy import ToySystem
 
 Path("imported").touch()
 
-class Own(Toy):
+class Own(ToySystem):
     def __init__(self, nodes, password):
         if password == "br0ken":
             raise RuntimeError(f"cannot log in with {password}")

@@ -26,13 +26,13 @@ from weaklink.harness.testing.scenario import GetView, InjectActions, RunOp, Wai
 pytestmark = pytest.mark.live
 
 CRASHING_SYSTEM_SOURCE = """
-from weaklink.harness.testing.echo_system import Echo, EchoNode
+from weaklink.harness.testing.echo_system import EchoNode, EchoSystem
 
 class Node(EchoNode):
     def start(self, stored, now):
         raise RuntimeError("no luck today")
 
-class System(Echo):
+class System(EchoSystem):
     def node(self, me, rng):
         return Node() if me == "n2" else EchoNode()
 """

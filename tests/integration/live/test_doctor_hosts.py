@@ -42,7 +42,7 @@ def test_doctor_reports_capabilities_of_each_host(
     assert [host["host"] for host in output] == servers.hosts[:2]
     for host in output:
         assert host["seen"]["root"] == ["yes", "root"]
-        assert "driver: sim" not in [row["what"] for row in host["able"]]
+        assert "driver: sim" not in [row["name"] for row in host["able"]]
     assert not servers.wait_for_leftovers("")
 
 

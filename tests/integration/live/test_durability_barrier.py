@@ -18,7 +18,6 @@ pytestmark = pytest.mark.live
 
 def run_slow_disk_node(directory: Path, scenario: str) -> list[Any]:
     """What a node with a slow disk lets out."""
-    here = Path(__file__)
     process = subprocess.run(
         [
             sys.executable,
@@ -29,7 +28,7 @@ def run_slow_disk_node(directory: Path, scenario: str) -> list[Any]:
         capture_output=True,
         check=True,
         timeout=30,
-        env={**os.environ, "PYTHONPATH": str(here.parents[2] / "src")},
+        env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
     )
     return [json.loads(line) for line in process.stdout.splitlines()]
 

@@ -289,15 +289,14 @@ def test_missing_ip_error_has_install_hint(tmp_path: Path, monkeypatch: pytest.M
 UNPRIVILEGED_RUN_SCRIPT = """
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.drivers.live.hosts import probe
-from weaklink.harness.drivers.live.hosts.capability_probe import which
-from weaklink.harness.testing.scenario import Rest, tell
+from weaklink.harness.testing.scenario import WaitFor, run_scenario
 
 def nothing():
-    yield Rest(0)
+    yield WaitFor(0)
 
 try:
-    print(tell(LiveDriver(), nothing, hosts="namespaces").ending.figures["hosts"])
+    result = run_scenario(LiveDriver(), nothing, hosts="namespaces")
+    print(result.driver_result.metrics["hosts"])
 except InfrastructureError as error:
     print(error)
 """

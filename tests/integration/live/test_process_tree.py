@@ -20,18 +20,18 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc"),
 ]
-PROGRAM = str(Path(__file__).with_name("family.py"))
+PROGRAM = str(Path(__file__).with_name("process_tree_node.py"))
 PROCESS_NAMES = ("child", "daemon", "first", "forking", "orphan")
 
 KILLED_CONTROLLER_SCRIPT = """
 import os, signal, sys
 from pathlib import Path
-from tests.integration.live.test_process_tree import with_family
+from tests.integration.live.test_process_tree import with_process_tree
 
 async def die(running):
     os.kill(os.getpid(), signal.SIGKILL)
 
-with_family(Path(sys.argv[1]), die)
+with_process_tree(Path(sys.argv[1]), die)
 """
 
 

@@ -19,21 +19,21 @@ pytestmark = [
 
 KILLED_CONTROLLER_SCRIPT = """
 import os, signal, subprocess, sys, time
-from weaklink.harness.drivers.live.hosts.local import Reaper
-reaper = Reaper()
+from weaklink.harness.drivers.live.hosts.local import RunReaper
+reaper = RunReaper()
 sleeper = subprocess.Popen(
     ["sleep", "60"], env=reaper.environment, start_new_session=True  # not of the session of tests
 )
 reaper.watch((sleeper.pid, ""))
 for name in ("first", "second", "third"):
-    reaper.undo(["sh", "-c", f"echo {name} >> {sys.argv[1]}"])
+    reaper.register_cleanup(["sh", "-c", f"echo {name} >> {sys.argv[1]}"])
 if "lost" in sys.argv:
     lost = reaper._process
     lost.kill()
     while reaper._process is lost:
         time.sleep(0.01)
-reaper.undo(["/nowhere/no-such-program"])
-reaper.undone(["sh", "-c", f"echo second >> {sys.argv[1]}"])
+reaper.register_cleanup(["/nowhere/no-such-program"])
+reaper.cancel_cleanup(["sh", "-c", f"echo second >> {sys.argv[1]}"])
 os.kill(os.getpid(), signal.SIGKILL)
 """
 

@@ -223,9 +223,9 @@ def test_custom_system_runs_on_remote_hosts(
     sshd: SshTestServers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "own_system.py").write_text(
-        "from weaklink.harness.contracts.system import for_plans\n"
+        "from weaklink.harness.contracts.system import plugin\n"
         "from weaklink.harness.testing.echo_system import system\n\n\n"
-        "@for_plans\ndef mine(nodes, **options):\n    return system(nodes=nodes, **options)\n"
+        "@plugin\ndef mine(nodes, **options):\n    return system(nodes=nodes, **options)\n"
     )
     monkeypatch.syspath_prepend(str(tmp_path))
 

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 
 
 ACQUIRE_CAPABILITIES_SCRIPT = """
 import ctypes, os, sys
-from weaklink.harness.drivers.live.hosts import bootstrap
+from weaklink.harness.drivers.live.hosts import ssh_bootstrap
 from weaklink.harness.drivers.live.hosts import unshare
 if os.geteuid() == 0:
     os.setgid(12345)
@@ -21,10 +21,10 @@ if os.geteuid() == 0:
     ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)  # PR_SET_DUMPABLE: as any process that has begun so
 if sys.argv[1] == "refused":
     ctypes.CDLL(None).prctl(4, 0, 0, 0, 0)  # it may leave its user's namespace, and not go on
-before = os.getuid(), os.getgid(), bootstrap.cache()
-unshare.take_rights()
-assert (os.getuid(), os.getgid(), bootstrap.cache()) == before
-assert sys.argv[1] == "given" or not unshare.has_rights()
+before = os.getuid(), os.getgid(), ssh_bootstrap.cache_directory()
+unshare.enter_user_namespace()
+assert (os.getuid(), os.getgid(), ssh_bootstrap.cache_directory()) == before
+assert sys.argv[1] == "given" or not unshare.has_admin_capability()
 """
 
 

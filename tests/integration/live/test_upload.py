@@ -44,10 +44,12 @@ def test_bare_python_runs_nodes_from_the_archives(
     (source_dir / "sent_system").mkdir(parents=True)
     (source_dir / "sent_system/__init__.py").write_text("")
     (source_dir / "sent_system/main.py").write_text(
-        "import sent_words\nfrom weaklink.harness.contracts.system import for_plans\n\n"
-        "@for_plans\ndef Own(nodes):\n    return sent_words.Toy(nodes)\n"
+        "import sent_words\nfrom weaklink.harness.contracts.system import plugin\n\n"
+        "@plugin\ndef Own(nodes):\n    return sent_words.ToySystem(nodes)\n"
     )
-    (source_dir / "sent_words.py").write_text("from weaklink.systems.toy import Toy as Toy\n")
+    (source_dir / "sent_words.py").write_text(
+        "from weaklink.systems.toy import ToySystem as ToySystem\n"
+    )
     monkeypatch.syspath_prepend(str(source_dir))
     paths = unpack_archives(
         ssh_upload.build_agent_archives("sent_system.main:Own"), tmp_path / "there"

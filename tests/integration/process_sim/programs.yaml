@@ -1,4 +1,4 @@
-# Kinds of programs that run unmodified in the simulated world (test_programs.py), and how often they
+# Kinds of programs that run unmodified in the simulated world (test_program_determinism.py), and how often they
 # have to come out alike. `install` is what they need from PyPI. Each file of `files` is written down;
 # `run` starts commands, one a second, each on a host of that name. The last is the client: it says OK.
 

@@ -1,5 +1,5 @@
 """What sockets answer, line by line: a program that runs the same on real ones and in the simulated
-world (test_connections.py compares). Each function is a story, and `print_result` prints what came of a
+world (test_socket_conformance.py compares). Each function is a story, and `print_result` prints what came of a
 step: a value, or the error."""
 
 # ruff: noqa: T201
@@ -452,7 +452,7 @@ def scenario_peer_killed() -> None:
 
 if __name__ == "__main__":
     for name, scenario in list(globals().items()):
-        if name.startswith("story_") and name[6:] in (sys.argv[1:] or [name[6:]]):
-            print(name[6:].replace("_", " "))
+        if name.startswith("scenario_") and name[9:] in (sys.argv[1:] or [name[9:]]):
+            print(name[9:].replace("_", " "))
             scenario()
             sys.stdout.flush()

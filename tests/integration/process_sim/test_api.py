@@ -108,7 +108,7 @@ FAILING_TEST_SOURCE = """
 import sys
 
 def test_store(weaklink):
-    world = weaklink.world(seed=7)
+    world = weaklink.simulation(seed=7)
     program = world.start([sys.executable, "-c", "import os; print('half'); input()"], host="a")
     world.run("1s")
     assert program.code == 0

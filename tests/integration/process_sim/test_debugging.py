@@ -38,7 +38,7 @@ asyncio.run(main())
 """
 SIMULATION_SOURCE = """
 import sys, weaklink
-with weaklink.world() as world:
+with weaklink.simulation() as world:
     program = world.start([sys.executable, "program.py"], host="a")
     world.run(until=program)
     print(program.output)

@@ -74,7 +74,7 @@ def run_and_trace(spec: Mapping[str, Any], python: str, directory: Path) -> list
     world.on_process_exit = on_exit
     for second, (host, command) in enumerate(zip(hosts, programs, strict=True)):
         world.call_at(second * SECOND, start, host, command)
-    world.call_at(TIME_LIMIT, setattr, world, "is_over", True)
+    world.call_at(TIME_LIMIT, setattr, world, "should_stop", True)
     try:
         world.run()
     finally:
@@ -140,10 +140,10 @@ time.sleep(60)
 """
 SIMULATOR_SOURCE = """
 import os, sys
-from weaklink.harness.drivers.process_sim.simulator import World
-world = World(1, ["n1"])
+from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
+world = ProcessSimulator(1, ["n1"])
 environment = {"PATH": os.environ["PATH"], "PYTHON_WORD": sys.argv[1]}  # which a template has, too
-world.start("n1", [sys.executable, "thinks.py"], environment, folder=os.getcwd())
+world.start("n1", [sys.executable, "thinks.py"], environment, cwd=os.getcwd())
 world.run()
 """
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.support.simulated_program import run_on_simulated_host
 
-PROGRAM = [sys.executable, str(Path(__file__).with_name("connections.py"))]
+PROGRAM = [sys.executable, str(Path(__file__).with_name("socket_scenarios.py"))]
 
 
 def test_simulated_sockets_behave_like_real_sockets(tmp_path: Path) -> None:
@@ -18,4 +18,4 @@ def test_simulated_sockets_behave_like_real_sockets(tmp_path: Path) -> None:
     log = tmp_path / "log"
     run_on_simulated_host(log, PROGRAM, environment=os.environ)
     assert log.read_text().splitlines() == real.splitlines()
-    assert "on this machine" in real  # it came that far
+    assert "unix sockets" in real  # it came that far

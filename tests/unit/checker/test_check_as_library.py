@@ -15,7 +15,7 @@ from tests.support.paths import ROOT
 LIBRARY_GUIDE = ROOT / "docs/how-to/library.md"
 
 USER_MODULE_SOURCE = """
-from weaklink import UNKNOWN, CasRegister, History, Model, Op, Result, check, load
+from weaklink import UNKNOWN, CasRegisterModel, CheckResult, History, Model, Op, check, load
 
 
 class Light(Model):
@@ -28,13 +28,13 @@ class Light(Model):
         return state if result is UNKNOWN or result == state else None
 
 
-def judge(model: Model, ops: list[Op]) -> Result:
+def judge(model: Model, ops: list[Op]) -> CheckResult:
     return check(History(ops), model, time_limit="2s", explain=False)
 
 
 def verdicts(path: str) -> list[str]:
     ops = [Op(0, 0, 1, "invoke", "switch"), Op(1, 5, 1, "ok", "switch")]
-    found = [judge(Light(), ops), check(path, CasRegister), check(load(path), "cas-register")]
+    found = [judge(Light(), ops), check(path, CasRegisterModel), check(load(path), "cas-register")]
     return [result.verdict for result in found]
 """
 

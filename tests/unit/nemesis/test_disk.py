@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.builders.histories import build_history, fault_op as told
+from tests.support.builders.histories import build_history, fault_op
 from tests.support.fakes.nemesis_cluster import (
     FakeFaultCluster,
     make_fault_package,
@@ -167,8 +167,8 @@ def test_disk_fault_without_effect_is_reported_as_not_applied(
     history = build_history(
         [],
         [
-            *told(1, f, **report, state="installed", targets=["n1"], proof=evidence),
-            *told(2, "mend-disk", **report, state="healed", targets=["n1"]),
+            *fault_op(1, f, **report, state="installed", targets=["n1"], proof=evidence),
+            *fault_op(2, "mend-disk", **report, state="healed", targets=["n1"]),
         ],
     )
     assert (

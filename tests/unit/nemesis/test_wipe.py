@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.builders.histories import build_history, fault_op as told
+from tests.support.builders.histories import build_history, fault_op
 from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
@@ -96,11 +96,11 @@ def test_wipe_is_an_option_of_kill() -> None:
 
 
 def test_wipe_that_never_happened_gives_unknown_verdict() -> None:
-    installed = told(
+    installed = fault_op(
         0, "kill", fault="kill", state="installed", proof={"killed": 1, "to be wiped": 1}
     )
-    healed = told(5, "start", fault="kill", state="healed", proof={"removed": 1})
-    wiped = told(5, "start", fault="kill", state="healed", proof={"wiped": 1, "records": 3})
+    healed = fault_op(5, "start", fault="kill", state="healed", proof={"removed": 1})
+    wiped = fault_op(5, "start", fault="kill", state="healed", proof={"wiped": 1, "records": 3})
     result = FaultsAppliedChecker().check(build_history(installed, healed), UnlimitedBudget())
     assert (result.verdict, result.cause) == ("unknown", "kill was to wipe disks, and wiped none")
     assert (

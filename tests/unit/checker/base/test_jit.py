@@ -47,7 +47,14 @@ def restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulat
     def reset_jit_state() -> None:
         monkeypatch.setattr(jit, "_interpreted_us", Counter())
         monkeypatch.setattr(jit, "_loaded_kernels", set())
-        for name in ("machine_code", "_code", "_is_on_disk", "_earlier_work", "_root", "_reached"):
+        for name in (
+            "compile_kernel",
+            "_load_or_compile",
+            "_is_cached",
+            "_load_past_work",
+            "_find_cache_root",
+            "_find_dependencies",
+        ):
             getattr(jit, name).cache_clear()
 
     monkeypatch.setenv("NUMBA_CACHE_DIR", str(tmp_path))
@@ -130,13 +137,13 @@ def test_changed_helper_constant_invalidates_cache(
 
 def test_changed_helper_in_another_file_invalidates_cache(tmp_path: Path) -> None:
     (tmp_path / "main.py").write_text("""
-from weaklink.checker.base.jit import machine_code
+from weaklink.checker.base.jit import compile_kernel
 from other import part
 
 def kernel(n):
     return part(n)
 
-print(machine_code(kernel)(1))
+print(compile_kernel(kernel)(1))
 """)
     for step in (1, 20):
         (tmp_path / "other.py").write_text(f"def part(n):\n    return n + {step}\n")
@@ -201,7 +208,7 @@ def test_concurrent_compilation_is_safe_and_ignores_local_config(
     (tmp_path / "main.py").write_text("""
 import os
 import numpy as np
-from weaklink.checker.base.jit import machine_code
+from weaklink.checker.base.jit import compile_kernel
 
 def first(n):
     return n
@@ -209,11 +216,11 @@ def first(n):
 def second(some):
     return some[1]
 
-machine_code(first)(1)  # what all of them would spend most of the time on
+compile_kernel(first)(1)  # what all of them would spend most of the time on
 for _ in range(2):
     for step in (1, 1, -1):
         if os.fork() == 0:
-            os._exit(machine_code(second)(np.arange(6)[::step]))
+            os._exit(compile_kernel(second)(np.arange(6)[::step]))
     print(sorted(os.waitstatus_to_exitcode(os.wait()[1]) for _ in range(3)), flush=True)
 """)
     assert run_python(tmp_path, "main.py") == 2 * "[1, 1, 4]\n"

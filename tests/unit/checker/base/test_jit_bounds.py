@@ -24,13 +24,13 @@ KERNEL_TEST_FILES = (  # Together, these tests run every kernel.
 )
 OUT_OF_BOUNDS_SCRIPT = """
 import numpy as np
-from weaklink.checker.base.jit import machine_code
+from weaklink.checker.base.jit import compile_kernel
 
 def last(numbers, place):
     return numbers[place]
 
-print(machine_code(last)(np.arange(3), 2))
-machine_code(last)(np.arange(3), 3)
+print(compile_kernel(last)(np.arange(3), 2))
+compile_kernel(last)(np.arange(3), 3)
 """
 
 

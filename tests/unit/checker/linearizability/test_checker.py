@@ -238,7 +238,7 @@ def test_a_model_may_take_all_keys_at_once() -> None:
     class ExclusivePairModel:
         """Writes of two keys that must never both hold 1."""
 
-        keyed = True
+        multi_key = True
 
         def initial(self) -> Any:
             return ()
@@ -531,7 +531,7 @@ def test_empty_history_is_linearizable() -> None:
 
 def test_importing_the_checker_imports_nothing_heavy() -> None:
     code = (
-        "import sys, weaklink; from weaklink import check, CasRegister; check([], CasRegister)\n"
+        "import sys, weaklink; from weaklink import check, CasRegisterModel; check([], CasRegisterModel)\n"
         "heavy = {'numpy', 'networkx', 'matplotlib', 'numba'} & set(sys.modules)\n"
         "sys.exit(repr(heavy) if heavy else 0)"
     )

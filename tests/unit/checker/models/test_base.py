@@ -239,7 +239,9 @@ def test_model_without_unknown_result_support_is_still_explained() -> None:
 
 
 def test_model_may_have_members_with_names_close_to_the_interface() -> None:
-    model = type("WithHelpers", (FourAccountBankModel,), {"kinds": ("deposit",), "land": 1})
+    model = type(
+        "WithHelpers", (FourAccountBankModel,), {"kinds": ("deposit",), "resulting_states": 1}
+    )
     assert check([], model).verdict == Verdict.VALID
 
 
@@ -268,7 +270,7 @@ def test_plain_model_may_delegate_its_members() -> None:
 class ConstantFiveModel:
     """A plain model that always holds 5."""
 
-    fs = frozenset({"read"})
+    operations = frozenset({"read"})
 
     def initial(self) -> int:
         return 5
@@ -281,9 +283,9 @@ class ConstantFiveModel:
 @pytest.mark.parametrize(
     "members",
     [
-        {"of": lambda *_: ConstantFiveModel()},
-        {"keyed": True, "single": ConstantFiveModel()},
-        {"amounts": ["add"]},
+        {"specialize": lambda *_: ConstantFiveModel()},
+        {"multi_key": True, "single_key_model": ConstantFiveModel()},
+        {"increment_ops": ["add"]},
     ],
 )
 def test_optional_members_may_be_plain_values(
@@ -297,6 +299,8 @@ def test_optional_members_may_be_plain_values(
 
 def test_member_set_to_none_counts_as_absent() -> None:
     model = type(
-        "Own", (ConstantFiveModel,), dict.fromkeys(("of", "kind", "lands", "unfit", "show"))
+        "Own",
+        (ConstantFiveModel,),
+        dict.fromkeys(("specialize", "kind", "resulting_state", "validate_op", "format_state")),
     )
     assert check(build_history(ok_op(0, 5, 0, "read", 6)), model).verdict == Verdict.INVALID

@@ -14,7 +14,7 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.transactions.isolation_levels import LEVELS, IsolationLevel
 from weaklink.checker.transactions.micro_ops import parse_transactions
-from weaklink.checker.transactions.reads_from import build_reads_from as came
+from weaklink.checker.transactions.reads_from import build_reads_from
 from weaklink.checker.transactions.solver import check_level
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.store.history_loader import load
@@ -125,7 +125,7 @@ def test_recorded_database_histories_get_known_verdicts(
 ) -> None:
     history = load(RECORDED_DIR / name)
     txns, micro_ops = from_history(history), parse_transactions(history)
-    observed = came(micro_ops)
+    observed = build_reads_from(micro_ops)
     for isolation, expected in (
         ("snapshot isolation", si_verdict),
         ("serializable", serializable_verdict),

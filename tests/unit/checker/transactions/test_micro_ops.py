@@ -16,7 +16,7 @@ from tests.unit.checker.transactions.test_list_append_differential import random
 from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.transactions.micro_ops import TransactionTable, parse_transactions
 from weaklink.checker.transactions.reads_from import build_reads_from
-from weaklink.harness.history import history as reading
+from weaklink.harness.history import history as history_module
 from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.store.history_loader import load
 
@@ -55,7 +55,7 @@ def load_jsonl(text: str, directory: Path) -> History:
 def test_columnar_and_line_by_line_parsing_agree(
     datatype: str, separators: Any, seeds: Seeds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
+    monkeypatch.setattr(history_module, "COLUMNAR_MIN_BYTES", 0)
     for seed in seeds(20):
         registers = isolation_levels.to_history(isolation_levels.generate_txns(seed, 12))
         history = random_list_append_history(seed) if datatype == "lists" else registers
@@ -81,7 +81,7 @@ def test_columnar_and_line_by_line_parsing_agree(
 def test_list_keys_are_inferred_from_reads_alone(
     read_value: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
+    monkeypatch.setattr(history_module, "COLUMNAR_MIN_BYTES", 0)
     line = '{"index":%d,"time":%d,"type":"%s","process":0,"f":"txn","value":[["r",1,%s]]}\n'
     text = line % (0, 0, "invoke", "null") + line % (1, 1, "ok", read_value)
     loaded = load_jsonl(text, tmp_path)
@@ -93,7 +93,7 @@ def test_list_keys_are_inferred_from_reads_alone(
 def test_string_keys_fall_back_to_line_by_line_parsing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
+    monkeypatch.setattr(history_module, "COLUMNAR_MIN_BYTES", 0)
     # whose keys are texts
     history = transactional_database.generate_history(
         transactional_database.SerializableStore, 1, 30
@@ -116,7 +116,7 @@ def test_string_keys_fall_back_to_line_by_line_parsing(
 def test_mismatched_completion_is_rejected_with_line_number(
     invoked: str, completed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reading, "COLUMNAR_MIN_BYTES", 0)
+    monkeypatch.setattr(history_module, "COLUMNAR_MIN_BYTES", 0)
     row = '{"process":0,"type":"%s","f":"txn","value":%s}\n'
     history = load_jsonl(row % ("invoke", invoked) + row % ("ok", completed), tmp_path)
     assert history.columns is not None

@@ -22,18 +22,19 @@ def results_without_findings(source: str) -> list[int]:
     return [
         node.lineno
         for node in ast.walk(ast.parse(source))
-        if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "Result"
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "CheckResult"
         if [ast.unparse(argument) for argument in node.args[:1]] != ["Verdict.VALID"]
         if not any(keyword.arg == "findings" for keyword in node.keywords)
     ]
 
 
 def test_built_in_results_that_are_not_valid_have_findings() -> None:
-    assert results_without_findings('Result(Verdict.UNKNOWN, "why")\nResult(verdict)') == [1, 2]
+    sample = 'CheckResult(Verdict.UNKNOWN, "why")\nCheckResult(verdict)'
+    assert results_without_findings(sample) == [1, 2]
     offenders = {
         path: lines
         for path, source in SOURCES.items()
-        if re.search(r"\bResult\(", source) and (lines := results_without_findings(source))
+        if re.search(r"\bCheckResult\(", source) and (lines := results_without_findings(source))
     }
     assert offenders == {}
 
@@ -47,7 +48,9 @@ def test_reference_lists_each_code_with_its_identifying_fields() -> None:
 
 
 def test_every_code_is_used() -> None:
-    used = {name for source in SOURCES.values() for name in re.findall(r"\bCode\.(\w+)", source)}
+    used = {
+        name for source in SOURCES.values() for name in re.findall(r"\bFindingCode\.(\w+)", source)
+    }
     assert set(FindingCode.__members__) - used == set()
 
 

@@ -52,7 +52,7 @@ def test_generated_trigger_delays_are_short(seeds: Seeds) -> None:
     assert max(parse_duration(fault.options.get("trigger_delay", 0)) for fault in faults) < SECOND
 
 
-@pytest.mark.usefixtures("here")
+@pytest.mark.usefixtures("in_process_runs")
 def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

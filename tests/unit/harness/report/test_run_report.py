@@ -57,7 +57,7 @@ def render_report(
             Verdict.VALID, None, {"ok": {"read": 12, "write": 3}, "rate": 0.123456}
         ),
     }
-    outcomes = changes.pop("judged", None) or {
+    outcomes = changes.pop("outcomes", None) or {
         name: CheckOutcome(r.verdict, r.verdict, r.cause, r.data) for name, r in results.items()
     }
     plan = changes.pop("plan", PLAN)
@@ -304,7 +304,7 @@ def test_page_shows_outage_duration_of_each_fault(tmp_path: Path) -> None:
             "", AvailabilityChecker().check(history, UnlimitedBudget()), {}
         )
     }
-    assert render_report(tmp_path, history, judged=outcomes) == []
+    assert render_report(tmp_path, history, outcomes=outcomes) == []
     text = ParsedRunPage((tmp_path / "report.html").read_text()).text
     assert "kill tail, once: write 712 ms" in text
     assert "write 712 ms" in text[text.index("longest outage") :]

@@ -253,9 +253,9 @@ def test_system_with_kwargs_receives_all_options(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "open_toy.py").write_text("""
-from weaklink.systems.toy import Toy
+from weaklink.systems.toy import ToySystem
 
-class Open(Toy):
+class Open(ToySystem):
     def __init__(self, nodes, **options):
         super().__init__(nodes)
         self.options = options
@@ -266,27 +266,27 @@ class Open(Toy):
 
 
 COUNTING_PLUGIN = """
-from weaklink import for_plans
-from weaklink.checker.run.faults_applied import Faults
-from weaklink.systems.toy import Toy
-from weaklink.workloads.register import RegisterOptions, register
+from weaklink import plugin
+from weaklink.checker.run.faults_applied import FaultsAppliedChecker
+from weaklink.systems.toy import ToySystem
+from weaklink.workloads.register import RegisterOptions, build_register_workload
 
 BUILT = []
 
-@for_plans
+@plugin
 def system(nodes):
     BUILT.append("system")
-    return Toy(nodes)
+    return ToySystem(nodes)
 
-@for_plans
+@plugin
 def workload(nodes, rng):
     BUILT.append("workload")
-    return register(RegisterOptions(), nodes=nodes, rng=rng)
+    return build_register_workload(RegisterOptions(), nodes=nodes, rng=rng)
 
-@for_plans
+@plugin
 def checker():
     BUILT.append("checker")
-    return Faults()
+    return FaultsAppliedChecker()
 """
 BUILD_STEPS = ["workload", "system", "fault", "validated", "checker"]
 

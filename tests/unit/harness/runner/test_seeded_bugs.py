@@ -35,14 +35,14 @@ def registered_bug(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     yield
 
 
-@pytest.mark.usefixtures("planted")
+@pytest.mark.usefixtures("registered_bug")
 def test_system_bug_is_injected_by_name() -> None:
     options = {"timeout": "3s", "bug": "slower"}
     built = components.build_system(SystemSpec("zookeeper", 3, options))
     assert isinstance(built, BundledZooKeeper) and built.timeout == 6_000_000_000
 
 
-@pytest.mark.usefixtures("planted")
+@pytest.mark.usefixtures("registered_bug")
 def test_unknown_bug_is_rejected_with_a_suggestion() -> None:
     with pytest.raises(UserError, match="bug: unknown 'slowr': did you mean 'slower'"):
         components.build_system(SystemSpec("zookeeper", 3, {"bug": "slowr"}))

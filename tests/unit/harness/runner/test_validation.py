@@ -15,18 +15,18 @@ from weaklink.harness.runner.build import load_built_plan, load_plan
 pytestmark = pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
 
 PLUGIN = """
-from weaklink import Duration, OptionError, Options, for_plans
-from weaklink.systems.toy import Toy
+from weaklink import Duration, OptionError, Options, plugin
+from weaklink.systems.toy import ToySystem
 
 class StoreOptions(Options):
     quorum: int = 2
     lease: Duration = 0
 
-@for_plans
+@plugin
 def store(nodes, options: StoreOptions):
     if options.quorum > nodes:
         raise OptionError(("quorum",), "exceeds the number of nodes")
-    system = Toy(nodes)
+    system = ToySystem(nodes)
     system.given = options
     return system
 """

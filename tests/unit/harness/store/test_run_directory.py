@@ -95,10 +95,10 @@ import os, signal
 from datetime import UTC, datetime
 from pathlib import Path
 from weaklink.harness.history.op import Op
-from weaklink.harness.plan.schema import Named, Plan
-from weaklink.harness.store.run_directory import open_run
-plan = Plan("demo", Named("toy"), Named("register"))
-folder = open_run(Path({str(tmp_path)!r}), plan, datetime.now(UTC), "again")
+from weaklink.harness.plan.schema import ComponentSpec, Plan
+from weaklink.harness.store.run_directory import create_run_directory
+plan = Plan("demo", ComponentSpec("toy"), ComponentSpec("register"))
+folder = create_run_directory(Path({str(tmp_path)!r}), plan, datetime.now(UTC), "again")
 folder.record(Op(0, 5, 0, "invoke", "read"))
 os.kill(os.getpid(), signal.SIGKILL)
 """

@@ -139,9 +139,11 @@ def test_model_that_worker_cannot_import_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(UnimportableModel, "__module__", "__main__")
-    monkeypatch.setattr(sys.modules["__main__"], "Here", UnimportableModel, raising=False)
+    monkeypatch.setattr(
+        sys.modules["__main__"], "UnimportableModel", UnimportableModel, raising=False
+    )
     verdicts, workers = run_workers(UnimportableModel(), encode_five_keys(), UnlimitedBudget())
-    assert verdicts == {} and "Here" in workers.error
+    assert verdicts == {} and "UnimportableModel" in workers.error
 
 
 def test_interrupt_leaves_no_worker_running() -> None:

@@ -46,7 +46,7 @@ from weaklink.harness.history.history import Call, History, encode_jsonl_line as
 from weaklink.harness.history.integer_encoding import object_code
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
 
-pytestmark = pytest.mark.usefixtures("speed")
+pytestmark = pytest.mark.usefixtures("jit_mode")
 
 VALUES: tuple[Any, ...] = (0, 1, 1.0, True, None, "a", [1], [True], [[1], {"b": 1}], {"b": [2]})
 

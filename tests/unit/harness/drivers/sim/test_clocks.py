@@ -43,7 +43,7 @@ class TimerRecorder:
     def __init__(self) -> None:
         self.fired_at: list[int] = []
 
-    def timer(self, name: str, now: int) -> tuple[()]:
+    def on_timer(self, name: str, now: int) -> tuple[()]:
         self.fired_at.append(now)
         return ()
 

@@ -19,24 +19,25 @@ from pathlib import Path
 from msgspec import json
 
 from weaklink.harness.runner import build
-from weaklink.harness.history.history import encode
+from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.runner.plan_loader import bundled_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
 
-def ran(name, seed, *settings):
-    plan = load_plan(bundled_plan(name), [f"seed={seed}", *settings])
-    test, ops = build.test(plan), []
-    steps = Interpreter(test.generator, plan.concurrency, ops.append)
-    ending = test.driver.drive(test.setup, steps, lambda status: None)
-    told = repr([ending.dumps, ending.figures]).encode() + b"".join(map(encode, ops))
-    return [len(ops), sha256(told).hexdigest()]
+def run_plan(name, seed, *settings):
+    plan = load_plan(find_bundled_plan(name), [f"seed={seed}", *settings])
+    test, ops = build.assemble_test(plan), []
+    interpreter = Interpreter(test.generator, plan.concurrency, ops.append)
+    result = test.driver.drive(test.driver_config, interpreter, lambda status: None)
+    output = repr([result.node_states, result.metrics]).encode()
+    output += b"".join(map(encode_jsonl_line, ops))
+    return [len(ops), sha256(output).hexdigest()]
 
 seed, short = int(sys.argv[1]), "time_limit=4s"
 storms = ("raft-storm", "shard-storm", "zookeeper-guarantee")
-runs = {name: ran(name, seed, short) for name in storms}
+runs = {name: run_plan(name, seed, short) for name in storms}
 for number in (seed, seed + 1):
-    runs[f"toy {number}"] = ran("toy-split-brain", number, short, "nemesis.0.at=1s")
+    runs[f"toy {number}"] = run_plan("toy-split-brain", number, short, "nemesis.0.at=1s")
 print(json.encode(runs).decode())
 """
 

@@ -39,7 +39,7 @@ def test_message_that_violates_its_type_is_reported() -> None:
     round_trip = make_effect_round_trip(SerializationOnlySystem())
     assert round_trip
     with pytest.raises(
-        InvariantViolationError, match="n1 sends a Said that its type does not allow"
+        InvariantViolationError, match="n1 sends a NumbersMessage that its type does not allow"
     ):
         round_trip("n1", [Send("n2", NumbersMessage(["one"]))])  # type: ignore[list-item]
 
@@ -49,7 +49,7 @@ def test_message_that_violates_its_type_is_reported() -> None:
     [
         (None, "n1 returned None where a list of effects is expected"),
         (Send("n2", NumbersMessage([])), "n1 returned a Send where a list"),
-        ([NumbersMessage([])], "n1 returned a Said among its effects"),
+        ([NumbersMessage([])], "n1 returned a NumbersMessage among its effects"),
         ([SetTimer("beat", -1)], "n1 sets the timer 'beat' to -1: expected"),
         (
             [SetTimer("beat", SECOND * 0.1)],

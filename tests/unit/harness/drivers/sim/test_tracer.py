@@ -56,10 +56,10 @@ def test_lost_vote_is_traced_from_the_request_to_the_restart(
     steps = load_trace_steps(result)
     last = min(steps, key=lambda step: step.rank)
     assert f"{last.node} forgot" in result.headline and "starts from its disk" in last.got
-    assert any(change.startswith("raft.vote n") for change in last.changed)
-    (vote,) = [s for s in steps if s.node == last.node and "Raft.give_vote" in s.ran]
-    assert vote.did[0] == "writes and syncs Ballot(term=1, vote=None)"
-    assert vote.cause and "Election._stand" in steps[vote.cause - 1].ran
+    assert any(change.startswith("raft.voted_for n") for change in last.changed)
+    (vote,) = [s for s in steps if s.node == last.node and "RaftNode.grant_vote" in s.ran]
+    assert vote.did[0] == "writes and syncs HardState(term=1, voted_for=None)"
+    assert vote.cause and "RaftElection._start_election" in steps[vote.cause - 1].ran
 
 
 def test_trace_blames_the_step_that_waited_for_the_disk(tmp_path: Path, no_plots: None) -> None:
@@ -71,7 +71,7 @@ def test_trace_blames_the_step_that_waited_for_the_disk(tmp_path: Path, no_plots
     steps = load_trace_steps(
         run_test_plan(tmp_path, **plan_keys, seed=1, nodes=6, concurrency=12, rate=120)
     )
-    assert "Takeover" in min(steps, key=lambda step: step.rank).got
+    assert "SlotTakeover" in min(steps, key=lambda step: step.rank).got
 
 
 def test_expected_invariant_violation_is_traced(tmp_path: Path, no_plots: None) -> None:
@@ -86,7 +86,7 @@ def test_wrong_response_is_traced_to_the_node_that_sent_it(tmp_path: Path, no_pl
     response = min(steps, key=lambda step: step.rank)
     assert response.did[0].startswith("completes cas") and response.cause
     assert steps[response.cause - 1].did[0].startswith("sends Reply")
-    assert any(s.source == response.node and "CasOnDirty._refusal" in s.ran for s in steps)
+    assert any(s.source == response.node and "CasOnDirty._check_cas" in s.ran for s in steps)
 
 
 def test_wrong_watch_event_is_traced_to_the_step_that_sent_it(
@@ -99,7 +99,7 @@ def test_wrong_watch_event_is_traced_to_the_step_that_sent_it(
     )
     event = min(steps, key=lambda step: step.rank)
     assert any(effect.startswith("sees watch") for effect in event.did) and event.cause
-    assert "WatchTwice.fire" in steps[event.cause - 1].ran
+    assert "WatchTwice.trigger_watches" in steps[event.cause - 1].ran
 
 
 def test_exception_is_traced_to_the_step_that_raised_it(
@@ -107,7 +107,9 @@ def test_exception_is_traced_to_the_step_that_raised_it(
 ) -> None:
     monkeypatch.setattr(RaftNode, "become_leader", lambda *_: 1 // 0)
     last = load_trace_steps(run_test_plan(tmp_path, system="raft"))[-1]
-    assert last.rank == 1 and last.got.startswith("gets Voted(term=1, granted=True, trial=False)")
+    assert last.rank == 1 and last.got.startswith(
+        "gets RequestVoteReply(term=1, granted=True, pre_vote=False)"
+    )
 
 
 def test_unreproducible_failure_has_a_note_and_no_trace(
@@ -143,5 +145,5 @@ def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
     for path in (plot, failed_run_dir / "brief.md"):
         path.unlink()
     regenerate_report(str(failed_run_dir))
-    assert plot.exists() and "Raft.give_vote" in (failed_run_dir / "brief.md").read_text()
+    assert plot.exists() and "RaftNode.grant_vote" in (failed_run_dir / "brief.md").read_text()
     assert 'href="brief.html"' in (failed_run_dir / "report.html").read_text()

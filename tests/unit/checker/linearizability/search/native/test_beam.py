@@ -30,13 +30,24 @@ from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 @pytest.fixture(params=["climb", "dive"])
 def tiny_search_limits(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """With a dive before, which is soon lost and forgets, or without one."""
-    limits = {"BASE": 1, "EVERY": 1, "MOST_MARKS": 4, "SHORT": 1, "BEYOND": 2}
+    limits = {
+        "INITIAL_BEAM_WIDTH": 1,
+        "CHECKPOINT_INTERVAL": 1,
+        "MAX_CHECKPOINTS": 4,
+        "INITIAL_WINDOW_STEPS": 1,
+        "WINDOW_LOOKAHEAD": 2,
+    }
     for name, value in limits.items():
         monkeypatch.setattr(beam, name, value)
     monkeypatch.setattr(frontier, "INITIAL_CAPACITY", 2)
     monkeypatch.setattr(frontier, "CONFIGS_PER_SLICE", 3)
-    limits = {"PATIENCE": 3, "CHOICES": 4, "SLICE": 1, "BACK": 1}
-    for name, value in limits.items() if request.param == "dive" else [("BITS", 0)]:
+    limits = {
+        "MAX_STALLED_CHOICES": 3,
+        "MAX_CHOICE_POINTS": 4,
+        "CHOICES_PER_SLICE": 1,
+        "CHECKPOINT_DISTANCE": 1,
+    }
+    for name, value in limits.items() if request.param == "dive" else [("MAX_OPEN_OPS", 0)]:
         monkeypatch.setattr(depth_first, name, value)
 
 

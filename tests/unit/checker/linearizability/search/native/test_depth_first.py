@@ -63,7 +63,11 @@ def test_beam_search_resumes_where_depth_first_search_gave_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """From the choices that it had made by then, as far as it remembers them."""
-    for setting, value in {"PATIENCE": 3, "BACK": 4, "CHOICES": 64}.items():
+    for setting, value in {
+        "MAX_STALLED_CHOICES": 3,
+        "CHECKPOINT_DISTANCE": 4,
+        "MAX_CHOICE_POINTS": 64,
+    }.items():
         monkeypatch.setattr(depth_first, setting, value)
     resumed = 0
     for seed in range(120):
@@ -92,7 +96,11 @@ def test_no_checkpoint_at_step_with_discarded_choices(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """What they took is not marked as taken, and could be taken twice."""
-    for setting, value in {"PATIENCE": 5, "BACK": 1, "CHOICES": 4}.items():
+    for setting, value in {
+        "MAX_STALLED_CHOICES": 5,
+        "CHECKPOINT_DISTANCE": 1,
+        "MAX_CHOICE_POINTS": 4,
+    }.items():
         monkeypatch.setattr(depth_first, setting, value)
     calls = [(0, "cas", [1, 0]), (3, "write", 1), (2, "write", 2), (4, "read", None)]
     returns = [(1, "write", 2), (0, "cas", [1, 0]), (2, "write", 2), (4, "read", 1)]

@@ -247,7 +247,12 @@ def test_beam_search_agrees_with_python_search(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
     """With marks so near and frontiers so narrow that all of it is needed."""
-    for name, small in (("BASE", 1), ("EVERY", 4), ("MOST_MARKS", 4), ("SHORT", 2)):
+    for name, small in (
+        ("INITIAL_BEAM_WIDTH", 1),
+        ("CHECKPOINT_INTERVAL", 4),
+        ("MAX_CHECKPOINTS", 4),
+        ("INITIAL_WINDOW_STEPS", 2),
+    ):
         monkeypatch.setattr(beam, name, small)
     ends = []
     for seed in seeds(40):
@@ -302,7 +307,11 @@ def test_kernel_handles_more_than_64_pending_operations() -> None:
 def test_hard_history_is_decided_by_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also on a machine where nothing was ever compiled, and long before Python has been at it for
     as long as compiling takes."""
-    for name, value in {"MODE": "", "_work": Counter(), "_in_use": set()}.items():
+    for name, value in {
+        "COMPILE_MODE": "",
+        "_interpreted_us": Counter(),
+        "_loaded_kernels": set(),
+    }.items():
         monkeypatch.setattr(jit, name, value)
     monkeypatch.setattr(jit, "_is_cached", lambda _: False)
     ops = random_register_ops(random.Random(3), 2_000, 30)
