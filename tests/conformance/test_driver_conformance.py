@@ -19,7 +19,10 @@ from weaklink.harness.testing.driver_conformance import (
     run_conformance_checks,
 )
 
-PROGRAM_OPTIONS = {"system": "tests.conformance.echo_program:EchoProgram", "needs": ALL_ACTIONS}
+PROGRAM_OPTIONS = {
+    "system": "tests.conformance.echo_program:EchoProgram",
+    "required_actions": ALL_ACTIONS,
+}
 DRIVERS = [SimDriver, pytest.param(LiveDriver, marks=pytest.mark.live)]
 
 

@@ -34,7 +34,7 @@ settings.register_profile("night", deadline=None, database=None)
 HANG_TIMEOUT_S = 1200  # seconds after its share in which a test has not come to an end
 
 _SEEDS_KEY = pytest.StashKey["Seeds"]()
-_NIGHTLY_BUDGET_KEY = pytest.StashKey["Night"]()
+_NIGHTLY_BUDGET_KEY = pytest.StashKey["NightlyBudget"]()
 
 
 class SeedsExhaustedError(Exception):

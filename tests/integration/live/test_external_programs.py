@@ -351,7 +351,7 @@ def test_run_without_network_isolation_has_a_note(
     def scenario() -> Any:
         yield WaitFor(0)
 
-    options = {"system": "program", "system_options": WAIT_FOR_PEERS_SYSTEM, "folder": tmp_path}
+    options = {"system": "program", "system_options": WAIT_FOR_PEERS_SYSTEM, "directory": tmp_path}
     (note,) = tell(LiveDriver(), scenario, **options).driver_result.notes
     assert note.code == NoteCode.NO_NETWORK_ISOLATION and "the kernel says no" in note.message
 

@@ -289,13 +289,13 @@ def test_missing_ip_error_has_install_hint(tmp_path: Path, monkeypatch: pytest.M
 UNPRIVILEGED_RUN_SCRIPT = """
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import WaitFor, run_scenario
+from weaklink.harness.testing.scenario import WaitFor, tell
 
 def nothing():
     yield WaitFor(0)
 
 try:
-    result = run_scenario(LiveDriver(), nothing, hosts="namespaces")
+    result = tell(LiveDriver(), nothing, hosts="namespaces")
     print(result.driver_result.metrics["hosts"])
 except InfrastructureError as error:
     print(error)

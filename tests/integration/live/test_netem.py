@@ -1,4 +1,4 @@
-"""What netem does to links. Where the kernel has none, test_user_mode.py boots one that has."""
+"""What netem does to links. Where the kernel has none, test_user_mode_linux.py boots one that has."""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ SHELL = [sys.executable, "-m", "weaklink.harness.cli.main", "shell"]
 COMMAND = [*SHELL, "zookeeper"]
 KVD_PLAN = "docs/examples/kvd.yaml"
 TIMEOUT_S = 120.0  # seconds
-OTHER_SIGNALS = (signal.SIGINT, signal.SIGKILL)  # which every controller takes: test_reaping.py
+OTHER_SIGNALS = (signal.SIGINT, signal.SIGKILL)  # which every controller takes: test_run_cleanup.py
 
 
 def run_shell(

@@ -80,7 +80,7 @@ def test_driver_conformance_on_remote_hosts(
 ) -> None:
     scenarios = CONFORMANCE_CHECKS[group]
     if group == "clocks":  # are compared over the network, to half of a round trip
-        scenarios = (*(partial(clock, apart=SECOND) for clock in scenarios[:2]), *scenarios[2:])
+        scenarios = (*(partial(clock, tolerance=SECOND) for clock in scenarios[:2]), *scenarios[2:])
     run_conformance_checks(lambda: LiveDriverOnHosts(tuple(sshd.hosts)), tmp_path, *scenarios)
 
 

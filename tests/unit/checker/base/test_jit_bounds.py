@@ -20,7 +20,7 @@ KERNEL_TEST_FILES = (  # Together, these tests run every kernel.
     "linearizability/dispatch/test_batch.py",
     "linearizability/monitors/test_register.py",
     "linearizability/monitors/test_register_zones.py",
-    "transactions/test_levels.py",
+    "transactions/test_solver_differential.py",
 )
 OUT_OF_BOUNDS_SCRIPT = """
 import numpy as np

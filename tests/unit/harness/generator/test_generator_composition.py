@@ -17,7 +17,7 @@ seeds = st.integers(0, 999)
 durations = st.integers(0, 40).map(lambda n: n * MS)
 
 
-def leaf_generators() -> st.SearchStrategy[gen.Source]:
+def leaf_generators() -> st.SearchStrategy[gen.GeneratorLike]:
     ops = st.sampled_from(["read", "write", "cas"]).map(invoke)
     return st.one_of(
         ops,
@@ -29,7 +29,9 @@ def leaf_generators() -> st.SearchStrategy[gen.Source]:
     )
 
 
-def combinators(inner: st.SearchStrategy[gen.Source]) -> st.SearchStrategy[gen.Source]:
+def combinators(
+    inner: st.SearchStrategy[gen.GeneratorLike],
+) -> st.SearchStrategy[gen.GeneratorLike]:
     inner_lists = st.lists(inner, min_size=1, max_size=3)
     return st.one_of(
         st.builds(gen.time_limit, durations, inner),
@@ -65,7 +67,7 @@ class AlwaysPolled(Struct, frozen=True):
 
     wants_events = True
 
-    def op(self, ctx: gen.Context) -> gen.Step:
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
         step = self.inner.op(ctx)
         if step is None:
             return None
@@ -81,7 +83,7 @@ class AlwaysPolled(Struct, frozen=True):
 composed_generators = st.recursive(leaf_generators(), combinators, max_leaves=6)
 
 
-def run(source: gen.Source, concurrency: int, seed: int) -> list[Op]:
+def run(source: gen.GeneratorLike, concurrency: int, seed: int) -> list[Op]:
     return run_generator(
         gen.limit(400, gen.validate(source)),
         concurrency,
