@@ -56,7 +56,7 @@ class DrainQueuesGenerator(Struct, frozen=True):
 
     wants_events = True
 
-    def op(self, ctx: gen.Context) -> gen.Step:
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
         """The next dequeue, tried again until it is answered."""
         if not self.keys:
             return None

@@ -105,7 +105,7 @@ class FeedbackGenerator(Struct, frozen=True):
 
     wants_events = True
 
-    def op(self, ctx: gen.Context) -> gen.Step:
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
         """The next operation."""
         step = self.inner.op(ctx)
         return (step[0], FeedbackGenerator(self.listener, step[1])) if step else None

@@ -33,7 +33,7 @@ class ReadUntilConverged(Struct, frozen=True):
 
     wants_events = True
 
-    def op(self, ctx: gen.Context) -> gen.Step:
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
         """The next read."""
         step = self.current_round.op(ctx)
         if step is not None:

@@ -502,19 +502,19 @@ async def _post_json(
     return result
 
 
-def _range_request(query: report.Range) -> dict[str, Any]:
+def _range_request(query: report.RangeRequest) -> dict[str, Any]:
     keys = {"key": _encode_base64(query.start), "range_end": _encode_base64(query.end)}
     return keys | {"limit": query.limit, "revision": query.revision, "keys_only": query.keys_only}
 
 
-def _compare_request(condition: report.Condition) -> dict[str, Any]:
+def _compare_request(condition: report.TxnCondition) -> dict[str, Any]:
     key = _encode_base64(condition.key)
     if condition.expected_version:
         return {"key": key, "target": "VERSION", "version": condition.expected_version}
     return {"key": key, "target": "MOD", "mod_revision": condition.expected_revision}
 
 
-def _step_request(step: report.Step) -> dict[str, Any]:
+def _step_request(step: report.TxnOperation) -> dict[str, Any]:
     if step.type == report.PUT:
         put = {"key": _encode_base64(step.put.key), "value": _encode_base64(step.put.value.value)}
         return {"request_put": put | {"lease": step.put.lease}}
@@ -540,20 +540,20 @@ def _ok_if_compacted(op: Op, error: EtcdServerError) -> Op:
     return ok(op, to_builtins(report.EtcdResponse(client_error=report.COMPACTED_ERROR)))
 
 
-def _parse_range_result(response: Mapping[str, Any]) -> report.Found:
+def _parse_range_result(response: Mapping[str, Any]) -> report.RangeResponse:
     kvs = tuple(map(_parse_key_value, response.get("kvs", ())))
     return report.RangeResponse(
         kvs or None, int(response.get("count", 0)), int(response.get("deleted", 0))
     )
 
 
-def _parse_key_value(kv: Mapping[str, Any]) -> report.KeyValue:
+def _parse_key_value(kv: Mapping[str, Any]) -> report.EtcdKeyValue:
     value = report.ValueOrHash(_decode_base64(kv.get("value", "")))
     numbers = (int(kv.get(name, 0)) for name in ("mod_revision", "version"))
     return report.EtcdKeyValue(_decode_base64(kv["key"]), value, *numbers)
 
 
-def _parse_watch_response(result: Mapping[str, Any], elapsed: int) -> report.Response:
+def _parse_watch_response(result: Mapping[str, Any], elapsed: int) -> report.WatchResponse:
     events = []
     for event in result.get("events", ()):
         kv, is_put = _parse_key_value(event["kv"]), event.get("type") != "DELETE"

@@ -360,7 +360,7 @@ class BarrierGenerator(Struct, frozen=True):
 
     wants_events = True
 
-    def op(self, ctx: gen.Context) -> gen.Step:
+    def op(self, ctx: gen.Context) -> gen.GeneratorStep:
         """The next operation."""
         if not self.rounds.assign_threads(ctx):
             return None
