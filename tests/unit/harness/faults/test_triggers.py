@@ -128,7 +128,7 @@ def test_triggers_fire_with_the_live_driver():
     descriptions = {
         event.trigger.partition(" ")[2] for event in nemesis_events(history) if event.trigger
     }
-    assert descriptions == {"sends Written", "receives Write", "persists Write"}
+    assert descriptions == {"sends ToyWriteAck", "receives ToyWrite", "persists ToyWrite"}
 
 
 @pytest.mark.parametrize(
