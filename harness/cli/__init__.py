@@ -1,1 +1,1 @@
-"""The commands of `weaklink`, one a file; harness/cli/main.py has their options and exit codes."""
+"""The `weaklink` command-line interface. `main` defines the options of each command."""

@@ -1,4 +1,4 @@
-"""One run, whatever becomes of it, and who does many of them."""
+"""Execute runs locally or on a Dask cluster, and convert their errors into results."""
 
 from __future__ import annotations
 
@@ -47,15 +47,24 @@ R = TypeVar("R")
 
 
 class ExecutorConfig(Struct, frozen=True):
-    """Who does the work: `jobs` processes of this machine, or the Dask `dask_scheduler` at this address.
-    Of what there is to do they take the `shard`, "K/N": every Nth piece, from the Kth."""
+    """Where runs execute, and how many execute in parallel.
+
+    Attributes:
+        jobs: The number of parallel runs. None selects a default; see `parallelism`.
+        shard: "K/N" selects every Nth run, starting with the Kth. "" selects all runs.
+        dask_scheduler: The address of a Dask scheduler. "" runs locally.
+    """
 
     jobs: int | None = None
     shard: str = ""
     dask_scheduler: str = ""
 
     def select_shard(self, items: Iterable[T]) -> Iterable[T]:
-        """The pieces that are theirs. Raises UserError."""
+        """Return the items that belong to this shard.
+
+        Raises:
+            UserError: If `shard` is not "K/N" with 1 <= K <= N.
+        """
         if not self.shard:
             return items
         match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", self.shard)
@@ -64,9 +73,11 @@ class ExecutorConfig(Struct, frozen=True):
         return islice(items, int(match[1]) - 1, None, int(match[2]))
 
     def parallelism(self, plans: Sequence[Plan]) -> int:
-        """How many runs of these plans there are at a time. Where nobody says, simulated ones are
-        on all processors, and of live ones, which take time and ports of this machine, there is
-        one; 0 for a cluster, which knows."""
+        """Return the number of parallel runs, or 0 to let the Dask cluster decide.
+
+        The local default is one run per CPU if all plans are simulated. Otherwise it is 1, because
+        live runs compete for CPU time and ports.
+        """
         if self.jobs or self.dask_scheduler:
             return self.jobs or 0
         return available_cpus() if all(plan.driver.deterministic for plan in plans) else 1
@@ -74,7 +85,11 @@ class ExecutorConfig(Struct, frozen=True):
     def imap_unordered(
         self, fn: Callable[[T], R], items: Iterable[T], jobs: int, timeout_s: Callable[[T], float]
     ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
-        """As `crew.carry_out`. Raises UserError where there is no Dask."""
+        """Apply `fn` to the items in local or Dask workers, like `process_pool.imap_unordered`.
+
+        Raises:
+            UserError: If a scheduler is configured but Dask is not installed.
+        """
         if not self.dask_scheduler:
             return imap_unordered(fn, items, jobs, timeout_s)
         try:
@@ -84,15 +99,19 @@ class ExecutorConfig(Struct, frozen=True):
         return cluster.imap_unordered(self.dask_scheduler, fn, items, jobs, timeout_s)
 
 
-LOCAL_EXECUTOR = ExecutorConfig()  # all of the work
+LOCAL_EXECUTOR = ExecutorConfig()
 
 
 def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunResult:
-    """Run a plan once. A harness or machine that fails gives an
-    outcome with exit 255, its `error` set and the traceback in weaklink.log.
+    """Run a plan once, and turn a failure of the harness or the machine into a result.
 
-    Raises UserError, which is no run's fault (but not HistoryError: the history is our own), and
-    KeyboardInterrupt with a note of what was kept.
+    Such a result has the exit code EXIT_ERROR and its `error` set. The traceback is written to
+    weaklink.log.
+
+    Raises:
+        UserError: If the input is invalid. A HistoryError is not raised, because Weaklink wrote the
+            history.
+        KeyboardInterrupt: With a note that says what was saved.
     """
     plan = as_plan(runnable)
     run_dir: Path | None = None
@@ -111,10 +130,12 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
     try:
         return run_plan(runnable, replace(options, started=started, on_directory=on_directory))
     except KeyboardInterrupt as error:
-        status = f"its history so far is kept in {run_dir}; again" if run_dir else "not finished"
+        status = (
+            f"the partial history is saved in {run_dir}; to rerun" if run_dir else "not finished"
+        )
         error.add_note(f"{status}: {command}")
         raise
-    except (Exception, SystemExit) as error:  # a system of the user's own may want to exit
+    except (Exception, SystemExit) as error:  # A user-defined system may call sys.exit().
         if isinstance(error, UserError) and not isinstance(error, HistoryError):
             raise
         secrets = SecretRedactor(plan)
@@ -130,7 +151,7 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
                 outcome,
                 notes=(RunNote(NoteCode.TRACEBACK_SAVED, f"the traceback is in {log_path}"),),
             )
-        # to have its plan tried again
+        # Save the plan of a new failure, so that later campaigns can retry it.
         if run_dir is None and outcome.failure not in known_signatures:
             with suppress(UserError):
                 run_dir = create_run_directory(results_dir, plan, started, command).path
@@ -143,7 +164,10 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
 
 
 def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None:
-    """The brief of a run that broke off. What broke the run may break this, too."""
+    """Write the failure report of a run that ended with an error.
+
+    Exceptions are ignored, because the run's error may also affect the report.
+    """
     from weaklink.harness.report import failure_report
 
     with suppress(Exception):
@@ -161,7 +185,7 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
 
 
 def as_run_result(outcome: RunResult | InfrastructureError, plan: Plan, command: str) -> RunResult:
-    """The outcome of a run, which is broken where its process was lost."""
+    """Return `outcome`, or an error result if it is the error of a lost worker."""
     if isinstance(outcome, RunResult):
         return outcome
     return error_result(plan, datetime.now().astimezone(), None, command, outcome.info)
@@ -176,7 +200,7 @@ def error_signature(plan: Plan, error: ErrorInfo) -> str:
 def error_result(
     plan: Plan, started: datetime, run_dir: Path | None, command: str, error: ErrorInfo
 ) -> RunResult:
-    """The outcome of a run that the harness did not bring to its end."""
+    """Build the result of a run that an error prevented from finishing."""
     return RunResult(
         plan=plan.name,
         title=plan.title,

@@ -1,5 +1,4 @@
-"""What campaigns remember of failures in results/failures.json, what they say of them, and what
-they forget."""
+"""The failure database, results/failures.json: saved examples, summaries and pruning."""
 
 from __future__ import annotations
 
@@ -42,13 +41,19 @@ from weaklink.harness.store.triage import (
     load_triage,
 )
 
-MAX_EXAMPLES = 5  # examples of a failure
-RUN_RETENTION = timedelta(days=7)  # for which all runs of a campaign are kept
+MAX_EXAMPLES = 5  # Per failure.
+RUN_RETENTION = timedelta(days=7)  # After this, a campaign's runs are deleted unless still needed.
 
 
 class FailedRuns(Struct):
-    """Runs that failed alike, of which so many are `saved_count` in what is remembered, the plan of the
-    first, and what that was made smaller to."""
+    """The runs of one campaign that have the same failure signature.
+
+    Attributes:
+        plan: The plan of the first run.
+        runs: The results of the runs.
+        shrink_result: The result of shrinking that plan, if any.
+        saved_count: How many of the runs the database has already counted.
+    """
 
     plan: Plan
     runs: list[RunResult]
@@ -57,7 +62,7 @@ class FailedRuns(Struct):
 
 
 class SavedExample(NamedTuple):
-    """What an earlier failure is called, a plan that showed it, and whether it `is_minimal`."""
+    """A plan that reproduced an earlier failure, with that failure's signature."""
 
     signature: str
     plan: Plan
@@ -65,7 +70,7 @@ class SavedExample(NamedTuple):
 
 
 def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExample]:
-    """Examples of the earlier failures of what these plans test, those seen last first."""
+    """Yield the saved examples that these plans cover, most recent failure first."""
     records = _load_failures(results_dir / FAILURES_FILE).items()
     for signature, failure in sorted(records, key=lambda item: item[1].last, reverse=True):
         if failure.system in {effective_system(plan).name for plan in plans}:
@@ -76,18 +81,22 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
 
 
 def _load_example_plan(path: Path) -> Plan | None:
-    if not path.is_file():  # whoever deletes a run has no more use for it
+    if not path.is_file():  # The run was deleted.
         return None
     try:
         return load_saved_plan(path, ["test_count=1"]).plan
     except PlanError as error:
-        echo(f"{path} is no plan any more: {error}", err=True)
+        echo(f"{path} is no longer a valid plan: {error}", err=True)
         return None
 
 
 def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
-    """Whether these plans promise what this one does: else it tells of another system, of one that
-    is broken on purpose, or of what nobody expects now. `explore` mixes the options of systems."""
+    """Return whether `plans` test the same system and guarantees as `plan`.
+
+    If they do not, a failure of `plan` is irrelevant to them: it may come from a seeded bug or an
+    outdated expectation. Each system option may match a different plan, because `fuzz` mixes the
+    options of its base plans.
+    """
     system = effective_system(plan)
     same_system = [other for other in plans if effective_system(other).name == system.name]
     options = [effective_system(other).options for other in same_system]
@@ -98,7 +107,7 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
 
 
 def _guarantee_key(plan: Plan) -> tuple[Any, ...]:
-    """What a verdict may rest on, besides the options of the system."""
+    """Return the parts of a plan that determine its guarantees, other than system options."""
     fixed_options = {
         name: v
         for name, v in plan.workload.options.items()
@@ -111,8 +120,11 @@ def _guarantee_key(plan: Plan) -> tuple[Any, ...]:
 def save_failures(
     failures: Mapping[str, FailedRuns], results_dir: Path, resolved: Collection[str] = ()
 ) -> None:
-    """Write down what is new of these failures, beside what other campaigns do at the same time;
-    say so where that cannot be. Those that are `resolved` were not shown by their examples."""
+    """Merge a campaign's failures into the database, or print a warning if that fails.
+
+    A lock protects against concurrent campaigns. `resolved` has the signatures whose saved examples
+    no longer fail.
+    """
     try:
         results_dir.mkdir(parents=True, exist_ok=True)
         with exclusive_lock(results_dir):
@@ -127,11 +139,15 @@ def save_failures(
                 failed_runs.saved_count = len(failed_runs.runs)
             write_json(results_dir / FAILURES_FILE, records)
     except (OSError, UserError) as error:
-        echo(f"failures cannot be remembered: {error}", err=True)
+        echo(f"cannot save the failure database: {error}", err=True)
 
 
 def save_issue_link(results_dir: Path, signature: str, url: str) -> None:
-    """Remember where a failure is reported. Raises UserError."""
+    """Record the URL of the issue that tracks a failure.
+
+    Raises:
+        UserError: If the database cannot be updated.
+    """
     try:
         with exclusive_lock(results_dir):
             records = _load_failures(results_dir / FAILURES_FILE)
@@ -146,7 +162,7 @@ def save_issue_link(results_dir: Path, signature: str, url: str) -> None:
 def _updated_record(
     failed_runs: FailedRuns, previous: FailureRecord | None, results_dir: Path, *, is_resolved: bool
 ) -> FailureRecord:
-    """What is known of a failure now."""
+    """Return a failure's record with the runs that are not yet counted merged in."""
     first, last, new_count = (
         failed_runs.runs[0],
         failed_runs.runs[-1],
@@ -174,10 +190,13 @@ def _updated_record(
 def _updated_examples(
     failed_runs: FailedRuns, examples: list[FailureExample], results_dir: Path, *, is_resolved: bool
 ) -> list[FailureExample]:
-    """Those that are `examples`, with a new one where there is a smaller plan, or where none of them
-    would be tried or shows the failure any more."""
+    """Return the examples of a failure, with a new one added if it is useful.
+
+    An example is added if shrinking produced a plan, or if no existing example applies to these
+    runs or still fails.
+    """
     first = failed_runs.runs[0]
-    # it fails in a new process, too
+    # Use the shrunk plan only if it reproduced the failure in a new process.
     shrink_result = (
         failed_runs.shrink_result
         if failed_runs.shrink_result and failed_runs.shrink_result.reproductions
@@ -194,8 +213,8 @@ def _updated_examples(
         or first.exit == EXIT_UNKNOWN
         or (not is_resolved and _has_applicable_example(failed_runs, examples, results_dir))
     ):
-        return examples  # an unknown one only lacks what its plan asks for
-    else:  # making it smaller may have been stopped
+        return examples  # An unknown run only missed a threshold of its plan.
+    else:  # An interrupted shrink may have left a smaller plan.
         paths = (first.folder / SHRUNK_PLAN_FILE, first.folder / PLAN_FILE) if first.folder else ()
         path = next((path for path in paths if path.is_file()), None)
     if path is None:
@@ -217,7 +236,7 @@ def _updated_examples(
 def _has_applicable_example(
     failed_runs: FailedRuns, examples: Sequence[FailureExample], results_dir: Path
 ) -> bool:
-    """Whether an example would be tried where these runs failed."""
+    """Return whether a campaign of the failed plan would retry one of the examples."""
     plans = (_load_example_plan(results_dir / example.plan) for example in examples)
     return any(plan and is_covered_by(plan, [failed_runs.plan]) for plan in plans)
 
@@ -225,8 +244,11 @@ def _has_applicable_example(
 def format_failure_groups(
     triage: TriageReport, failures: Mapping[str, FailedRuns], retried: Collection[str]
 ) -> list[str]:
-    """A paragraph for each cause that a campaign saw, or of which it `retried` an example, and for
-    each whose state has changed this night; in the order and the words of the morning's page."""
+    """Format one paragraph for each failure group that is relevant to this campaign.
+
+    A group is relevant if the campaign saw it, retried one of its examples, or if its state changed
+    in this session. The order and wording match the triage page.
+    """
     paragraphs = []
     for group in triage.groups:
         failed_runs, states = (
@@ -250,10 +272,12 @@ def format_failure_groups(
 
 
 def prune_old_results(results_dir: Path, now: datetime) -> None:
-    """Keep a folder of results from growing night after night. The runs that campaigns left are
-    deleted once they are no longer FRESH, but for those that show a cause, or hold an example or
-    the plan of a cause's command. Failures and tallies are FORGOTTEN later. Runs that were made by
-    other commands stay."""
+    """Delete old results of campaigns, so that the results directory does not grow forever.
+
+    A campaign's runs are deleted after RUN_RETENTION, except those that represent a failure group,
+    contain a saved example, or are named in a group's reproduction command. Failure records and
+    statistics expire after RETENTION_PERIOD. Runs from other commands are never deleted.
+    """
     try:
         ensure_inside(results_dir, results_dir / campaign_stats.TALLIES_DIRECTORY)
         all_stats = campaign_stats.load_tallies(results_dir)
@@ -276,7 +300,7 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
                 for example in entry.examples
             }
             commands = " ".join(group.command for group in triage.groups)
-            existing = {run.folder for run in triage.runs}  # a tally may name anything
+            existing = {run.folder for run in triage.runs}  # Paths in a tally are untrusted.
             for path, stats in expired.items():
                 run_dirs = {
                     results_dir / run_dir for run_dir in existing.intersection(stats.folders)
@@ -291,8 +315,13 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
 
 
 def _load_failures(path: Path) -> dict[str, FailureRecord]:
-    """The failures that earlier campaigns saw; none where the file is missing or damaged. Raises
-    ForeignFileError if Weaklink did not write it."""
+    """Load the failure records by signature. A missing or corrupt file gives none.
+
+    A corrupt file is renamed to a backup.
+
+    Raises:
+        ForeignFileError: If Weaklink did not write the file.
+    """
     if not path.exists():
         return {}
     check_replaceable(path, FAILURE_DATABASE)
@@ -300,6 +329,6 @@ def _load_failures(path: Path) -> dict[str, FailureRecord]:
         return safe_read_json(path, dict[str, FailureRecord])
     except UserError as error:
         backup = path.with_name(f"{path.name}.{datetime.now():%Y%m%dT%H%M%S}")
-        echo(f"{error}; put aside as {backup}", err=True)
+        echo(f"{error}; moved to {backup}", err=True)
         path.rename(backup)
         return {}

@@ -1,6 +1,6 @@
-"""What a program's own help says: which option takes its port, and how others are written.
+"""Guess a program's port option and peer address format from its `--help` output.
 
-It is a stranger's text, in whatever form. So nothing here is certain: it is proposed, or tried.
+Help text has no fixed format, so these are heuristics. Callers try or suggest the results.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from weaklink.harness.base.log import log_command
 from weaklink.harness.drivers.live.hosts.child_env import child_environment, private_home_variables
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 
-HELP_TIMEOUT_S = 5.0  # seconds; some start instead of saying anything
+HELP_TIMEOUT_S = 5.0  # Some programs ignore --help and start serving.
 OPTION_PATTERN = re.compile(r"(?<![\w-])(--?[A-Za-z][\w-]*)")
-PORT_KEYWORDS = ("port", "listen", "bind", "addr", "address")  # the most telling first
+PORT_KEYWORDS = ("port", "listen", "bind", "addr", "address")  # Strongest evidence first.
 ADDRESS_PATTERN = re.compile(r"(\w+=)?(\w+://)?[\w.-]+:\d{2,5}\b")
 
 
 def read_help_text(command: Sequence[str]) -> str:
-    """What the program says of itself when it is asked; "" where it does not."""
+    """Return the output of running the program with `--help`, or "" if it cannot be run."""
     argv = [*itertools.takewhile(lambda arg: not arg.startswith("-"), command), "--help"]
     argv = [arg for arg in argv if "{" not in arg]
     log_command("local", argv)
@@ -56,9 +56,9 @@ def read_help_text(command: Sequence[str]) -> str:
 
 
 def find_matching_lines(help_text: str, *keywords: str) -> list[str]:
-    """Its first lines on this.
+    r"""Return up to 8 lines that have a word starting with one of the keyword patterns.
 
-    >>> find_matching_lines("-v  be loud\\n-p <num>  port to listen at", "port", "listen")
+    >>> find_matching_lines("-v  be loud\n-p <num>  port to listen at", "port", "listen")
     ['-p <num>  port to listen at']
     """
     pattern = re.compile(rf"(?<![^\W_])(?:{'|'.join(keywords)})", re.IGNORECASE)
@@ -66,11 +66,11 @@ def find_matching_lines(help_text: str, *keywords: str) -> list[str]:
 
 
 def guess_port_option(help_text: str) -> str:
-    """The option that a port is given to, with `{client}` in its place; "" where none looks so.
+    r"""Return the likely option for the client port, with placeholders, or "" if there is none.
 
-    >>> guess_port_option("-l, --listen=<addr>  where\\n-p, --port=<num>  TCP port (default: 11211)")
+    >>> guess_port_option("-l, --listen=<addr>  where\n-p, --port=<num>  TCP port (default: 11211)")
     '--port={client}'
-    >>> guess_port_option(" -l ADDR   listen on address\\n -p PORT   listen on port")
+    >>> guess_port_option(" -l ADDR   listen on address\n -p PORT   listen on port")
     '-p {client}'
     >>> guess_port_option("--listen-urls 'http://localhost:2379'  List of URLs to listen on.")
     '--listen-urls http://{address}:{client}'
@@ -85,9 +85,14 @@ def guess_port_option(help_text: str) -> str:
 
 
 def _rank_port_option(option: str, line: str) -> tuple[int, int] | None:
-    """How surely an option is the port's: by its own name, or by what is said of a letter."""
+    """Return a sort key for how likely an option sets the client port, or None if it does not.
+
+    Lower is more likely. The key is the index in PORT_KEYWORDS and the kind of match: 0 for the
+    whole name, 1 for a one-letter option whose description has the keyword, and 2 for part of the
+    name.
+    """
     bare_name = option.strip("-").lower()
-    if re.search("peer|metric|advertise|admin|debug", bare_name):  # not where clients come
+    if re.search("peer|metric|advertise|admin|debug", bare_name):  # Not the client port.
         return None
     for index, keyword in enumerate(PORT_KEYWORDS):
         if bare_name == keyword:
@@ -112,8 +117,9 @@ def _format_port_option(line: str, option: str) -> str:
 
 
 def guess_peer_format(help_text: str, option: str) -> str:
-    """How this option wants other nodes to be written, by the example or default that the help has
-    of it, with `{port}` for the port; "" where it has none.
+    """Guess the format of an option's peer addresses from an example in the help text.
+
+    `{port}` stands for the port. Return "" if the help text has no example for the option.
 
     >>> guess_peer_format("--initial-cluster 'default=http://localhost:2380'", "--initial-cluster")
     '{node}=http://{address}:{port}'
@@ -130,7 +136,7 @@ def guess_peer_format(help_text: str, option: str) -> str:
 
 
 def candidate_peer_formats(help_text: str, option: str) -> Iterator[str]:
-    """All usual forms, the likeliest first."""
+    """Yield the guessed peer format and then the common formats, without duplicates."""
     common_formats = [
         f"{name}{scheme}{{address}}:{{port}}"
         for name in ("{node}=", "")

@@ -200,7 +200,7 @@ def is_same_failure(
 
 
 def _contains_normalized(record: str, normalized: str) -> bool:
-    """Return whether a record contains all the parts of a text that normalization kept."""
+    """Return whether a record contains all the literal parts of a normalized message."""
     words = " ".join(record.split())
     return all(part.strip() in words for part in re.split(r"#|\bnode\b", normalized))
 

@@ -176,7 +176,10 @@ def _find_legacy_failures(results_dir: Path) -> dict[str, dict[Path, _LegacyRun]
 
 
 def _may_be_legacy(path: Path) -> bool:
-    """Look at the first key only, so that a large, current directory is scanned quickly."""
+    """Return whether a results.json may be from version 1.
+
+    Only the first key is read, so that a large, current directory is scanned quickly.
+    """
     if not path.is_file():
         return False
     with path.open("rb") as file:
@@ -378,7 +381,10 @@ def _rewrite_failure_db(
     successor: str,
     default: FailureRecord,
 ) -> None:
-    """Divide a failure's record among the signatures of its runs. `successor` gets the remainder."""
+    """Divide a failure's record among the signatures of its runs.
+
+    `successor` gets the remainder.
+    """
     check_replaceable(path, FAILURE_DATABASE)
     records = safe_read_json(path, dict[str, FailureRecord]) if path.exists() else {}
     record = records.pop(old, default)

@@ -1,4 +1,4 @@
-"""Progress: a bar in a terminal, plain lines in a pipe; operations, faults in force, time left."""
+"""Progress displays: a bar on a terminal, and periodic lines in a pipe."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from weaklink.harness.plan.schema import Plan
 if TYPE_CHECKING:
     from weaklink.harness.contracts.driver import DriverStatus
 
-LINE_INTERVAL_S = 5.0  # seconds between two lines in a pipe
-BAR_DELAY_S = 0.3  # seconds before there is a bar of keys
+LINE_INTERVAL_S = 5.0  # Between progress lines in a pipe.
+BAR_DELAY_S = 0.3  # Work that finishes sooner gets no count bar.
 
 
 class RunProgress:
-    """How many operations ended how, and which faults are in force; fed with a growing list."""
+    """The operation counts and active faults of a run, computed from its growing history."""
 
     def __init__(self) -> None:
         self.counts = {OK: 0, FAIL: 0, INFO: 0}
         self._next_index = 0
-        self._pending_faults: set[str] = set()  # nemesis ops asked for and not yet done
+        self._pending_faults: set[str] = set()  # Invoked but not completed.
         self._active_faults: dict[tuple[str, str], str] = {}
 
     def update(self, ops: Sequence[Op]) -> None:
@@ -58,12 +58,12 @@ class RunProgress:
 
     @property
     def faults_text(self) -> str:
-        """The faults in force, in words; "none" where there is none."""
+        """The active faults as a comma-separated list, or "none"."""
         return ", ".join(self._active_faults.values()) or "none"
 
     @property
     def counts_text(self) -> str:
-        """How many operations are done, and how they ended."""
+        """The number of completed operations, in total and by outcome."""
         counts = self.counts
         done = sum(counts.values())
         return f"{done:,} ops ({counts[OK]:,} ok, {counts[FAIL]:,} failed, {counts[INFO]:,} open)"
@@ -72,8 +72,11 @@ class RunProgress:
 def show_run_progress(
     plan: Plan, label: str, out: TextIO | None = None
 ) -> RunProgressLines | RunProgressBar:
-    """Shows how one run goes: a bar where `out` (standard error) is a terminal, else lines. `with`
-    it, and give the driver `update`."""
+    """Return a progress display for a run: a bar if `out` is a terminal, and lines otherwise.
+
+    `out` defaults to standard error. Use the display as a context manager, and pass its `update`
+    method as the run's status callback.
+    """
     out, label = out or _default_stream(), sanitize_line(label)
     total = plan.time_limit + plan.recovery_time
     return RunProgressBar(label, total) if out.isatty() else RunProgressLines(label, total, out)
@@ -84,7 +87,7 @@ def _default_stream() -> TextIO:
 
 
 class RunProgressLines:
-    """A plain line every few seconds; one key alone has none."""
+    """A run's progress as one plain line every few seconds."""
 
     def __init__(self, label: str, total: Nanos, out: TextIO) -> None:
         self._label = label
@@ -100,7 +103,7 @@ class RunProgressLines:
         return None
 
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
-        """Write a line if the last one is long enough ago."""
+        """Write a line if LINE_INTERVAL_S has passed since the last one."""
         now = time.monotonic()
         if now - self._last_write < LINE_INTERVAL_S:
             return
@@ -113,7 +116,7 @@ class RunProgressLines:
 
 
 class RunProgressBar:
-    """A bar on the terminal's last line, which goes away at the end."""
+    """A run's progress as a bar on the terminal's last line, which is removed at the end."""
 
     def __init__(self, label: str, total: Nanos) -> None:
         self._total = total
@@ -130,7 +133,7 @@ class RunProgressBar:
         self._display.stop()
 
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
-        """Draw the bar again."""
+        """Redraw the bar."""
         self._progress.update(ops)
         remaining = format_time_left(status.now, self._total)
         text = f"{self._progress.counts_text}  faults: {self._progress.faults_text}  {remaining}"
@@ -141,14 +144,17 @@ class RunProgressBar:
 def show_count_progress(
     label: str, unit: str, out: TextIO | None = None
 ) -> CountProgressLines | CountProgressBar:
-    """Shows how many of something are done ("keys decided"), of how many: a bar where `out`
-    (standard error) is a terminal, else a line every few seconds. `with` it, and tell `update`."""
+    """Return a display of "N of M `unit`": a bar if `out` is a terminal, and lines otherwise.
+
+    `out` defaults to standard error. Use the display as a context manager, and call its `update`
+    method as items complete.
+    """
     out, label = out or _default_stream(), sanitize_line(label)
     return CountProgressBar(label, unit) if out.isatty() else CountProgressLines(label, unit, out)
 
 
 class CountProgressLines:
-    """Writes a plain line every few seconds."""
+    """A count of completed items as one plain line every few seconds."""
 
     def __init__(self, label: str, unit: str, out: TextIO) -> None:
         self._label, self._unit, self._out = label, unit, out
@@ -161,7 +167,7 @@ class CountProgressLines:
         self.pause()
 
     def update(self, done: int, total: int) -> None:
-        """Write a line if the last one is long enough ago."""
+        """Write a line if LINE_INTERVAL_S has passed since the last one."""
         now = time.monotonic()
         if total > 1 and now - self._last_write >= LINE_INTERVAL_S:
             self._last_write = now
@@ -169,11 +175,11 @@ class CountProgressLines:
             self._out.flush()
 
     def pause(self) -> None:
-        """Nothing to remove."""
+        """Do nothing, because there is no bar to remove."""
 
 
 class CountProgressBar:
-    """A bar on the terminal's last line; one thing alone has none, nor what is soon over."""
+    """A count of completed items as a bar. It is not shown for a single item or for quick work."""
 
     def __init__(self, label: str, unit: str) -> None:
         self._label, self._unit = label, unit
@@ -188,7 +194,7 @@ class CountProgressBar:
         self.pause()
 
     def update(self, done: int, total: int) -> None:
-        """Draw the bar again."""
+        """Redraw the bar."""
         if total == 1 or time.monotonic() - self._start_time < BAR_DELAY_S:
             return
         if self._display is None:
@@ -197,7 +203,7 @@ class CountProgressBar:
         self._display.update(self._task, completed=done, said=text)
 
     def pause(self) -> None:
-        """Remove the bar until the next update, so that something can be said."""
+        """Remove the bar until the next update, so that other output can be printed."""
         if self._display is not None:
             self._display.stop()
             self._display = None
@@ -212,7 +218,7 @@ class CountProgressBar:
 
 
 def _make_rich_progress(*extra_columns: Any, **options: Any) -> Any:
-    """A bar of Rich's on standard error, with a label before it, words after it, and `extra_columns`."""
+    """Create a Rich display on standard error: label, bar, status text and `extra_columns`."""
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn
 
@@ -226,13 +232,13 @@ def _make_rich_progress(*extra_columns: Any, **options: Any) -> Any:
 
 
 def format_time_left(now: Nanos, total: Nanos) -> str:
-    """The time that is left, in words; at the end what is still done, whose time nobody knows."""
+    """Format the remaining time, or name the final phase once the planned time is over."""
     remaining = seconds_left(now, total)
-    return f"{remaining} s left" if remaining else "reading once more, judging"
+    return f"{remaining} s left" if remaining else "final reads and checks"
 
 
 def seconds_left(now: Nanos, total: Nanos) -> int:
-    """Whole seconds of the run's own time that are left.
+    """Return the run's remaining time in seconds, rounded up.
 
     >>> seconds_left(2_500_000_000, 10_000_000_000)
     8

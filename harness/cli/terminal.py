@@ -1,4 +1,4 @@
-"""A terminal, or a pipe: all that commands say goes through here, and the shell's lines come in."""
+"""Terminal I/O: sanitized output for all commands, and line input for the shell."""
 
 from __future__ import annotations
 
@@ -31,8 +31,10 @@ HISTORY_LENGTH = 1000
 
 
 def echo(text: str, *, err: bool = False, color: str = "") -> None:
-    """Say lines to the user, the first in this colour. Whatever file the words come from, the
-    terminal shows them and obeys none."""
+    """Print text without control characters, and its first line in `color`.
+
+    The text may come from untrusted files, so it must not be able to control the terminal.
+    """
     first, *rest = strip_control_chars(text).split("\n")
     if color:
         first = typer.style(first, fg=color, bold=True)
@@ -58,13 +60,13 @@ def print_plan_warnings() -> Iterator[None]:
 
 
 def echo_progress(text: str, *, err: bool = False) -> None:
-    """Say what a command is doing, unless -q was given."""
+    """Print a progress message, unless -q was given."""
     if not is_quiet():
         echo(text, err=err)
 
 
 def echo_json(value: Any) -> None:
-    """Say an object on a line; what a terminal would obey is escaped, which JSON reads back."""
+    """Print a value as one line of JSON, with unprintable characters escaped."""
     text = msgspec.json.encode(value).decode()
     if not text.isprintable():
         text = "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
@@ -72,17 +74,20 @@ def echo_json(value: Any) -> None:
 
 
 class ShellTerminal:
-    """Reads commands. In a pipe each is said again after its prompt, so that what comes out reads
-    as a session does."""
+    """Line input and output for the shell.
+
+    If the input is a pipe, each command is echoed after its prompt, so that the output reads like
+    an interactive session.
+    """
 
     def __init__(self, completions: Sequence[str]) -> None:
         self.is_interactive = sys.stdin.isatty() and sys.stdout.isatty()
         self._lock = threading.Lock()
-        self._prompt: str | None = None  # while a line is being typed
+        self._prompt: str | None = None  # Set while a line is being typed.
         self._readline = _configure_readline(completions) if self.is_interactive else None
 
     def read_line(self, prompt: str) -> str | None:
-        """The next line; None at the end."""
+        """Return the next line, or None at the end of the input."""
         if not self.is_interactive:
             line = sys.stdin.readline()
             if line:
@@ -98,12 +103,12 @@ class ShellTerminal:
         finally:
             with self._lock:
                 self._prompt = None
-            if line is None:  # Ctrl-D, Ctrl-C: what comes next is not to stand behind the prompt
+            if line is None:  # After Ctrl-D or Ctrl-C, end the prompt's line.
                 typer.echo()
         return line
 
     def write_line(self, text: str) -> None:
-        """Say something; above the line that is being typed, if one is."""
+        """Print text, above the prompt if the user is typing a line."""
         text = strip_control_chars(text)
         with self._lock:
             if self._prompt is None:
@@ -115,8 +120,10 @@ class ShellTerminal:
 
 
 def _configure_readline(completions: Sequence[str]) -> ModuleType | None:
-    """Line editing, with the commands of this session and the words that complete; None where this
-    Python has none."""
+    """Enable line editing, history and command completion.
+
+    Return the readline module, or None if it is not available.
+    """
     try:
         import readline
     except ImportError:
@@ -136,8 +143,10 @@ def _configure_readline(completions: Sequence[str]) -> ModuleType | None:
 
 
 def write_traceback(directory: Path) -> Path | None:
-    """Append the traceback of the exception at hand to weaklink.log in this folder; None where
-    that cannot be written, or has another name elsewhere."""
+    """Append the current exception's traceback to weaklink.log in `directory`.
+
+    Return the path of the log, or None if it is not writable or is a link to a file elsewhere.
+    """
     path = directory / RUN_LOG_FILE
     try:
         ensure_inside(directory, path)
@@ -152,7 +161,6 @@ def write_traceback(directory: Path) -> Path | None:
 
 
 def format_exception_line(error: BaseException) -> str:
-    """The exception's type, the first line of what it says, and where the user's own code raised
-    it."""
+    """Format an exception as its type, first message line, and location in user code."""
     message = "".join(f": {truncate_middle(line)}" for line in str(error).splitlines()[:1])
     return f"{type(error).__name__}{message}{format_user_code_location(error)}"

@@ -82,12 +82,15 @@ def load_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ())
 
 
 def load_built_plan(source: PlanSource, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
-    """Like `load_plan`, but also import and validate user-defined components, for a run."""
+    """Load a plan like `load_plan`, and also import and build its components for a run."""
     return _build_parsed(parse_plan(source, overrides).warn(), imports_plugins=True).to_built_plan()
 
 
 def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -> BuiltPlan:
-    """Like `load_built_plan`, but without warnings: the user did not write a saved plan."""
+    """Load a saved plan like `load_built_plan`, but without deprecation warnings.
+
+    The user did not write a saved plan, so there is nothing to update.
+    """
     return _build_parsed(parse_plan(path, overrides), imports_plugins=True).to_built_plan()
 
 
@@ -130,7 +133,11 @@ def _raise_errors(plan: Plan, errors: Sequence[OptionError]) -> None:
 
 
 def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
-    """Assemble the test for one run. Raises PlanError if the plan is invalid."""
+    """Assemble the test for one run.
+
+    Raises:
+        PlanError: If the plan is invalid.
+    """
     from weaklink.harness.runner.checkers import build_checkers, build_online_checker
     from weaklink.harness.runner.generators import build_generator
 

@@ -80,7 +80,7 @@ def as_plan(runnable: Plan | BuiltPlan) -> Plan:
 
 
 class PlanBuilder:
-    """Constructs the components of a plan, and collects all errors in `errors`.
+    """A builder that constructs the components of a plan, and collects all errors in `errors`.
 
     Args:
         plan: The plan.
@@ -251,7 +251,7 @@ class PlanBuilder:
         supported = components.build_driver(plan, system).supported_actions
         if missing := package.nemesis.required_actions - supported:
             names = ", ".join(sorted(action.__name__ for action in missing))
-            message = f"the {plan.driver} driver cannot do {fault.name} ({names})"
+            message = f"the {plan.driver} driver does not support the fault {fault.name} ({names})"
             self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
 
     def _build_properties(self, system: System | None) -> None:
@@ -321,7 +321,7 @@ def _find_responsible_override(
 
 
 def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:
-    """Move the system's error about an option that the workload passes on to the workload."""
+    """Restate a system's error about a forwarded option as an error of the workload."""
     key, system = error.path[0], plan.system.name
     path = ("workload", *error.path) if key in plan.workload.options else ("workload",)
     if error.code is OptionCode.UNKNOWN_KEY:

@@ -68,7 +68,9 @@ def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
     if not (is_trusted or is_plugin(factory)):
         module, _, name = reference.partition(":")
         file = getattr(import_module(module), "__file__", None) or module
-        problem = f"{file}: {name} is not made for plans: put @for_plans (of weaklink) before it"
+        problem = (
+            f"{file}: {name} is not marked for use in plans: decorate it with @weaklink.for_plans"
+        )
         raise _plugin_error(reference, problem)
     return factory
 
@@ -79,7 +81,7 @@ def _plugin_error(reference: str, problem: str) -> OptionError:
 
 @contextmanager
 def _factory_errors(name: str) -> Iterator[None]:
-    """Report what a factory raises as an error of its component. Let our own bugs propagate."""
+    """Report a factory's exceptions as errors of its component. Weaklink's bugs propagate."""
     try:
         yield
     except OptionErrors:
@@ -113,7 +115,9 @@ def _factory_arguments(
         raise_errors(
             OptionError(
                 (key,),
-                f"unknown key: {suggest_spelling(key, known_keys) if known_keys else 'no keys are allowed here'}",
+                f"unknown key: {suggest_spelling(key, known_keys)}"
+                if known_keys
+                else "unknown key: no keys are allowed here",
                 OptionCode.UNKNOWN_KEY,
             )
             for key in options
@@ -170,7 +174,7 @@ def _contract_violations(system: object) -> Iterator[str]:
             yield f"{field}: expected a set, such as {{'a', 'b'}}"
     if isinstance(system, StateMachineSystem):
         if system.message is None:
-            yield "message: expected the types of what is sent"
+            yield "message: expected the type, or union of types, of the messages that nodes send"
         for field in ("message", "record"):  # Live nodes must be able to send and store them.
             try:
                 msgpack.Decoder(getattr(system, field))
@@ -211,7 +215,7 @@ def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
 
 
 def build_upgraded_system(spec: SystemSpec, node: NodeId, changes: Mapping[str, Any]) -> System:
-    """Construct the system with the options `changes` applied to it, or to the service of `node`."""
+    """Construct the system with `changes` applied to its options, or to `node`'s service."""
     service = next(
         (name for name, nodes in build_system(spec).services.items() if node in nodes), ""
     )
@@ -266,7 +270,7 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
     with _factory_errors(name):
         workload = factory(nodes=nodes, rng=random_stream(plan.seed, "workload"), **arguments)
     if not isinstance(workload, Workload):
-        raise _plugin_error(name, f"expected a Workload (of weaklink), got {workload!r}")
+        raise _plugin_error(name, f"expected a weaklink.Workload, got {workload!r}")
     if not is_import_path(name) and options.get("bug") is not None:  # Only recipes declare it.
         return inject_workload_bug(workload, name, options["bug"])
     return workload
@@ -298,7 +302,7 @@ def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> Neme
 
 
 def build_noop_nemesis(link_faults: frozenset[str] = frozenset()) -> Nemesis:
-    """Return a nemesis without faults. `link_faults` are the link faults that a user may request."""
+    """Return a nemesis without faults. `link_faults` are those that a user may request."""
     from weaklink.nemesis.package import compose_packages
 
     nemesis: Any = compose_packages([]).nemesis
@@ -312,7 +316,7 @@ def build_checker(reference: str) -> Checker:
     with _factory_errors(reference):
         checker: Checker = factory()
     if not callable(getattr(checker, "check", None)):
-        raise _plugin_error(reference, "it has no `check(history, budget)`")
+        raise _plugin_error(reference, "the checker has no method `check(history, budget)`")
     return checker
 
 

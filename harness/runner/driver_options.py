@@ -1,7 +1,7 @@
 """The type and the validation of a plan's `driver_options`.
 
 `--driver` switches a plan between drivers, so a plan may set options of all three. Each driver
-reads its own with `Setup.driver_options`.
+reads only those that belong to it.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def check_driver_options(plan: Plan, system: System | None) -> Iterator[OptionEr
         return
     if not select_driver(DriverMode.SIM, system).capabilities.controls_schedule:
         for key in sorted(plan.driver_options.keys() & {"schedule_depth", "schedule_choices"}):
-            yield _unsupported_option_error(key, "only simulated programs have such a schedule")
+            yield _unsupported_option_error(key, "this option applies only to simulated programs")
     if live.network_backend is NetworkBackend.PROXY and not system.capabilities.supports_relays:
         message = f"{system.name!r} cannot use proxies: use `nft`, or omit this option"
         yield _unsupported_option_error("network_backend", message)

@@ -26,7 +26,7 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     processes, clients continue until the system has recovered, so that there is enough to check.
     """
     plan = built.plan
-    # Reached only without recovery.
+    # This timeout is reached only if the system does not recover.
     timeout = max(plan.recovery_time, MIN_RECOVERY_TIME) + 2 * MIN_RECOVERY_TIME
     ops, final_reads = _client_generators(plan, built.workload, timeout)
     final = [] if final_reads is None else [gen.sleep(plan.recovery_time), gen.clients(final_reads)]

@@ -1,4 +1,4 @@
-"""A run in which some operation never works is ended early, with what came of it instead."""
+"""End a run early if some kind of operation never succeeds, and report its errors."""
 
 from __future__ import annotations
 
@@ -12,32 +12,36 @@ from weaklink.harness.base.errors import IS_DEFINITE_FAILURE, InfrastructureErro
 from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 
-MIN_FAILED_OPS = 20  # operations of a kind
-GRACE_PERIOD = 10 * SECOND  # a system may still be electing its first leader
-MALFORMED_GRACE_PERIOD = 5 * SECOND  # answers that nobody can read will hardly get better
-# Codes of a system that does not do its part, though it has certainly done nothing.
+MIN_FAILED_OPS = 20  # Per kind of operation.
+GRACE_PERIOD = 10 * SECOND  # The system may still be electing its first leader.
+MALFORMED_GRACE_PERIOD = 5 * SECOND  # Malformed responses are unlikely to improve.
+# Definite failures that mean the system is not serving, as opposed to valid rejections.
 UNAVAILABLE_CODES = frozenset(("unavailable", "not-leader", "refused", "unsupported"))
 
 
 class OperationHealthCheck:
-    """Looks at the operations of a run while it goes on.
+    """A monitor that aborts a run in which an operation always fails.
 
-    What fails while a fault is in force, or soon after, says nothing. Once there was a fault, only
-    a run in which nothing at all has ever worked is hopeless: another may show that a system does
+    Failures during a fault, or shortly after one, are ignored. After the first fault, a run is
+    aborted only if no operation has ever worked, because otherwise it may show that the system does
     not recover.
     """
 
     def __init__(self) -> None:
         self._next_index = 0
         self._working_ops: set[str] = set()
-        self._error_counts: dict[str, Counter[str]] = {}  # by f, how often with which code
+        self._error_counts: dict[str, Counter[str]] = {}  # By `f`, then by error code.
         self._sample_messages: dict[tuple[str, str], str] = {}
-        self._active_faults: set[str] = set()  # kinds in force
+        self._active_faults: set[str] = set()  # Fault kinds.
         self._had_faults = False
-        self._fault_free_since: Nanos = 0  # since when there is none
+        self._fault_free_since: Nanos = 0
 
     def poll(self, ops: Sequence[Op], now: Nanos) -> None:
-        """Take note of what is new. Raises InfrastructureError where it makes no sense to go on."""
+        """Process the operations that are new since the last call.
+
+        Raises:
+            InfrastructureError: If a kind of operation has never succeeded and keeps failing.
+        """
         for op in ops[self._next_index :]:
             if op.process == NEMESIS:
                 self._track_fault(op, now)
@@ -55,9 +59,9 @@ class OperationHealthCheck:
             )
             if never_succeeds and now - self._fault_free_since >= grace_period:
                 fraction = f"all {total}" if count == total else f"{count} of {total}"
-                detail = f"{fraction} failed like this: {self._sample_messages[f, code]}"
+                detail = f"{fraction} failed with: {self._sample_messages[f, code]}"
                 raise InfrastructureError(
-                    f"no {f!r} has ever worked; {detail}",
+                    f"no {f!r} operation has succeeded; {detail}",
                     code=ErrorCode.OPERATION_NEVER_SUCCEEDED,
                     operation=f,
                 )
@@ -74,14 +78,17 @@ class OperationHealthCheck:
         self._error_counts.clear()
 
     def _count_completion(self, op: Op) -> None:
-        """A read that found nothing yet shows neither; a refusal by the rules shows that it
-        works."""
+        """Count a completion as evidence that its kind of operation works or fails.
+
+        A success without a value, such as a read of a missing key, is neither. A valid rejection,
+        such as a failed compare-and-set, shows that the operation works.
+        """
         code, message = _describe_op_error(op.error)
         is_valid_rejection = IS_DEFINITE_FAILURE.get(code) and code not in UNAVAILABLE_CODES
         if op.type == OK:
             if op.value is not None:
                 self._working_ops.add(op.f)
-        elif is_valid_rejection or op.error == "refused":  # the plan's own word, without a text
+        elif is_valid_rejection or op.error == "refused":  # A bare "refused" comes from `fail_on`.
             self._working_ops.add(op.f)
         elif not self._active_faults:
             self._error_counts.setdefault(op.f, Counter())[code] += 1
@@ -89,9 +96,9 @@ class OperationHealthCheck:
 
 
 def _describe_op_error(error: Any) -> tuple[str, str]:
-    """An error's code, and what it says."""
+    """Return the code and a readable message for an operation's error."""
     code, *details = error if isinstance(error, (list, tuple)) and error else [error]
     if code == "timeout":
-        return code, "no answer in time"
+        return code, "timed out"
     parts = details if code == "odd-answer" else [code, *details]
     return str(code), ": ".join(map(str, parts))

@@ -17,18 +17,23 @@ R = TypeVar("R")
 
 
 def run_timeout(plan: Plan) -> float:
-    """Seconds after which nobody waits for a run any more."""
+    """Return the wall-clock time in seconds after which a run's worker process is killed."""
     return 300 + 5 * (plan.time_limit + plan.recovery_time) / SECOND
 
 
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:
-    """`do(plan)`; in a process of its own, where only such a one may make the networks that the
-    plan's nodes are to have. Raises what it raises, and InfrastructureError where that process
-    ends."""
+    """Return `fn(runnable)`, computed in a subprocess if the plan needs a user namespace.
+
+    A live run without root needs one to create network namespaces for its nodes. Exceptions from
+    `fn` propagate.
+
+    Raises:
+        InfrastructureError: If the subprocess crashes or times out.
+    """
     plan = as_plan(runnable)
     is_bundled = plan.system.name in REGISTRY
     needs_namespaces = plan.hosts == "namespaces" or (plan.hosts == "local" and not is_bundled)
-    # which another process cannot import
+    # Another process cannot import such a system.
     is_defined_in_main = plan.system.name.startswith("__main__:")
     if (
         plan.driver.deterministic
@@ -41,8 +46,11 @@ def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | 
 
 
 def run_in_subprocess(fn: Callable[[Plan], R], plan: Plan) -> R:
-    """`do(plan)` in a process of its own. Raises what it raises, and InfrastructureError where that
-    process ends."""
+    """Return `fn(plan)`, computed in a subprocess. Exceptions from `fn` propagate.
+
+    Raises:
+        InfrastructureError: If the subprocess crashes or times out.
+    """
     ((_, _, result),) = imap_unordered(fn, [plan], 1, run_timeout)
     if isinstance(result, InfrastructureError):
         raise result

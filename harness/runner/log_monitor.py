@@ -1,7 +1,7 @@
-"""Listening to nodes: what they write to their logs, and to their files of assertions.
+"""Monitor the log files and assertion files that nodes write.
 
-What counts of it becomes lines at the end of the history, where checker/run/node_reports.py judges
-it.
+Forbidden log lines and assertion results are appended to the history as observations, which
+checker/run/node_reports.py checks.
 """
 
 from __future__ import annotations
@@ -28,21 +28,22 @@ from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, Op, observation
 from weaklink.harness.plan.schema import LogRules
 from weaklink.harness.store.node_logs import NODE_LOG_FILE, LogGrowthTracker, LogLine, read_node_log
 
-MIN_POLL_INTERVAL = 5 * MS  # at most; a millisecond for each node where that is longer
-# lines around a forbidden one: a stack trace comes after it
+MIN_POLL_INTERVAL = 5 * MS  # Raised to 1 ms per node in larger clusters.
+# Context of a forbidden line. More follows it, because that is where a stack trace is.
 CONTEXT_LINES_BEFORE, CONTEXT_LINES_AFTER = (5, 10)
-MAX_LINE_LENGTH = 500  # characters that are kept of a line
-# bytes of a file of assertions that is read from its start whenever it changes
+MAX_LINE_LENGTH = 500  # Longer lines are truncated, in characters.
+# An assertion file up to this size is read from the start whenever it changes.
 MAX_REREAD_BYTES = 1 << 18
 
 
 class LogMonitor:
-    """A driver's `InterpreterPort`, which looks at the nodes' files before it takes a step. So it needs no
-    clock, and a simulated world does not notice it. `rules` has every node, with what its log must
-    not say.
+    """An `InterpreterPort` wrapper that polls the nodes' files before each interpreter step.
 
-    Only what was written by the last `poll` counts. After it nodes are ended one by one, and may
-    complain of that.
+    It needs no timer, and therefore does not affect a simulation. `rules` has the log rules of
+    every node.
+
+    Only output up to the last `poll` counts. After that, the nodes are stopped one by one, which
+    may make the remaining ones log errors.
     """
 
     def __init__(
@@ -52,25 +53,21 @@ class LogMonitor:
         self._log_tracker = LogGrowthTracker(run_dir, rules)
         self._assertion_readers = [_AssertionReader(node, run_dir / node) for node in rules]
         self._poll_interval = max(MIN_POLL_INTERVAL, len(rules) * MS)
-        self._last_poll: Nanos | None = None  # of the last look
+        self._last_poll: Nanos | None = None
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         self._poll_if_due(now)
         return self._interpreter.start(now)
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         self._poll_if_due(now)
         return self._interpreter.on_completion(op, now)
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         self._poll_if_due(now)
         return self._interpreter.on_observation(op, now)
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         self._poll_if_due(now)
         return self._interpreter.on_wake(now)
 
@@ -79,26 +76,26 @@ class LogMonitor:
             self.poll(now)
 
     def poll(self, now: Nanos) -> None:
-        """Take in what nodes have written. What is there at the first look has the time 0."""
+        """Read new output from the nodes. Output found by the first poll gets the time 0."""
         self._last_poll = 0 if self._last_poll is None else max(now, self._last_poll)
         self._log_tracker.poll(self._last_poll)
         for reader in self._assertion_readers:
             reader.poll(self._last_poll)
 
     def close(self) -> list[Op]:
-        """Keep the times of the logs; returns the lines for the history."""
+        """Save the timestamps of the logs, and return the observations for the history."""
         events: list[Op] = []
         for node, line_count in self._log_tracker.save().items():
             events += find_forbidden_lines(self._run_dir, node, self._rules[node], line_count)
             if node in self._log_tracker.truncated_nodes and self._rules[node].forbid:
-                problem = f"{node} emptied its log, so a forbidden line may be lost"
+                problem = f"{node} truncated its log, so a forbidden line may be lost"
                 hint = "in a script, write >&2 instead of > /dev/stderr"
                 events.append(observation(LOGGED_F, None, node=node, error=f"{problem}: {hint}"))
         reported: set[tuple[str, str, bool | None]] = set()
         for reader in self._assertion_readers:
             for assertion, first_seen in reader.assertions.values():
                 key = assertion.kind, assertion.message, assertion.holds
-                # of others it does not matter who said it
+                # Failures are reported for each node, and other results only once.
                 if assertion.has_failed or key not in reported:
                     reported.add(key)
                     events.append(
@@ -116,8 +113,10 @@ class LogMonitor:
 def find_forbidden_lines(
     run_dir: Path, node: NodeId, rules: LogRules, max_lines: int | None = None
 ) -> Iterator[Op]:
-    """A line for the history for each forbidden pattern in a node's log, with its first match. Only
-    the first `max_lines` lines are searched, where that is given."""
+    """Yield one observation for each forbidden pattern in a node's log, with its first match.
+
+    If `max_lines` is given, only that many lines are searched.
+    """
     if not rules.forbid or not (run_dir / node / NODE_LOG_FILE).exists():
         return
     try:
@@ -164,21 +163,28 @@ def _describe_match(
 
 
 class _AssertionReader:
-    """What one node has said of its assertions: `assertions` has each outcome of each, with the time at
-    which it was first seen. `read_error` says why a failure may be missing."""
+    """An incremental reader of one node's assertion files.
+
+    Attributes:
+        assertions: Each distinct result of each assertion, with the time when it was first seen.
+        read_error: The first parse error, which may hide a failed assertion, or "".
+    """
 
     def __init__(self, node: NodeId, node_dir: Path) -> None:
         self.node, self._node_dir = node, node_dir
         self.assertions: dict[tuple[str, str, bool | None], tuple[AssertionReport, Nanos]] = {}
         self.read_error = ""
-        # size, time of change, bytes taken in
+        # By file name: size, modification time, and bytes consumed.
         self._file_states: dict[str, tuple[int, int, int]] = {}
-        self._seen_lines: set[bytes] = set()  # lines of small files
+        self._seen_lines: set[bytes] = set()  # Only from small files.
 
     def poll(self, now: Nanos) -> None:
-        """Read what is new. A second process of the node may have emptied the file, and written
-        over it."""
-        with suppress(OSError):  # a node on another machine has no folder here yet
+        """Read new assertions.
+
+        Small files are read again in full, because another process of the node may have truncated
+        and rewritten them.
+        """
+        with suppress(OSError):  # A remote node has no local directory yet.
             for name in sorted(os.listdir(self._node_dir)):
                 if name.endswith(".jsonl") and fnmatch(name, ASSERTION_FILE_GLOB):
                     self._read_file(name, now)
@@ -203,7 +209,7 @@ class _AssertionReader:
                     self.read_error or f"a line of {self.node}/{name} cannot be read: {error}"
                 )
         self._seen_lines.update(lines if is_small else ())
-        with suppress(ValueError):  # it is still being written, or a kill has torn it
+        with suppress(ValueError):  # The line is still being written, or was torn by a kill.
             self._parse_line(partial_line, now)
 
     def _parse_line(self, line: bytes, now: Nanos) -> None:

@@ -1,4 +1,4 @@
-"""Answer questions about a plan's system for commands, reports and the fuzzer."""
+"""Derive facts about a plan's system for commands, reports and the fuzzer."""
 
 from __future__ import annotations
 
@@ -66,7 +66,10 @@ def driver_kind(plan: Plan) -> DriverKind:
 
 
 def guess_driver_kind(plan: Plan) -> DriverKind:
-    """Like `driver_kind`, but never import user code, and tolerate a plan that no longer builds."""
+    """Return the likely driver of a plan, without importing user code.
+
+    Unlike `driver_kind`, this tolerates a plan that no longer builds.
+    """
     if plan.driver.deterministic and not is_import_path(plan.system.name):
         with suppress(UserError):
             return select_driver(plan.driver, build_system(system_spec(plan)))

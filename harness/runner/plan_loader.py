@@ -1,4 +1,4 @@
-"""From what was typed to plans: names, folders and flags, with all mistakes at once."""
+"""Resolve command-line arguments to validated plans and to run directories."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ from weaklink.harness.runner.built_plan import BuiltPlan
 
 T = TypeVar("T")
 
-MAX_PLANS_IN_HINT = 20  # plans that a message may name
-USER_PLANS_DIR = Path("plans")  # the user's own
-# in a checkout and installed alike
+MAX_PLANS_IN_HINT = 20  # An error message lists at most this many plan names.
+USER_PLANS_DIR = Path("plans")
+# The same relative path works in a checkout and in an installed package.
 BUNDLED_PLANS_DIR = Path(__file__).resolve().parents[2] / "plans"
 PLAN_SUFFIXES = (".yaml", ".yml")
 
 
 class PlanOverrides(Struct, frozen=True):
-    """The flags of `run` and `chaos` that change a plan, as they were typed; None: not given."""
+    """The command-line flags that change a plan, as typed. None means not given."""
 
     driver: str | None = None
     seed: int | None = None
@@ -44,10 +44,10 @@ class PlanOverrides(Struct, frozen=True):
     set_options: tuple[str, ...] = ()
     results_dir: Path = Path("results")
     hosts: str | None = None
-    fuzz_targets: tuple[str, ...] = ()  # what `explore` was given: each seed is a plan of its own
+    fuzz_targets: tuple[str, ...] = ()  # The arguments of `fuzz`, which generates a plan per seed.
 
     def to_list(self) -> list[str | FieldOverride]:
-        """The flags as overrides of a plan; `--set` comes first, so that a flag of its own wins."""
+        """Return the flags as plan overrides. `--set` comes first, so dedicated flags win."""
         flags = (
             ("--driver", "driver", self.driver),
             ("--hosts", "hosts", self.hosts),
@@ -102,7 +102,7 @@ def options_from_flags(
 
 
 def parse_duration_option(flag: str, text: str) -> Nanos:
-    """The time that was typed after this flag. Raises UserError."""
+    """Parse the duration given to a flag, or raise a UserError that names the flag."""
     try:
         return parse_duration_flag(text)
     except ValueError as error:
@@ -119,12 +119,15 @@ def load_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
 
 
 def build_plans(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPlan]:
-    """Like `load_plans`, but also import and validate user-defined components, for a run."""
+    """Load plans like `load_plans`, and also import and build their components for a run."""
     return _load_each(names, overrides, load_built_plan)
 
 
 def load_runnable_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
-    """Like `build_plans`, for callers that change the plans before they run them."""
+    """Load and validate plans like `build_plans`, but return them without their components.
+
+    This is for callers that change the plans before they run them.
+    """
     return [built.plan for built in build_plans(names, overrides)]
 
 
@@ -134,7 +137,7 @@ def _load_each(
     load: Callable[[Path, Sequence[str | FieldOverride]], T],
 ) -> list[T]:
     plans: list[T] = []
-    issues: dict[ValidationIssue, None] = {}  # a dict, since a bad flag is bad for every plan
+    issues: dict[ValidationIssue, None] = {}  # An ordered set: a bad flag repeats for every plan.
     for name in names:
         try:
             paths = find_plan_files(name)
@@ -152,8 +155,14 @@ def _load_each(
 
 
 def find_plan_files(name: str) -> list[Path]:
-    """The files that a name stands for: itself, all plans in a folder, one below ./plans or else a
-    bundled one, by its bare name ("counter", "recipes/counter"). Raises PlanError for none."""
+    """Return the plan files that a command-line argument refers to.
+
+    `name` is a file, a directory of plans, or a bare name such as "counter" or "recipes/counter". A
+    bare name is looked up under ./plans first, and then among the bundled plans.
+
+    Raises:
+        PlanError: If no plan is found.
+    """
     path = Path(name)
     if path.is_dir():
         plans = list_plans_in(path)
@@ -164,7 +173,7 @@ def find_plan_files(name: str) -> list[Path]:
                 if list_plans_in(directory)
             )
             hint = f"; these subdirectories have plans: {subdirectories}" if subdirectories else ""
-            message = f"no plans (*.yaml) in this folder{hint}"
+            message = f"no plans (*.yaml) in this directory{hint}"
             raise PlanError.from_location(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
         return plans
     if path.exists():
@@ -177,13 +186,13 @@ def find_plan_files(name: str) -> list[Path]:
             known_names.add(plan_file.stem)
     hint = f"; {suggest_spelling(path.stem, known_names)}" if known_names else ""
     if len(known_names) > MAX_PLANS_IN_HINT and not get_close_matches(path.stem, known_names, n=1):
-        hint = "; `weaklink list` names those there are"
+        hint = "; `weaklink list` shows the available plans"
     message = f"no such file{hint}"
     raise PlanError.from_location(SourceLocation(name), message, OptionCode.UNREADABLE_FILE)
 
 
 def plan_search_roots() -> list[Path]:
-    """Where plans are looked for by name: ./plans, if there is one, and the bundled ones."""
+    """Return the directories to search for plans: ./plans if it exists, then the bundled ones."""
     if not USER_PLANS_DIR.is_dir():
         return [BUNDLED_PLANS_DIR]
     return (
@@ -231,14 +240,20 @@ def list_plan_directories(root: Path) -> list[Path]:
 
 
 def list_plans_in(directory: Path) -> list[Path]:
-    """The plans in a folder, by name; none where there is no folder."""
+    """Return the plan files in a directory, sorted by name. A missing directory has none."""
     return sorted(path for suffix in PLAN_SUFFIXES for path in directory.glob(f"*{suffix}"))
 
 
 def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:
-    """The folder of a run, by its path or by what stands in `results_dir` ("latest",
-    "demo-craq/latest"), or by its plan's folder, whose latest it is; where a link leads, since the
-    link will move."""
+    """Return the run directory that a command-line argument refers to.
+
+    `name` is a path, either from the working directory or from `results_dir` ("latest",
+    "demo-craq/latest"). A plan's directory stands for its latest run. Symlinks are resolved,
+    because the next run moves them.
+
+    Raises:
+        UserError: If there is no such run.
+    """
     candidates = (Path(name), results_dir / name)
     for path in (*candidates, *(candidate / "latest" for candidate in candidates)):
         if path.is_file() and path.name == "plan.yaml":
@@ -246,12 +261,12 @@ def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:
         if (path / "plan.yaml").is_file():
             return relative_to_cwd(path)
     if Path(name).exists():
-        raise UserError(f"{name}: not a run's folder: no plan.yaml in it")
-    raise UserError(f"{name}: no such run, neither here nor in {results_dir}/")
+        raise UserError(f"{name}: not a run directory: it has no plan.yaml")
+    raise UserError(f"{name}: no such run in the current directory or in {results_dir}/")
 
 
 def find_results_directory(run_dir: Path) -> Path:
-    """The results folder that a run lies in; the usual one where it was copied to elsewhere."""
+    """Return the results directory that contains a run, or "results" for a copy elsewhere."""
     return (
         relative_to_cwd(run_dir.resolve().parent.parent)
         if is_in_results_directory(run_dir)
@@ -260,11 +275,11 @@ def find_results_directory(run_dir: Path) -> Path:
 
 
 def is_in_results_directory(run_dir: Path) -> bool:
-    """Whether the folder is results/<plan>/<time>/, not a copy elsewhere."""
+    """Return whether a run is at results/<plan>/<time>/, as opposed to a copy elsewhere."""
     return (run_dir.resolve().parent.parent / "current").is_symlink()
 
 
 def relative_to_cwd(path: Path) -> Path:
-    """The real path, from here where it is below."""
+    """Resolve a path, and make it relative if it is under the working directory."""
     real, cwd = path.resolve(), Path.cwd()
     return real.relative_to(cwd) if real.is_relative_to(cwd) else real

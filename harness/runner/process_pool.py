@@ -1,4 +1,4 @@
-"""Work in several processes at a time. One that dies or hangs costs the piece that it was at."""
+"""A process pool in which a worker that crashes or hangs loses only its current task."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from weaklink.harness.history.formatting import strip_control_chars
 T = TypeVar("T")
 R = TypeVar("R")
 
-NO_TIMEOUT_S = 1e6  # seconds
-SHUTDOWN_TIMEOUT_S = 10.0  # seconds for a process to heal and reap what it has started
+NO_TIMEOUT_S = 1e6  # Effectively unlimited.
+SHUTDOWN_TIMEOUT_S = 10.0  # The time for a worker to heal faults and stop its nodes.
 
 
 def available_cpus() -> int:
-    """How many processors this process may use."""
+    """Return the number of CPUs that this process may use."""
     if hasattr(os, "sched_getaffinity"):
         return len(os.sched_getaffinity(0))
     return os.cpu_count() or 1
@@ -42,10 +42,23 @@ def imap_unordered(
     jobs: int,
     timeout_s: Callable[[T], float] = lambda item: NO_TIMEOUT_S,
 ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
-    """Each piece of work with its place and what `fn` makes of it, as they are done; `jobs` at a
-    time. `fn` is a function of a module. A piece whose process ended, or took longer than its
-    `timeout_s` (s), comes with an InfrastructureError that says so. What `fn` raises is raised here;
-    leaving the loop stops all."""
+    """Apply `fn` to each item in worker processes, and yield results as they complete.
+
+    A worker that crashes or times out is replaced. Closing the iterator stops all workers.
+
+    Args:
+        fn: A picklable, module-level function.
+        items: The inputs. They are consumed lazily.
+        jobs: The number of worker processes.
+        timeout_s: Returns the time limit for an item, in seconds.
+
+    Yields:
+        `(index, item, result)`. If the worker crashed or timed out, `result` is an
+            InfrastructureError.
+
+    Raises:
+        Exception: Any exception from `fn` is raised again in the caller.
+    """
     pending = enumerate(items)
     workers = [_PoolWorker(fn) for _ in range(jobs)]
     try:
@@ -75,12 +88,12 @@ def worker_lost_error(exit_status: int | None, *, timed_out: bool) -> Infrastruc
     if timed_out:
         message = "its worker process did not finish in time, and was killed"
         return InfrastructureError(message, code=ErrorCode.WORKER_TIMEOUT)
-    message = f"its process ended ({exit_status})"
+    message = f"its worker process exited unexpectedly (status {exit_status})"
     return InfrastructureError(message, code=ErrorCode.WORKER_CRASHED, exit_status=exit_status)
 
 
 class _PoolWorker(Generic[T, R]):
-    """A process that does one piece after another, and is made anew where it ended."""
+    """A worker process that executes one task at a time, and is restarted if it dies."""
 
     def __init__(self, fn: Callable[[T], R]) -> None:
         self._fn = fn
@@ -90,28 +103,32 @@ class _PoolWorker(Generic[T, R]):
         self._start()
 
     def _start(self) -> None:
-        context = get_context("forkserver")  # which imports once what all of them need
-        target = getattr(self._fn, "func", self._fn)  # of a partial, what it calls
+        context = get_context("forkserver")  # The server imports shared modules only once.
+        target = getattr(self._fn, "func", self._fn)  # Unwrap a partial.
         context.set_forkserver_preload([target.__module__])
         self.pipe, child_end = context.Pipe()
         args = self._fn, child_end, dict(os.environ), LOGGER.level, is_quiet()
         self._process = context.Process(target=_worker_main, args=args, daemon=False)
+        # Hide __main__, or the child would execute the user's script again.
         main, sys.modules["__main__"] = sys.modules["__main__"], ModuleType("__main__")
         try:
-            with hash_seed.fix_hash_seed_for_children():  # by the server, if this starts it
-                self._process.start()  # which would run a script of the user's own once more
+            with hash_seed.fix_hash_seed_for_children():  # This call may start the fork server.
+                self._process.start()
         finally:
             sys.modules["__main__"] = main
         child_end.close()
 
     def submit(self, index: int, item: T, timeout_s: float) -> None:
-        """Hand over a piece."""
+        """Send a task to the worker, and set its deadline."""
         self._task, self.is_busy, self.deadline = (index, item), True, monotonic() + timeout_s
-        with suppress(OSError):  # it has ended, which `end` will say
+        with suppress(OSError):  # The worker died, which `collect_result` reports.
             self.pipe.send(item)
 
     def collect_result(self) -> tuple[int, T, R | InfrastructureError]:
-        """What came of the piece."""
+        """Wait for the current task, and return `(index, item, result)`.
+
+        If the worker died, restart it and return an InfrastructureError as the result.
+        """
         self.is_busy = False
         try:
             succeeded, value = self.pipe.recv()
@@ -126,18 +143,17 @@ class _PoolWorker(Generic[T, R]):
         return *self._task, value
 
     def kill(self) -> None:
-        """End it, whatever it does."""
         self._process.kill()
 
     def stop(self) -> None:
-        """Ask it to heal, reap and end."""
+        """Ask the worker to clean up and exit."""
         if self.is_busy:
             self._process.terminate()
         else:
             self.pipe.close()
 
     def join(self) -> None:
-        """Wait for its end."""
+        """Wait for the worker to exit, and kill it after SHUTDOWN_TIMEOUT_S."""
         deadline = monotonic() + SHUTDOWN_TIMEOUT_S
         if not self.pipe.closed:
             # A signal to the process group may have killed the fork server. The worker then seems
@@ -152,18 +168,20 @@ class _PoolWorker(Generic[T, R]):
 def _worker_main(
     fn: Callable[[Any], Any], pipe: Any, environment: dict[str, str], log_level: int, quiet: bool
 ) -> None:
-    """What a process does from first to last, in the environment of whoever asks for it: the server
-    that it comes from has an older one."""
+    """Set up a worker process and serve tasks.
+
+    The caller's environment is passed explicitly, because the fork server's copy may be outdated.
+    """
     os.environ.clear()
     os.environ.update(environment)
     log_to_stderr(log_level)
     set_quiet(quiet)
-    unshare.enter_user_namespace()  # before there are threads
+    unshare.enter_user_namespace()  # Must precede the first thread.
     serve_tasks(fn, pipe)
 
 
 def _exit_with_parent() -> None:
-    """End this process where the command has been killed, whatever it is at."""
+    """Wait until the parent process dies, and then terminate this process."""
     if parent := parent_process():
         wait([parent.sentinel])
         os.kill(os.getpid(), signal.SIGTERM)
@@ -172,8 +190,12 @@ def _exit_with_parent() -> None:
 
 
 def serve_tasks(fn: Callable[[Any], Any], pipe: Any, idle_timeout_s: float | None = None) -> None:
-    """One piece after another, until nobody asks any more, or for `idle_timeout_s` s. Ctrl-C is the
-    command's, which then stops this by SIGTERM; a live run heals and reaps whatever stops it."""
+    """Apply `fn` to each item from the pipe, and send back `(succeeded, result or exception)`.
+
+    Return when the pipe closes or is idle for `idle_timeout_s` seconds. SIGINT is ignored, because
+    the parent handles Ctrl-C and then sends SIGTERM. That raises KeyboardInterrupt here, so that a
+    live run heals its faults and stops its nodes.
+    """
 
     def stop(*_: object) -> NoReturn:
         raise KeyboardInterrupt
@@ -192,7 +214,7 @@ def serve_tasks(fn: Callable[[Any], Any], pipe: Any, idle_timeout_s: float | Non
                 response = False, error
             pipe.send(response)
     except KeyboardInterrupt as interrupt:
-        for note in getattr(interrupt, "__notes__", ()):  # what is kept
+        for note in getattr(interrupt, "__notes__", ()):  # The notes say what was saved.
             sys.stderr.write(f"{strip_control_chars(note)}\n")
     except (EOFError, BrokenPipeError):
         return

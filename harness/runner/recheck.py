@@ -55,18 +55,19 @@ def recheck_run(
     try:
         checkers = build.build_recheck_checkers(plan, run.history)
     except PlanError as error:
-        message = f"its checks cannot be made again: {error.issues[0]}"
+        message = f"the checks cannot be repeated: {error.issues[0]}"
         return RecheckedRun(run, {}, {}, (*notes, message))
     saved_results = run.results.get("results", {})
     verdicts = {name: saved["verdict"] for name, saved in saved_results.items()}
-    invariant_violated = verdicts.get("invariants") == Verdict.INVALID  # which ended the run
+    invariant_violated = verdicts.get("invariants") == Verdict.INVALID  # This ended the run.
     if (
         run.results.get("stopped")
         or invariant_violated
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
-    checkers = {  # older runs do not mark epochs that are no terms
+    # Add no check that the run did not have: older runs do not mark the epochs that are not terms.
+    checkers = {
         name: checker
         for name, checker in node_reports.add_node_report_checkers(checkers, run.history).items()
         if name in checkers or name in saved_results or not saved_results
@@ -83,7 +84,7 @@ def recheck_run(
                 findings=convert(stored.get("findings", ()), tuple[Finding, ...]),
             )
     if "convergence" not in results and not run.history.node_states:
-        notes += ("convergence is not judged: nothing is kept of what the nodes held",)
+        notes += ("convergence was not checked: the nodes' final states were not saved",)
     return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes)
 
 
@@ -91,11 +92,11 @@ def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
     """Return a note if the run ended early, so that its verdicts cover only part of the plan."""
     if not run.results:
         end_time = format_duration(run.history.end_time)
-        return (f"this run has not ended: what it recorded until {end_time} is judged",)
+        return (f"this run did not finish: only its history up to {end_time} was checked",)
     if run.results.get("exit") == EXIT_ERROR:
         error, _ = saved_error_and_notes(run)
         first_line = error.message.splitlines()[:1] if error else []
-        return (": ".join(["this run broke off", *first_line]),)
+        return (": ".join(["this run ended with an error", *first_line]),)
     return ()
 
 

@@ -1,4 +1,4 @@
-"""The commands that are printed for running something again."""
+"""Format the shell commands that reproduce a run."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from weaklink.harness.runner.plan_loader import PlanOverrides
 
 
 def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
-    """The command that runs this plan again, with the same seed and nothing left to defaults that
-    the user had changed."""
+    """Return the shell command that reruns this plan with the same seed and overrides."""
     argv: list[str] = [executable_name(), "run", str(plan.path), "--driver", plan.driver]
     if overrides.fuzz_targets and plan.path is None:
         argv = [
@@ -28,7 +27,7 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
             "0s",
         ]
     argv += ["--seed", str(plan.seed)]
-    if plan.test_count > 1 or overrides.test_count is not None:  # the file may say so, too
+    if plan.test_count > 1 or overrides.test_count is not None:  # The plan file may set it too.
         argv += ["--test-count", "1"]
     if overrides.hosts is not None:
         argv += ["--hosts", overrides.hosts]
@@ -43,24 +42,32 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
 
 
 def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
-    """The command that runs a kept run again; its `plan` is one that was run here, not read from a
-    folder that may be a stranger's."""
+    """Return the shell command that replays a saved run.
+
+    If `plan` is given, the command lists its environment variables. Pass only a plan that this
+    process ran, not one from a run directory, which is untrusted input.
+    """
     return shlex.join(
         [*(_env_placeholders(plan) if plan else ()), executable_name(), "replay", str(run_dir)]
     )
 
 
 def _env_placeholders(plan: Plan) -> list[str]:
-    """The variables that the system has from the environment, without their values, which may be
-    secrets: `BUG=... weaklink run`."""
+    """Return `NAME=...` for each environment variable that the plan uses.
+
+    The values are omitted because they may be secrets.
+    """
     return [
         f"{name}=..." for name in find_variable_names(plan.variables.values()) if name in os.environ
     ]
 
 
 def executable_name() -> str:
-    """What to type for this program: its name where the shell finds it, else its path from here
-    where it is below (.venv/bin/weaklink), so that a command we print can be pasted."""
+    """Return the command that invokes Weaklink, so that printed commands can be pasted.
+
+    This is "weaklink" if PATH leads to the running program, and otherwise its path, such as
+    .venv/bin/weaklink.
+    """
     invoked_as = Path(sys.argv[0])
     installed = os.path.realpath(shutil.which("weaklink") or "")
     if invoked_as.name != "weaklink" or os.path.realpath(invoked_as) == installed:

@@ -1,4 +1,4 @@
-"""One run: build the test, drive it, keep the history, judge it, draw it."""
+"""Execute one run: build the test, drive it, save and check the history, and write a report."""
 
 from __future__ import annotations
 
@@ -73,8 +73,10 @@ _DEFAULT_OPTIONS = RunOptions()
 
 
 class OpRecorder:
-    """Where the interpreter's ops go, without `secrets`: into memory, into the run's folder if
-    there is one, and to who judges them while the run goes on."""
+    """A callback that redacts secrets from each operation and records it.
+
+    Operations go to `ops`, and also to the run directory and the online checker if there are any.
+    """
 
     def __init__(
         self, run_dir: RunDirectory | None, online: OnlineChecker | None, secrets: SecretRedactor
@@ -95,7 +97,7 @@ class OpRecorder:
 
 
 class _FinishedRun(Struct, frozen=True):
-    """A test that was driven to its end. `alarm` is what stopped it early, if anything did."""
+    """A test that the driver has finished. `alarm` is set if the online checker stopped it."""
 
     plan: Plan
     test: build.RunnableTest
@@ -105,14 +107,14 @@ class _FinishedRun(Struct, frozen=True):
 
     @property
     def is_complete(self) -> bool:
-        """Whether the run went on to its planned end."""
+        """Whether the run reached its planned end."""
         return not (
             self.alarm or self.driver_result.violation or self.driver_result.infrastructure_errors
         )
 
     @property
     def lacks_node_states(self) -> bool:
-        """Whether all cores were asked what they hold, and none said it."""
+        """Whether the run is complete, but none of its state machines reported a final state."""
         is_external = isinstance(self.test.driver_config.system, ExternalSystem)
         has_some = self.driver_result.node_states or self.driver_result.node_failures or is_external
         return self.is_complete and not has_some
@@ -157,7 +159,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         except (UserError, OSError) as error:  # The verdicts are still reported.
             outcome = _with_notes(
                 outcome,
-                RunNote(NoteCode.RESULTS_NOT_SAVED, f"nothing of this run could be kept: {error}"),
+                RunNote(NoteCode.RESULTS_NOT_SAVED, f"the run could not be saved: {error}"),
             )
     if run_dir is None:
         return outcome
@@ -168,7 +170,7 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
 
     outcome = replace(outcome, folder=run_dir.path)
     if retention is Retention.ALL or (outcome.exit != EXIT_OK and not is_known):
-        save_provisional_results(run_dir.path, outcome)  # Drawing is slow, and may be interrupted.
+        save_provisional_results(run_dir.path, outcome)  # Plotting is slow, and may be interrupted.
         trace_notes = _save_causal_trace(run_dir.path, run, check_results, outcome)
         outcome = _with_notes(
             outcome, *trace_notes, *_render_report(run_dir.path, run, check_results, outcome)
@@ -193,7 +195,7 @@ def _run_and_record(
     run_dir: RunDirectory | None,
     on_status: StatusCallback | None,
 ) -> _FinishedRun:
-    """Drive the test and save its history, without secrets; also where the run breaks off."""
+    """Drive the test and save its redacted history, even if the driver raises."""
     secrets = SecretRedactor(plan)
     recorder = OpRecorder(run_dir, test.online_checker, secrets)
     log = run_dir.log if run_dir else None
@@ -238,8 +240,10 @@ def _drive_test(
     ops: Sequence[Op],
     on_status: StatusCallback | None,
 ) -> DriverResult:
-    """Run the test, and end its history with what nodes wrote to their files. These need a folder,
-    also where the run keeps none."""
+    """Drive the test, and append observations from the nodes' logs to its history.
+
+    If the run has no directory but needs node files, they go to a temporary directory.
+    """
     health_check = (
         OperationHealthCheck() if isinstance(test.driver_config.system, ExternalSystem) else None
     )
@@ -267,7 +271,7 @@ def _drive_test(
             )
         finally:
             events = monitor.close() if monitor else []
-            if path and not monitor:  # simulated cores, whose logs are written at the end
+            if path and not monitor:  # Simulated state machines write their logs at the end.
                 events = [
                     op
                     for node, rules in test.log_rules.items()
@@ -292,13 +296,15 @@ def disk_full_error(run_dir: RunDirectory, driver_result: DriverResult) -> Error
         return None
     reason = next(iter(run_dir.write_errors.values()))
     return ErrorInfo(
-        ErrorCode.DISK_FULL, f"nothing could be written while the run went on: {reason}"
+        ErrorCode.DISK_FULL, f"the run directory could not be written during the run: {reason}"
     )
 
 
 def _check_run(run: _FinishedRun) -> dict[str, CheckResult]:
-    """The result of every check that fits the run. One that the plan expects to fail, and that was
-    not made, is unknown."""
+    """Run all applicable checks, and return their results by name.
+
+    A check that the plan expects to fail, but that did not run, is reported as unknown.
+    """
     from weaklink.checker.run import node_reports
     from weaklink.checker.run.convergence import ConvergenceChecker
 
@@ -318,15 +324,17 @@ def _check_run(run: _FinishedRun) -> dict[str, CheckResult]:
     for name, verdict in run.plan.expect.items():
         if name not in check_results and verdict != Verdict.VALID and run.is_complete:
             reason = node_reports.NO_DATA_REASONS.get(
-                name, f"no such check is made by the {run.test.driver.kind} driver"
+                name, f"the {run.test.driver.kind} driver does not perform this check"
             )
             check_results[name] = CheckResult.unknown(FindingCode.CHECK_NOT_RUN.finding(reason))
     return check_results
 
 
 def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
-    """The checkers of a run that was ended before its time, or in which others kept a node from
-    starting again: no fault had to happen, nodes could not agree, nor clients be served again."""
+    """Return the checkers that apply to a run that ended early or had an infrastructure error.
+
+    Such a run need not have applied all its faults, converged or recovered.
+    """
     from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 
     applicable = {
@@ -338,8 +346,10 @@ def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Check
 def run_checkers(
     checkers: Mapping[str, Checker], history: History, time_limit: Nanos | None = None
 ) -> dict[str, CheckResult]:
-    """Every checker's result, each within its own time limit; a checker that crashes is unknown,
-    with the crash as its cause."""
+    """Run each checker with a separate time limit, and return the results by name.
+
+    A checker that raises an exception gives an unknown result.
+    """
     from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT, default_budget, with_limit_hint
 
     results: dict[str, CheckResult] = {}
@@ -351,8 +361,8 @@ def run_checkers(
                 "use `weaklink check RUN` with a longer --time-limit",
                 "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
             )
-        except Exception as error:  # a broken checker must not hide the run
-            message = f"the checker broke: {type(error).__name__}: {error}"
+        except Exception as error:  # A checker's crash must not hide the other results.
+            message = f"the checker crashed: {type(error).__name__}: {error}"
             results[name] = CheckResult.unknown(
                 FindingCode.CHECKER_CRASHED.finding(message, exception=stable_exception_name(error))
             )
@@ -389,7 +399,7 @@ def _build_run_result(
     command: str,
     start: float,
 ) -> RunResult:
-    """What came of a run, as yet without a folder. It has lasted since `start` (s, monotonic)."""
+    """Build a run's result, without its directory. `start` is from `time.monotonic()`."""
     from weaklink.checker.run import node_reports
 
     plan, history = run.plan, run.history
@@ -430,7 +440,7 @@ def run_signature(plan: Plan, results: Mapping[str, CheckOutcome]) -> str:
 def _collect_notes(
     run: _FinishedRun, check_results: Mapping[str, CheckResult]
 ) -> Iterator[RunNote]:
-    """What a reader of the run should know beside its verdicts."""
+    """Yield the warnings and other notes that accompany a run's verdicts."""
     plan, history, metrics = run.plan, run.history, run.driver_result.metrics
     system = run.test.driver_config.system
     if run.alarm:
@@ -447,26 +457,31 @@ def _collect_notes(
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.RANDOM_HASH_SEED_WARNING)
     if (run.lacks_node_states or not system.reports_state) and not plan.properties:
         can_configure = get_system_traits(plan.system.name).plan_defines_client
-        hint = ": `dump` of the system says how" if can_configure else ""
-        message = f"convergence is not judged: no node of this system says what it holds{hint}"
+        hint = ": set the system's `dump` to enable it" if can_configure else ""
+        message = (
+            f"convergence was not checked: the nodes of this system do not report their state{hint}"
+        )
         yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)
     if sent := metrics.get("messages_between_nodes"):
-        message = f"{sent / max(len(history.calls), 1):.3g} messages between nodes an operation"
+        message = f"{sent / max(len(history.calls), 1):.3g} messages between nodes per operation"
         yield RunNote(NoteCode.MESSAGES_PER_OPERATION, message)
     if refused := metrics.get("connections_refused"):
-        subject = "connection from others was" if refused == 1 else "connections from others were"
+        subject = "outside connection was" if refused == 1 else "outside connections were"
         yield RunNote(NoteCode.CONNECTIONS_REFUSED, f"{refused} {subject} refused")
     if stalled_s := metrics.get("stood_still_s"):
-        reason = "stopped, or the machine asleep or too busy"
+        reason = "it was suspended, or the machine was asleep or overloaded"
         message = (
-            f"this command stood still for {stalled_s} s ({reason}): no duration includes that"
+            f"the controller stalled for {stalled_s} s ({reason}): all durations exclude this time"
         )
         yield RunNote(NoteCode.CONTROLLER_STALLED, message)
 
 
 def _early_stop_note(alarm: ViolationAlarm, results: Mapping[str, CheckResult]) -> RunNote:
-    """A note on why a run was stopped; also where its checks do not confirm that it had to be,
-    which is a bug of ours."""
+    """Return a note that says why `stop_on` stopped the run.
+
+    If no check confirms the alarm, the note asks for a bug report, because the online checker was
+    wrong.
+    """
     note = f"stopped by stop_on: {alarm.description}"
     if any(result.verdict == Verdict.INVALID for result in results.values()):
         return RunNote(NoteCode.STOPPED_EARLY, note)
@@ -481,13 +496,15 @@ def _with_notes(outcome: RunResult, *notes: RunNote) -> RunResult:
 def _save_causal_trace(
     run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
-    """Run simulated cores again, and keep the steps that led to the failure. Where that fails it is
-    a note, never a verdict."""
+    """Replay a failed `sim` run, and save the steps that led to the failure.
+
+    Return notes about any problem with the replay. Such a problem never affects the verdict.
+    """
     from weaklink.harness.drivers.sim.tracer import replay_with_trace
     from weaklink.harness.report.plots.swimlanes import find_related_observations, index_calls
 
     plan, history, driver_result = run.plan, run.history, run.driver_result
-    if run.test.capabilities.runs_processes or SecretRedactor(plan):  # messages may hold secrets
+    if run.test.capabilities.runs_processes or SecretRedactor(plan):  # Messages may hold secrets.
         return []
     anomalies = next((results[name].anomalies for name in primary_failures(outcome.results)), ())
     op_indices = (
@@ -512,11 +529,17 @@ def _save_causal_trace(
             if test.online_checker:
                 test.online_checker.close()
         if trace is None or recorder.ops != history.ops[: len(recorder.ops)]:
-            message = "a second run with the same seed differed: something does not follow the seed"
+            message = (
+                "a second run with the same seed differed: the system or workload is not "
+                "deterministic"
+            )
             return [RunNote(NoteCode.NONDETERMINISTIC_RUN, message)]
         write_json(run_dir / TRAIL, trace)
     except Exception as error:
-        message = f"the steps that led there could not be traced: {type(error).__name__}: {error}"
+        message = (
+            f"the steps that led to the failure could not be traced: {type(error).__name__}: "
+            f"{error}"
+        )
         return [RunNote(NoteCode.TRACE_FAILED, message)]
     return []
 
@@ -524,7 +547,7 @@ def _save_causal_trace(
 def _render_report(
     run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
-    """Pictures and report; a failure to draw is a note, never a verdict."""
+    """Write the report and plots, and return notes about any errors instead of raising."""
     try:
         from weaklink.harness import report
 
@@ -540,12 +563,12 @@ def _render_report(
             run_notes=outcome.notes,
         )
     except Exception as error:
-        message = f"the report could not be drawn: {type(error).__name__}: {error}"
+        message = f"the report could not be rendered: {type(error).__name__}: {error}"
         return [RunNote(NoteCode.REPORT_FAILED, message)]
 
 
 def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
-    """Write the run's results; the outcome, with a note where its folder is not whole."""
+    """Save the results, and return `outcome` with a note if any file could not be written."""
     if outcome.exit == EXIT_OK:
         run_dir.delete_node_data()
     run_dir.save_results(outcome)
@@ -555,6 +578,6 @@ def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     return _with_notes(
         outcome,
         RunNote(
-            NoteCode.RESULTS_NOT_SAVED, f"{reason}: the run's folder lacks all or part of {names}"
+            NoteCode.RESULTS_NOT_SAVED, f"{reason}: the run directory lacks all or part of {names}"
         ),
     )

@@ -65,7 +65,7 @@ def inject_workload_bug(workload: Workload, workload_name: str, bug: object) -> 
         return cast(Workload, variant.apply(workload))
     except (TypeError, ValueError) as error:
         others = ", ".join(sorted(_applicable_bugs(bugs, workload)))
-        message = f"{bug} is not a bug of this workload: one of {others}"
+        message = f"{bug} does not apply to this workload: expected one of {others}"
         raise OptionError(("bug",), message, OptionCode.UNSUPPORTED) from error
 
 

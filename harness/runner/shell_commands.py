@@ -14,7 +14,8 @@ def select_command_set(system_name: str) -> CommandSet:
     if system_name in SHELL_COMMAND_SETS:
         command_set: CommandSet = import_object(SHELL_COMMAND_SETS[system_name])()
         return command_set
-    options = {} if is_import_path(system_name) else {"timeout": "3s"}  # A person can wait longer.
+    # Interactive use allows a longer wait.
+    options = {} if is_import_path(system_name) else {"timeout": "3s"}
     accepts_any_op = get_system_traits(system_name).plan_defines_client or is_import_path(
         system_name
     )

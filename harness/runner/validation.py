@@ -55,7 +55,7 @@ from weaklink.systems import get_system_traits
 
 
 def fault_kind(fault: str) -> str:
-    """The kind of a fault by its name in a plan.
+    """Return the kind of a fault, given its name in a plan.
 
     >>> fault_kind("torn-write"), fault_kind("slow"), fault_kind("kill"), fault_kind("mine:Flood")
     ('disk', 'packet', 'kill', 'fault')
@@ -70,36 +70,40 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
     """Check what the workload requires of the system, the clients and `stop_on`."""
     if system and (unknown_roles := workload.roles - system.roles):
         hint = suggest_spelling(min(unknown_roles), {*system.nodes, *system.roles})
-        message = f"{plan.system.name!r} has no node nor role {min(unknown_roles)!r}: {hint}"
+        message = f"{plan.system.name!r} has no node or role {min(unknown_roles)!r}: {hint}"
         yield OptionError(("workload", "readers", "node"), message, OptionCode.UNKNOWN_NAME)
     if system and (
         missing := workload.for_system(system.supports).required_operations - system.supports
     ):
-        # It names them instead of using txn.
+        # An external system can implement the native operations instead of txn, so name those.
         if workload.native_operations and isinstance(system, ExternalSystem):
             missing = workload.native_operations - system.supports
         supported, unsupported = ", ".join(sorted(system.supports)), ", ".join(sorted(missing))
-        message = f"{plan.system.name!r} cannot do {unsupported}: it supports {supported}"
+        message = f"{plan.system.name!r} does not support {unsupported}: it supports {supported}"
         for f in sorted(missing):
             if similar := get_close_matches(f, sorted(system.supports), n=1):
                 message += f" (is {similar[0]!r} meant to be {f!r}?)"
         yield OptionError(("workload",), message, OptionCode.UNSUPPORTED)
     if isinstance(system, ExternalSystem) and workload.keys > 1:
         keyless = system.client_settings.keyless_operations
-        # Whoever has a lock's token need not say which lock it is.
+        # A release needs no key, because the token identifies the lock.
         if missing_key := sorted(
             (workload.workload_operations or workload.required_operations) & keyless - {"release"}
         ):
             problem = (
-                f"it has {workload.keys} keys, and {{key}} is missing in {', '.join(missing_key)}"
+                f"the workload has {workload.keys} keys, but {{key}} is missing in "
+                f"{', '.join(missing_key)}"
             )
-            message = f"{problem}: write it there, or `keys: 1` here"
+            message = f"{problem}: add it there, or set `keys: 1`"
             yield OptionError(("workload",), message, OptionCode.CONFLICT)
-    # it judges by what it hands on
+    # The workload's checkers rely on the options that it forwards, so the system must agree.
     system_options, forwarded = (plan.system.options, workload.system_options)
     for name, value in plan.workload.options.items():
         if name in forwarded and name in system_options and value != system_options[name]:
-            message = f"{value!r}, but system.{name} is {system_options[name]!r}: give it once"
+            message = (
+                f"{value!r} conflicts with system.{name}, which is {system_options[name]!r}: set "
+                "only one"
+            )
             yield OptionError(("workload", name), message, OptionCode.CONFLICT)
     is_built_in = not is_import_path(plan.workload.name)
     has_services = get_system_traits(plan.system.name).has_services
@@ -114,27 +118,33 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
     if plan.concurrency % workload.pipeline:
         message = (
-            f"{plan.concurrency} is no multiple of the workload's pipeline, {workload.pipeline}"
+            f"{plan.concurrency} is not a multiple of the workload's pipeline depth, "
+            f"{workload.pipeline}"
         )
         yield OptionError(("concurrency",), message, OptionCode.CONFLICT)
     if plan.pinned_clients and any(op.f for op in plan.ops or ()):
-        message = "`ops` already says who asks what, and where"
+        message = (
+            "cannot be combined with `ops`, which already assigns operations to clients and nodes"
+        )
         yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
     elif plan.pinned_clients and not workload.supports_pinned_clients:
         message = f"the clients of the workload {plan.workload.name} cannot be moved between nodes"
         yield OptionError(("pinned_clients",), message, OptionCode.UNSUPPORTED)
     elif len(plan.pinned_clients) >= plan.concurrency:
-        problem = f"they are {len(plan.pinned_clients)} of the {plan.concurrency} clients"
+        problem = f"{len(plan.pinned_clients)} of the {plan.concurrency} clients are pinned"
         message = f"{problem}: no ordinary client is left"
         yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
     if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
-        message = "what a restored backup has undone is known only when the run is over"
+        message = (
+            "cannot be combined with the `restore` fault: the writes that it rolls back are "
+            "known only after the run"
+        )
         yield OptionError(("stop_on",), message, OptionCode.CONFLICT)
     if plan.stop_on and not any(
         hasattr(checker, "create_online_checker") for checker in workload.checkers.values()
     ):
         message = (
-            f"no check of the workload {plan.workload.name!r} can be made while the run goes on"
+            f"the workload {plan.workload.name!r} has no check that can be made during the run"
         )
         yield OptionError(("stop_on",), message, OptionCode.UNSUPPORTED)
     yield from _check_ops(plan, workload, system)
@@ -144,12 +154,12 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
     """Check the operations that the plan lists."""
     ops = {index: op for index, op in enumerate(plan.ops or ()) if op.f}
     if ops and not workload.supports_op_list:
-        problem = f"the workload {plan.workload.name!r} makes its operations itself"
+        problem = f"the workload {plan.workload.name!r} generates its own operations"
         message = f"{problem}: give only their times, such as {{at: 1s}}"
         yield OptionError(("ops",), message, OptionCode.UNSUPPORTED)
         return
     if ops and len(ops) < len(plan.ops or ()):
-        message = "some entries have an `f`, and some have none"
+        message = "either all entries or none must have an `f`"
         yield OptionError(("ops",), message, OptionCode.CONFLICT)
     op_names, nodes = (
         workload.workload_operations or workload.required_operations,
@@ -158,7 +168,8 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
     is_built_in = not is_import_path(plan.workload.name) and plan.workload.name != OPERATIONS
     for index, op in ops.items():
         if op.f not in op_names:
-            message = f"the workload {plan.workload.name!r} has no {op.f!r}: {suggest_spelling(op.f, op_names)}"
+            hint = suggest_spelling(op.f, op_names)
+            message = f"the workload {plan.workload.name!r} has no {op.f!r}: {hint}"
             yield OptionError(("ops", index, "f"), message, OptionCode.UNKNOWN_NAME)
         if is_built_in:
             yield from _check_arguments(("ops", index), op)
@@ -181,7 +192,7 @@ def _check_arguments(path: OptionPath, op: ScheduledOp) -> Iterator[OptionError]
         yield OptionError((*path, "value"), f"expected [old, new], got {op.value!r}")
     micro_ops = op.value if isinstance(op.value, list | tuple) else [None]
     if op.f == "txn" and not all(is_list(micro_op, 3) for micro_op in micro_ops):
-        message = f"expected steps such as [[r, 1, null]], got {op.value!r}"
+        message = f"expected micro-operations such as [[r, 1, null]], got {op.value!r}"
         yield OptionError((*path, "value"), message)
 
 
@@ -215,15 +226,17 @@ def check_fault(
     """Check that the system supports a fault and has its targets."""
     missing = sorted(nemesis.required_operations - system.supports)
     shards, available_shards = fault.options.get("shards", 0), system.capabilities.shards
-    # see below
+    # `_check_external_system` has a better message for `corrupt`.
     if missing and not (fault.name == "corrupt" and isinstance(system, ExternalSystem)):
         enabling_options = system.capabilities.enabling_options
         options = ", ".join(sorted({enabling_options[f] for f in missing if f in enabling_options}))
-        hint = f": that takes {options}" if options else ""
-        message = f"{system.name!r} cannot do {', '.join(missing)}, which {fault.name} needs{hint}"
+        hint = f": set {options} to enable it" if options else ""
+        message = (
+            f"{system.name!r} does not support {', '.join(missing)}, which {fault.name} needs{hint}"
+        )
         yield OptionError(path, message, OptionCode.UNSUPPORTED)
     elif available_shards is not None and shards > available_shards:
-        message = f"{shards} are asked for, but {system.name!r} has {available_shards} here"
+        message = f"the fault needs {shards} shards, but {system.name!r} has {available_shards}"
         yield OptionError((*path, "shards"), message, OptionCode.CONFLICT)
     if not isinstance(system, ExternalSystem) and not nemesis.required_actions.isdisjoint(
         EXTERNAL_SYSTEM_ACTIONS
@@ -256,7 +269,10 @@ def _check_targets(
                 len(all_nodes) if selector == "manager" else max_count - (selector == "follower")
             )
             if (count := group.count(qualified)) > max(1, max_count):
-                message = f"{qualified} is named {count} times, for {max_count} such nodes"
+                message = (
+                    f"{qualified} is named {count} times, but there are at most {max_count} such "
+                    "nodes"
+                )
                 yield OptionError(target_path, message, OptionCode.CONFLICT)
     selectors = dict.fromkeys(
         selector for group in groups for selector in group if not target.is_node_name(selector)
@@ -275,8 +291,8 @@ def _check_targets(
         nodes, name = services[service] if service else system.nodes, repr(service or system.name)
         owner = system.service_of(nodes[0]) if isinstance(system, ExternalSystem) else None
         if owner and Backup in nemesis.required_actions and not owner.implements(SupportsBackup):
-            problem = f"nobody says how to take a backup of {name}"
-            message = f"{problem}: a program's `backup` and `restore` do"
+            problem = f"{name} does not support backups"
+            message = f"{problem}: for a program, set `backup` and `restore`"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         roles = owner.roles if owner and service else system.roles
         if selector in ROLE_TARGETS and selector not in roles:
@@ -291,7 +307,9 @@ def _check_targets(
             and index < len(alternatives)
             and not cuts_any_link(selector, nodes, others)
         ):
-            message = f"{selector!r} cuts nothing: there is nobody on the other side"
+            message = (
+                f"{selector!r} cuts no link: there is no node on the other side of the partition"
+            )
             yield OptionError(target_path, message, OptionCode.CONFLICT)
 
 
@@ -320,7 +338,7 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
 
     driver = select_driver(plan.driver, system).capabilities
     if plan.hosts != "local" and not driver.supports_hosts:
-        message = "the simulator has no hosts: it takes `driver: live` (--driver live)"
+        message = "the simulator has no hosts: use `driver: live` (--driver live)"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
     if plan.service_times and not driver.supports_service_times:
         message = "only the simulator of state machines supports service times"
@@ -331,7 +349,8 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
         yield from _check_external_system(plan, system)
     elif system and driver.runs_processes and plan.system.name.startswith("__main__:"):
         message = (
-            f"each node imports {short_name(plan.system.name)}: put it into a module of its own"
+            f"each node must import {short_name(plan.system.name)}: move it from __main__ to an "
+            "importable module"
         )
         yield OptionError(("system",), message, OptionCode.UNSUPPORTED)
     if isinstance(system, StdioSystem):
@@ -350,18 +369,18 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
             if service.capabilities.simulation is SimulationSupport.NONE
         )
         if first_unsupported := next(unsupported, ""):
-            supported = "as programs in Python and a single PostgreSQL, Redis or Valkey can"
-            message = f"{first_unsupported!r} cannot be simulated, {supported}: `driver: live`"
+            supported = "only Python programs and a single PostgreSQL, Redis or Valkey can"
+            message = f"{first_unsupported!r} cannot be simulated ({supported}): use `driver: live`"
             yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     for path, fault, kind in _known_faults(plan):
         if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
             message = f"the clock of {name!r} cannot be moved: {reason}"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if fault.name == "corrupt":
-            problem = (
-                f"nobody but {name!r} knows its records, and how a node comes back without them"
+            problem = f"the record format and recovery procedure of {name!r} are unknown"
+            message = (
+                f"corrupt supports only state machine systems: {problem}; use torn-write instead"
             )
-            message = f"corrupt is for our own systems: {problem}; torn-write can be done"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if fault.name in ("slow-disk", "fill-disk") and disk_backend == "syscalls":
             message = (
@@ -374,18 +393,20 @@ def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
     """Check the driver and the faults against what stdio programs support."""
     nodes = f"nodes of {system.name!r}"
     if plan.driver not in system.drivers:
-        message = f"{nodes} are programs, which cannot be simulated: `driver: live`"
+        message = f"{nodes} are programs, which cannot be simulated: use `driver: live`"
         yield OptionError(("driver",), message, OptionCode.UNSUPPORTED)
     if plan.hosts != "local":
-        message = f"{nodes} run on this machine, where all links can be cut: `local`"
+        message = f"{nodes} can run only on this machine: use `hosts: local`"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
     for path, fault, kind in _known_faults(plan):
         options = fault.options
         if options.get("duplicate") and options.get("clients", "links" not in options):
-            message = "what a client asks once must not come twice: clients: false"
+            message = "client requests must not be duplicated: set `clients: false`"
             yield OptionError((*path, "duplicate"), message, OptionCode.CONFLICT)
         if kind in ("clock", "disk"):
-            message = f"{fault.name} is not for {system.name!r}: links and processes are"
+            message = (
+                f"{system.name!r} does not support {fault.name}, only network and process faults"
+            )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
 
 
@@ -414,7 +435,7 @@ def check_checkers(
         if name not in REGISTRY and not is_import_path(name):
             message = f"unknown checker {name!r}: {suggest_spelling(name, set(REGISTRY))}"
             yield OptionError(("checkers", i), message, OptionCode.UNKNOWN_NAME)
-    # of a workload that is wrong nobody knows them
+    # The checkers of an invalid workload are unknown, so accept every name.
     workload_checkers = workload.checkers if workload else plan.expect
     running = {
         "faults-applied",
@@ -431,7 +452,7 @@ def check_checkers(
     for name, verdict in plan.expect.items():
         path = ("expect", name)
         if name not in running and name in REGISTRY:
-            message = f"no such check is made here; `checkers: [{name}]` adds it"
+            message = f"this check is not enabled; add it with `checkers: [{name}]`"
             yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
         elif name not in running:
             message = f"unknown checker {name!r}: {suggest_spelling(name, running)}"

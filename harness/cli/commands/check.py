@@ -1,4 +1,4 @@
-"""`weaklink check`: any number of histories are judged, each with one line."""
+"""`weaklink check`: check history files and saved runs, and print a verdict for each."""
 
 from __future__ import annotations
 
@@ -49,27 +49,38 @@ if TYPE_CHECKING:
     from weaklink.checker.linearizability.checker import KeyProgressCallback
 
 STDIN_PATH = Path("/dev/stdin")
-ZOOKEEPER_MODEL = "zookeeper"  # judged by its own guarantee, which is not linearizability
-# which touch many keys, and keep a level or not
+# Checks ZooKeeper's guarantees, which are weaker than linearizability.
+ZOOKEEPER_MODEL = "zookeeper"
+# Multi-key transactions, which are checked against an isolation level.
 TRANSACTION_MODELS = ("list-append", "rw-register")
-STALENESS_MODEL = "bounded-staleness"  # how far behind reads are
-ETCD_MODEL = "etcd"  # what a report of its robustness tests is judged by
-JEPSEN_PREFIX = "jepsen:"  # before the name of a workload that is also a model's
-# anomalies that are shown with their operations; the first line says how many there are
+STALENESS_MODEL = "bounded-staleness"
+ETCD_MODEL = "etcd"  # The model shown for reports of etcd's robustness tests.
+JEPSEN_PREFIX = "jepsen:"  # Marks a workload that has the same name as a model.
+# Only this many anomalies get a timeline. The verdict line has the total.
 MAX_ANOMALIES_SHOWN = 3
-# the advice for a check that reached one
+# Appended to the message of a check that reached its time or memory limit.
 LIMIT_HINTS = ("raise --time-limit", "raise --memory-limit")
 DEFAULT_MEMORY_LIMIT = "1GB"
 _EXIT_CODES = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_FAILED, Verdict.UNKNOWN: EXIT_UNKNOWN}
 
 
 class CheckOptions(Struct, frozen=True):
-    """How to judge. `time_limit` is in ns, `memory_limit` in bytes, `jobs` in processes.
+    """The parsed options of `weaklink check`.
 
-    `partition_by`: "" judges each key by itself where operations have a `key`; "key" also takes values
-    `[key value]` apart, as jepsen.independent writes them; "none" takes all as one object. `max_staleness`
-    (ns) and `max_staleness_versions` are what reads may be behind, None where it does not matter. `checker_options` are
-    those of a checker of transactions, `columns` what the columns of a table hold.
+    Attributes:
+        model: The name of a model or workload, optionally followed by ":" and its argument.
+        time_limit: The time limit for each history, in nanoseconds.
+        memory_limit: The checker's memory limit, in bytes.
+        partition_by: "" checks each key separately if operations have a `key`. "key" also splits
+            values of the form `[key value]`, as written by jepsen.independent. "none" treats the
+            whole history as one object.
+        max_staleness: The maximum staleness of a read, in nanoseconds. None means no limit.
+        max_staleness_versions: The same limit as a number of versions.
+        jobs: The number of checker processes.
+        require_unique_values: Whether each written value must be unique.
+        cas_mismatch: Whether a failed compare-and-set means that the value did not match.
+        checker_options: Keyword arguments for a transaction checker.
+        columns: The meaning of the columns of a tabular history.
     """
 
     model: str
@@ -86,9 +97,13 @@ class CheckOptions(Struct, frozen=True):
 
 
 class HistoryReport(Struct, frozen=True, omit_defaults=True):
-    """What came of one file, as `--json` prints it. A file that cannot be read is unknown. `data`
-    is there for zookeeper and transactions: the strongest model that held, and what was judged;
-    for bounded-staleness: how far behind reads were; and for workloads: what Jepsen reports."""
+    """The result of checking one file, as printed by `--json`.
+
+    An unreadable file has the verdict unknown. `data` depends on the model. For ZooKeeper and
+    transactions, it has the strongest consistency model that held and what was checked. For bounded
+    staleness, it has the observed staleness. For other workloads, it has the fields that Jepsen
+    reports.
+    """
 
     file: str
     model: str
@@ -99,9 +114,9 @@ class HistoryReport(Struct, frozen=True, omit_defaults=True):
     cause: str | None
     data: dict[str, Any] = {}
     notes: list[str] = []
-    anomalies: tuple[dict[str, object], ...] = ()  # each with what contradicts what
-    quotes: tuple[LogExcerpt, ...] = ()  # what nodes said that is wrong
-    error: ErrorInfo | None = None  # why the file cannot be read
+    anomalies: tuple[dict[str, object], ...] = ()  # Each includes its conflict edges.
+    quotes: tuple[LogExcerpt, ...] = ()  # Errors that nodes reported.
+    error: ErrorInfo | None = None  # Set if the file is unreadable.
     findings: tuple[Finding, ...] = ()
 
 
@@ -121,9 +136,13 @@ def parse_check_options(
     allowed_anomalies: str = "",
     columns: str = "",
 ) -> CheckOptions:
-    """The flags as values. Raises UserError for a flag that is wrong."""
+    """Validate the flags of `weaklink check` and convert them to options.
+
+    Raises:
+        UserError: If a flag is invalid or does not apply to the model.
+    """
     if consistency_models and model not in TRANSACTION_MODELS:
-        raise UserError(f"--level: only with --model {' or '.join(TRANSACTION_MODELS)}")
+        raise UserError(f"--level: requires --model {' or '.join(TRANSACTION_MODELS)}")
     model, checker_options = _resolve_model_options(
         f"{model}:{consistency_models}" if consistency_models else model,
         initial_value,
@@ -132,25 +151,27 @@ def parse_check_options(
     _find_model(model, checker_options)
     column_mapping = ColumnMapping(columns) if columns else None
     if model == ZOOKEEPER_MODEL and partition_by:
-        raise UserError("--split: zookeeper judges all znodes as one object")
+        raise UserError("--split: zookeeper checks all znodes as one object")
     base_name = model.removeprefix(JEPSEN_PREFIX).partition(":")[0]
     if base_name in TRANSACTION_MODELS and partition_by:
         raise UserError(
-            f"--split: {base_name} judges all keys together, as transactions touch many"
+            f"--split: {base_name} checks all keys together, because transactions span keys"
         )
     if partition_by not in ("", "key", "none"):
         raise UserError(f"--split: expected key or none, got {partition_by!r}")
     workload = _build_workload_checker(model)
     if (model == STALENESS_MODEL or workload) and partition_by == "none":
-        raise UserError(f"--split: {model} judges each key by itself")
+        raise UserError(f"--split: {model} always checks each key separately")
     if model != STALENESS_MODEL and (max_staleness or max_staleness_versions is not None):
-        raise UserError(f"--bound: only with --model {STALENESS_MODEL}")
+        raise UserError(f"--bound: requires --model {STALENESS_MODEL}")
     if cas_mismatch and (workload or model in (ZOOKEEPER_MODEL, STALENESS_MODEL)):
-        raise UserError(f"--cas-mismatch: not with --model {model}")
+        raise UserError(f"--cas-mismatch: cannot be used with --model {model}")
     if max_staleness_versions is not None and max_staleness_versions < 0:
-        raise UserError(f"--bound-versions: expected a number from 0, got {max_staleness_versions}")
+        raise UserError(
+            f"--bound-versions: expected an integer of at least 0, got {max_staleness_versions}"
+        )
     if jobs is not None and jobs < 1:
-        raise UserError(f"--jobs: expected a number from 1, got {jobs}")
+        raise UserError(f"--jobs: expected an integer of at least 1, got {jobs}")
     staleness_ns = parse_duration_option("--bound", max_staleness) if max_staleness else None
     time_limit_ns, memory_bytes = (
         parse_duration_option("--time-limit", time_limit),
@@ -173,12 +194,19 @@ def parse_check_options(
 def _resolve_model_options(
     model: str, initial_value: str | None, allowed_anomalies: str
 ) -> tuple[str, dict[str, Any]]:
-    """The model with its first value; transactions take that as an option. Raises UserError."""
+    """Return the model name and the checker's keyword arguments for these flags.
+
+    The initial value is appended to the model name after a colon, except for rw-register, which
+    takes it as a keyword argument.
+
+    Raises:
+        UserError: If a flag does not apply to the model.
+    """
     from weaklink.checker.linearizability.initial_state import MODELS_WITH_INITIAL_VALUE
 
     name = model.removeprefix(JEPSEN_PREFIX).partition(":")[0]
     if allowed_anomalies and name not in TRANSACTION_MODELS:
-        raise UserError(f"--allow: only with --model {' or '.join(TRANSACTION_MODELS)}")
+        raise UserError(f"--allow: requires --model {' or '.join(TRANSACTION_MODELS)}")
     options: dict[str, Any] = {"allow": allowed_anomalies} if allowed_anomalies else {}
     if initial_value is None:
         return model, options
@@ -186,7 +214,7 @@ def _resolve_model_options(
         return model, options | {"initial": initial_value}
     if model not in MODELS_WITH_INITIAL_VALUE:
         raise UserError(
-            f"--initial: only with --model {', '.join(MODELS_WITH_INITIAL_VALUE)} or rw-register"
+            f"--initial: requires --model {', '.join(MODELS_WITH_INITIAL_VALUE)} or rw-register"
         )
     return f"{model}:{initial_value}", options
 
@@ -201,8 +229,13 @@ def _parse_memory_limit(text: str | None) -> int:
 
 
 def _find_model(model: str, options: Mapping[str, str], value_format: str = "json") -> Any:
-    """The model of this name; the name itself where it has a checker of its own. Raises UserError
-    for an unknown name."""
+    """Return the model or workload checker that `model` names.
+
+    For zookeeper and bounded-staleness, which have dedicated checkers, return the name itself.
+
+    Raises:
+        UserError: If the name is unknown.
+    """
     from weaklink.checker.api import resolve_model
 
     if model in (ZOOKEEPER_MODEL, STALENESS_MODEL):
@@ -217,7 +250,7 @@ def _find_model(model: str, options: Mapping[str, str], value_format: str = "jso
 
 
 def jepsen_workload_names() -> list[str]:
-    """The workloads of Jepsen by the names that `--model` takes."""
+    """Return the names of the Jepsen workloads as `--model` accepts them."""
     from weaklink.checker.models import MODELS
     from weaklink.checker.workloads import WORKLOAD_CHECKERS
 
@@ -227,9 +260,14 @@ def jepsen_workload_names() -> list[str]:
 def _build_workload_checker(
     model: str, extra_options: Mapping[str, str] = {}, value_format: str = "json"
 ) -> Checker | None:
-    """The checker of a workload; None where a text names none. After a colon may be its options,
-    as JSON, by name or only the first, or as plain text: `bank:100`, `bank:{"negative": true}`.
-    Raises UserError for options that it does not take."""
+    """Build the workload checker that `model` names, or return None if it names none.
+
+    A colon may follow the name, and then either the first argument (`bank:100`) or a JSON object of
+    keyword arguments (`bank:{"negative": true}`).
+
+    Raises:
+        UserError: If the checker rejects the arguments.
+    """
     from weaklink.checker.linearizability.initial_state import parse_user_value
     from weaklink.checker.workloads import WORKLOAD_CHECKERS
 
@@ -246,18 +284,20 @@ def _build_workload_checker(
     try:
         return factory(**argument) if isinstance(argument, dict) else factory(argument)  # type: ignore[no-any-return]
     except (TypeError, ValueError) as error:
-        prefix = name if extra_options else f"{name!r} does not take {options_text!r}"
+        prefix = name if extra_options else f"{name!r} does not accept {options_text!r}"
         raise UserError(f"{prefix}: {error}") from None
 
 
 def check_files(
     files: Sequence[str], options: CheckOptions, *, as_json: bool, plot_dir: Path | None = None
 ) -> int:
-    """Judge every file and say so, one line each, and of an invalid one what contradicts what; the
-    exit code over all. A file that cannot be read is said to be so, with its line, and the others
-    are judged all the same. What is wrong is drawn into `plot_dir`, a folder a history."""
+    """Check each history file, print its verdict, and return the combined exit code.
+
+    An unreadable file is reported and does not stop the other checks. If `plot_dir` is given, the
+    anomalies of each history are plotted in a subdirectory of it.
+    """
     if plot_dir is not None and plot_dir.exists() and not plot_dir.is_dir():
-        raise UserError(f"--pictures: {plot_dir} is no folder")
+        raise UserError(f"--pictures: {plot_dir} is not a directory")
     exit_codes = []
     for file in files:
         checked = _check_file(file, options)
@@ -272,7 +312,7 @@ def check_files(
 
 
 def _print_result(checked: _CheckedFile, as_json: bool, plot_dir: Path | None) -> None:
-    """Say what came of one history; draw what is wrong where that was asked for."""
+    """Print the result for one history, and plot its anomalies if `plot_dir` is given."""
     report, history, result = checked.report, checked.history, checked.result
     assert history is not None and result is not None
     has_anomalies = bool(result.anomalies)
@@ -294,15 +334,22 @@ def _print_result(checked: _CheckedFile, as_json: bool, plot_dir: Path | None) -
 def reject_without_model(options: Mapping[str, object]) -> None:
     """Raise UserError if any of these options, which need --model, has a value."""
     if given := [name for name, value in options.items() if value not in (None, "")]:
-        advice = "A run directory is checked as its plan says; `weaklink report RUN` draws it"
-        raise UserError(f"{', '.join(given)}: only with --model. {advice}")
+        advice = (
+            "A run directory is checked according to its plan; use `weaklink report RUN` to plot it"
+        )
+        raise UserError(f"{', '.join(given)}: requires --model. {advice}")
 
 
 def check_directories(
     names: Sequence[str], time_limit: str, memory_limit: str | None, *, as_json: bool
 ) -> int:
-    """Judge kept runs by their own plans, and etcd's reports by etcd's promises; the exit code over
-    all. Raises UserError for what is neither: a history alone needs a model."""
+    """Check saved runs and etcd robustness reports, and return the combined exit code.
+
+    A run is checked according to its plan, and a report against etcd's guarantees.
+
+    Raises:
+        UserError: If a name refers to a history file, which needs a model.
+    """
     from weaklink.checker.models import MODELS
     from weaklink.harness.cli.commands.report import check_saved_run
 
@@ -327,8 +374,7 @@ def check_directories(
 
 
 def _is_etcd_report(path: Path) -> bool:
-    """Whether this is a report of etcd. Its reader is slow to import, and no file is a report."""
-    if not path.is_dir():
+    if not path.is_dir():  # A report is a directory. This avoids the slow import below.
         return False
     from weaklink.harness.history.formats.etcd_report import is_etcd_report
 
@@ -336,7 +382,7 @@ def _is_etcd_report(path: Path) -> bool:
 
 
 def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json: bool) -> int:
-    """Judge a report of etcd's robustness tests, and say so; the exit code."""
+    """Check a report of etcd's robustness tests, print the verdict, and return the exit code."""
     from weaklink.checker.base.budget import default_budget, with_limit_hint
     from weaklink.checker.etcd.checker import check_report, format_locations
     from weaklink.harness.history.formats.etcd_report import open_report
@@ -380,7 +426,8 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
     ]
     reason = f": {result.headline or result.cause}" if result.cause else ""
     echo(
-        f"{name}: {result.verdict} ({ETCD_MODEL}, {', '.join(counts)}, {report.check_ms:.0f} ms){reason}"
+        f"{name}: {result.verdict} ({ETCD_MODEL}, {', '.join(counts)}, "
+        f"{report.check_ms:.0f} ms){reason}"
     )
     for violation in violations:
         suffix = f" (the first of {violation['times']:,})" if violation["times"] > 1 else ""
@@ -389,14 +436,13 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
 
 
 class _CheckedFile(Struct):
-    """One file: what to print of it and its exit code, with its history and result if it could be
-    read."""
+    """The outcome for one file. `history` and `result` are None if it is unreadable."""
 
     report: HistoryReport
     exit_code: int
     history: History | None = None
     result: CheckResult | None = None
-    checker_name: str = ""  # by name: pictures say what does not hold
+    checker_name: str = ""  # Plots use it to name the violated guarantee.
 
 
 def _check_file(file: str, options: CheckOptions) -> _CheckedFile:
@@ -465,7 +511,10 @@ def _check_file(file: str, options: CheckOptions) -> _CheckedFile:
 
 
 def _check_node_reports(history: History, options: CheckOptions) -> dict[str, CheckResult]:
-    """What is wrong with what nodes said of themselves, by checker: no model allows it."""
+    """Check the events that nodes reported, and return the invalid results by checker name.
+
+    These failures, such as a crash, are violations under every model.
+    """
     from weaklink.checker.base.budget import default_budget
     from weaklink.checker.run.node_reports import add_node_report_checkers
 
@@ -478,23 +527,28 @@ def _check_node_reports(history: History, options: CheckOptions) -> dict[str, Ch
 
 
 def _assumption_notes(result: CheckResult) -> list[str]:
-    """What the checker assumed about the history, a sentence each."""
-    note = "increments are answered with what was added: taken to say nothing about the number"
+    """Return one sentence for each assumption that the checker made about the history."""
+    note = (
+        "increments return the amount added, so their results are assumed not to reveal the "
+        "counter's value"
+    )
     assumed: list[str] = result.data.get("assumed", [])
     return [note] if result.data.get("repeats_amounts") else assumed
 
 
 def _resolve_history_path(file: str) -> Path:
-    """The file or folder itself; else the run of that name, where there is one."""
+    """Return `file` as a path if it exists, or else the directory of the run that it names."""
     path = Path(file)
     if _is_etcd_report(path):
-        raise UserError(f"{file}: a report of etcd is judged by etcd's promises: leave out --model")
+        raise UserError(
+            f"{file}: an etcd report is checked against etcd's guarantees; omit --model"
+        )
     if path.exists():
         return path
     try:
         return find_run_directory(file)
     except UserError:
-        return path  # whoever reads it says that it is not there
+        return path  # The loader reports that the file is missing.
 
 
 def _require_zookeeper_fields(history: History, path: Path) -> None:
@@ -535,7 +589,10 @@ def _build_checker(
 
 
 def _run_checker(file: str, history: History, options: CheckOptions) -> tuple[CheckResult, str]:
-    """The result, and the name of the checker that it is of."""
+    """Check the history, and return the result and the checker's name.
+
+    The name is "" if the check ran out of memory or a user-defined model crashed.
+    """
     from weaklink.checker.base.budget import default_budget, with_limit_hint
     from weaklink.harness.cli.progress import show_count_progress
 
@@ -546,33 +603,38 @@ def _run_checker(file: str, history: History, options: CheckOptions) -> tuple[Ch
             result = checker.check(history, budget)
         except MemoryError:
             return CheckResult.unknown(
-                FindingCode.OUT_OF_MEMORY.finding("the machine has no more memory")
+                FindingCode.OUT_OF_MEMORY.finding("the machine ran out of memory")
             ), ""
         except Exception as error:
             description = _describe_model_error(error, options.model)
             if description is None:
                 raise
-            message, exception = f"the model broke: {description}", stable_exception_name(error)
+            message, exception = (
+                f"the model raised an exception: {description}",
+                stable_exception_name(error),
+            )
             return CheckResult.unknown(
                 FindingCode.MODEL_CRASHED.finding(message, exception=exception)
             ), ""
     if result.verdict == Verdict.VALID and not _has_ok_op(history):
-        message = "too little observed: no operation was ok"
+        message = "nothing to check: no operation succeeded"
         result = CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message))
     return with_limit_hint(result, *LIMIT_HINTS), checker.name
 
 
 def _has_ok_op(history: History) -> bool:
-    """Whether any operation of a client was answered ok."""
+    """Return whether any client operation succeeded."""
     if history.columns is not None:
         return history.columns.has_ok()
     return any(op.type == OK and op.is_client for op in history.ops)
 
 
 def _describe_model_error(error: Exception, model: str) -> str | None:
-    """What went wrong in the user's own model, and where; None where the error is this
-    program's."""
-    module = sys.modules.get(model.partition(":")[0])  # a bundled model has none of its name
+    """Describe an exception from a user-defined model, with its source location.
+
+    Return None if the exception did not come from such a model.
+    """
+    module = sys.modules.get(model.partition(":")[0])  # None for a bundled model.
     file = getattr(module, "__file__", None)
     if file is None:
         return None
@@ -615,21 +677,21 @@ def _format_report(report: HistoryReport) -> str:
 
 
 def _format_staleness(report: HistoryReport) -> list[str]:
-    """How far behind reads were, in one line; nothing for other models."""
+    """Return a line about the observed staleness, or no lines for other models."""
     data = report.data
     if report.model != STALENESS_MODEL or not data.get("reads"):
         return []
-    stale = f"{data['stale_reads']:,} of {data['reads']:,} reads were behind"
+    stale = f"{data['stale_reads']:,} of {data['reads']:,} reads were stale"
     maximum = f"by {data['versions_behind']} versions and {data['ms_behind']:,} ms at most"
     return [f"{stale}, {maximum} (keys with a known order: {data['keys_with_known_order']})"]
 
 
 def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:
-    """The rules that could not be judged, a line for each reason."""
+    """List the rules that could not be checked, with one line for each reason."""
     by_reason: dict[str, list[str]] = {}
     for rule, reason in data.get("not_judged", {}).items():
         by_reason.setdefault(reason, []).append(rule)
-    return [f"not judged: {', '.join(rules)}: {reason}" for reason, rules in by_reason.items()]
+    return [f"not checked: {', '.join(rules)}: {reason}" for reason, rules in by_reason.items()]
 
 
 def _format_verdict_counts(exit_codes: Sequence[int]) -> str:
@@ -646,7 +708,7 @@ def _format_verdict_counts(exit_codes: Sequence[int]) -> str:
 
 
 def format_anomalies(history: History, result: CheckResult) -> list[str]:
-    """The first anomalies as text: the operations that contradict one another, as a timeline."""
+    """Format the first few anomalies as text timelines of their conflicting operations."""
     from weaklink.harness.report.plots.swimlanes import index_calls
 
     anomalies = result.anomalies[:MAX_ANOMALIES_SHOWN]
@@ -662,7 +724,7 @@ def format_anomalies(history: History, result: CheckResult) -> list[str]:
 
 
 def serialize_anomalies(history: History, result: CheckResult) -> tuple[dict[str, object], ...]:
-    """All anomalies as plain data, for JSON."""
+    """Convert all anomalies to JSON-compatible dictionaries."""
     from weaklink.harness.report.plots.swimlanes import index_calls
 
     calls = index_calls(
@@ -674,8 +736,10 @@ def serialize_anomalies(history: History, result: CheckResult) -> tuple[dict[str
 def plot_anomalies(
     plot_dir: Path, name: str, history: History, result: CheckResult, checker_name: str
 ) -> list[str]:
-    """Draw the anomalies into the folder of this name in `plot_dir`, a picture and a page each;
-    says which, and what could not be drawn."""
+    """Write a plot and an HTML page for each anomaly under `plot_dir / name`.
+
+    Return the lines to print: the files written, followed by any rendering errors.
+    """
     from weaklink.harness.analysis.fault_intervals import find_fault_and_epoch_intervals
     from weaklink.harness.report.html import anomaly_index
     from weaklink.harness.report.warnings import RenderErrorLog
@@ -696,4 +760,4 @@ def plot_anomalies(
     files = [
         file for plot in plots for file in (plot.plot_path, plot.page_path) if file is not None
     ]
-    return [f"drawn: {file}" for file in files] + notes.messages
+    return [f"plot: {file}" for file in files] + notes.messages

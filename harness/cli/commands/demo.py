@@ -1,4 +1,4 @@
-"""`weaklink known`: what is known to go wrong in real databases, and seen here in one command."""
+"""`weaklink demo`: reproduce a known anomaly of a real database with one command."""
 
 from __future__ import annotations
 
@@ -38,8 +38,10 @@ FEATURE_BY_FAULT = {
 
 
 def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
-    """List the findings and whether this machine can run them; or run one, by its name or by that
-    of its database, after installing what it lacks. The exit code."""
+    """Install the dependencies of a demo, run it, and return the exit code.
+
+    `name` is the name of a demo or of its database. If it is empty, list all demos instead.
+    """
     paths = {
         path.stem: path
         for root in plan_loader.plan_search_roots()
@@ -56,9 +58,9 @@ def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
     if not matches:
         systems = {plan.system.name for plan in plans.values()}
         raise UserError(
-            f"nothing is known of {name!r}: {suggest_spelling(name, {*systems, *plans})}"
+            f"there is no demo named {name!r}: {suggest_spelling(name, {*systems, *plans})}"
         )
-    # What goes wrong comes before the settings that prevent it.
+    # Prefer a demo that shows an anomaly to one with the settings that prevent it.
     chosen = min(matches, key=lambda stem: Verdict.INVALID not in plans[stem].expect.values())
     required = _required_features(plans[chosen], _probe_features())
     for command in dict.fromkeys(
@@ -67,7 +69,7 @@ def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
         _run_install_command(command)
     if missing := _missing_dependency_hints(plans[chosen], _probe_features()):
         raise InfrastructureError(
-            f"{chosen} takes more than this machine has: {'; '.join(missing)}",
+            f"{chosen} needs dependencies that this machine lacks: {'; '.join(missing)}",
             code=ErrorCode.DEPENDENCY_MISSING,
         )
     echo(
@@ -76,7 +78,7 @@ def run_demo(name: str, overrides: plan_loader.PlanOverrides) -> int:
     exit_code = run.run_plans([str(paths[chosen])], overrides, as_json=False, junit_path=None)
     others = [stem for stem in matches if stem != chosen]
     if others:
-        echo(f"more of {plans[chosen].system.name}: {', '.join(others)}")
+        echo(f"other demos for {plans[chosen].system.name}: {', '.join(others)}")
     return exit_code
 
 
@@ -86,8 +88,11 @@ def _list_demos(plans: Mapping[str, Plan]) -> None:
         hints = _missing_dependency_hints(plan, features)
         echo(f"{'no ' if hints else 'yes'}  {stem:<{width}}  {sanitize_line(plan.title)}")
         for hint in hints:
-            echo(f"{'':{width + 7}}takes: {hint}")
-    echo(f"`{executable_name()} known NAME` runs one, and installs what it takes; yes: all is here")
+            echo(f"{'':{width + 7}}needs: {hint}")
+    echo(
+        f"`{executable_name()} known NAME` installs a demo's dependencies and runs it (yes: ready "
+        "to run)"
+    )
 
 
 def _probe_features() -> Mapping[str, host_capabilities.FeatureStatus]:
@@ -97,7 +102,7 @@ def _probe_features() -> Mapping[str, host_capabilities.FeatureStatus]:
 def _missing_dependency_hints(
     plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
 ) -> Sequence[str]:
-    """How to get what this plan needs and this machine lacks."""
+    """Return installation hints for the plan's dependencies that this machine lacks."""
     return list(
         dict.fromkeys(
             hint for feature in _required_features(plan, features) for hint in feature.install_hints

@@ -1,4 +1,4 @@
-"""`weaklink doctor`: what this machine, or each host, has and can do."""
+"""`weaklink doctor`: report which features this machine or remote hosts support."""
 
 from __future__ import annotations
 
@@ -19,15 +19,17 @@ from weaklink.harness.plan.ssh_target import SshOptions
 from weaklink.harness.runner import host_capabilities, plan_loader
 
 LOCAL_HOST = "this machine"
-# as a remote host is opened for them; nothing of it is started
+# Placeholders that opening a remote host requires. No node is started.
 PROBE_NODE, PROBE_SYSTEM = ("n1", "toy")
 
 
 def report_host_capabilities(
     hosts: Sequence[str], *, set_options: Sequence[str], as_json: bool
 ) -> int:
-    """Print what each host can do, or this machine where none is named; returns 255 where a host
-    cannot be used."""
+    """Print the features of each host, or of this machine if `hosts` is empty.
+
+    Return EXIT_ERROR if any host is unusable, and EXIT_OK otherwise.
+    """
     ssh_options = convert_options(
         SshOptions, plan_loader.options_from_flags(set_options, "driver_options", struct=SshOptions)
     )
@@ -54,9 +56,12 @@ def report_host_capabilities(
 
 
 def probe_remote_host(address: str, ssh_options: SshOptions) -> Mapping[str, list[str]]:
-    """What a host has and can do (harness.drivers.live.hosts.probe), as a run would see it: by the
-    agent, which is gone again at the end. Raises InfrastructureError where the host cannot be used,
-    UserError for a wrong address."""
+    """Probe a host's capabilities through a temporary SSH agent, as a run would see them.
+
+    Raises:
+        InfrastructureError: If the host is unusable.
+        UserError: If the address is invalid.
+    """
     with ScratchDirectory() as scratch_dir, temporary_event_loop() as loop:
         return loop.run_until_complete(_probe_over_ssh(address, ssh_options, scratch_dir))
 

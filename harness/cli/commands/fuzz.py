@@ -1,4 +1,4 @@
-"""`weaklink chaos` and `weaklink explore`: runs until time is over; what fails is made smaller."""
+"""`weaklink chaos` and `weaklink fuzz`: run tests for a fixed time and shrink the failures."""
 
 from __future__ import annotations
 
@@ -60,22 +60,28 @@ from weaklink.harness.store.run_result import RunResult, compare_with_expected, 
 from weaklink.harness.store.signature import FailureSignature
 from weaklink.harness.store.triage import load_triage
 
-# per failure, at most
+# The limit for each failure.
 MAX_SHRINK_TIME = {DriverMode.SIM: 60 * SECOND, DriverMode.LIVE: 600 * SECOND}
-# The runs that must fit into that time. Fewer live runs find nothing smaller.
+# Shrinking is skipped unless this many runs fit in its time. Fewer live runs achieve nothing.
 MIN_SHRINK_RUNS = {DriverMode.SIM: 0, DriverMode.LIVE: 10}
-SHRINK_TIME_FRACTION = 0.25  # of a campaign's time, for all failures together
-# seeds that an example of an earlier failure is given: its moment may have moved
+SHRINK_TIME_FRACTION = 0.25  # The fraction of a campaign's time for all shrinking.
+# A saved example is retried with several seeds, because code changes can shift its timing.
 SEEDS_PER_EXAMPLE = 5
-MAX_ITEMS_SHOWN = 3  # states that no fault met, and reasons why nobody knows
+MAX_ITEMS_SHOWN = 3  # Truncates lists in the summary, such as the reasons for unknown verdicts.
 
-RandomizedSettings = Mapping[str, SettingValue]  # settings, and the number of `nodes`
+RandomizedSettings = Mapping[str, SettingValue]  # Includes the node count, as "nodes".
 
 
 class RunTask(Struct, frozen=True):
-    """A piece of work: to run a plan, which `command` does again. Failures that are `known_signatures` are
-    counted, and no more; that of a plan which `is_minimal` is not made smaller. `retried_signature` is the
-    failure that the plan is an example of."""
+    """A request for a worker to run a plan.
+
+    Attributes:
+        plan: The plan, including its seed.
+        command: The command that reproduces the run.
+        known_signatures: Failures that were already seen. A recurrence is only counted.
+        retried_signature: The failure of which the plan is a saved example, or "".
+        is_minimal: Whether the plan is already minimal, so that a failure is not shrunk.
+    """
 
     plan: Plan
     command: str
@@ -85,14 +91,19 @@ class RunTask(Struct, frozen=True):
 
     @property
     def is_shrunk_example(self) -> bool:
-        """Whether it is an example with so few operations that a mended system may leave a check
-        without a verdict. Such a run says nothing, and is not counted."""
+        """Whether the plan is a saved example with a fixed number of operations.
+
+        Once the bug is fixed, so few operations may leave a check without a verdict. Such an
+        unknown run is not counted.
+        """
         return bool(self.retried_signature) and self.plan.ops is not None
 
 
 class ShrinkTask(Struct, frozen=True):
-    """A piece of work: to make the plan of a failed run smaller. It was handed out at `start`
-    (s, monotonic)."""
+    """A request for a worker to shrink the plan of a failed run.
+
+    `start` is the `time.monotonic()` at which the task was scheduled.
+    """
 
     signature: str
     run_dir: Path
@@ -108,11 +119,10 @@ def run_chaos(
     junit_path: Path | None,
     executor: ExecutorConfig,
 ) -> int:
-    """Run the plans in turn, each time with a seed nobody has used, until `max_time` is spent; the
-    exit code over all runs.
+    """Run the plans in rotation with fresh seeds, and return the combined exit code.
 
-    A run begins while time is left, so the last one may end after the budget. Passing runs are
-    counted, and leave no folder.
+    Runs start until `max_time` has passed, so the last one may end later. Passing runs are counted
+    but not saved.
     """
     plans = plan_loader.load_runnable_plans(names, overrides)
     convert_signatures(overrides.results_dir, partial(failure_db.is_covered_by, plans=plans))
@@ -136,15 +146,17 @@ def run_fuzz(
     junit_path: Path | None,
     executor: ExecutorConfig,
 ) -> int:
-    """Run plans that are drawn, each only once, as `run_chaos` does. `names` are systems or plans to
-    draw them from. A run of which nobody knows whether it went wrong is counted, and does not
-    fail, unless nobody knows of any."""
+    """Run randomly generated plans for `max_time`, and return the combined exit code.
+
+    `names` are the base plans, or systems whose plans are all used as base plans. Unknown runs are
+    counted, but fail the campaign only if every run is unknown.
+    """
     plans = _load_base_plans(names, overrides)
     convert_signatures(overrides.results_dir, partial(failure_db.is_covered_by, plans=plans))
     for kind, reason in dict.fromkeys(
         item for plan in plans for item in get_excluded_faults(plan).items()
     ):
-        echo_progress(f"no {kind} faults are drawn: {reason}")
+        echo_progress(f"no {kind} faults are generated: {reason}")
     if setting_names := dict.fromkeys(
         name for plan in plans for name in list_fuzzable_settings(plan)
     ):
@@ -153,17 +165,17 @@ def run_fuzz(
         )
     first_seed = _first_seed(overrides)
     if overrides.seed is None:
-        # so that no shard leaves out what others do
+        # Align the seeds so that no shard skips a kind of plan that the others run.
         first_seed -= first_seed % (len(plans) * KEEP_BASE_PERIOD)
     overrides = replace(overrides, fuzz_targets=tuple(names))
-    description = f"drawn from {pluralize(len(plans), 'plan')}"
+    description = f"generated from {pluralize(len(plans), 'plan')}"
     campaign = _Campaign(overrides, Retention.FAILURES, max_time, description, first_seed)
     new_plans = (generate_plan(plans, seed) for seed in count(first_seed))
     return campaign.run("explore", executor.select_shard(new_plans), plans, executor, junit_path)
 
 
 def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
-    """The plans of these names, or of these systems, that expect nothing to go wrong."""
+    """Load plans by plan or system name, except those that expect a failure."""
     plans: list[Plan] = []
     for name in names:
         system_plans = [
@@ -173,7 +185,9 @@ def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Pla
         plans += plan_loader.load_runnable_plans(system_plans or [name], overrides)
     if base_plans := select_base_plans(plans):
         return base_plans
-    message = "every plan expects something to go wrong, so nothing would be new"
+    message = (
+        "every plan already expects a failure; fuzzing needs a base plan that is expected to pass"
+    )
     raise UserError(f"{', '.join(names)}: {message}")
 
 
@@ -182,7 +196,7 @@ def _first_seed(overrides: PlanOverrides) -> int:
 
 
 class _Campaign:
-    """Runs until time is over, and what is learnt of them."""
+    """A time-limited series of runs, with its failures and statistics."""
 
     def __init__(
         self,
@@ -203,16 +217,16 @@ class _Campaign:
         self._start = self._last_progress = time.monotonic()
         self._deadline = self._start + max_time_ns / SECOND
         self._started_at = datetime.now().astimezone()
-        self._in_flight: dict[str, RunTask] = {}  # by their commands
+        self._in_flight: dict[str, RunTask] = {}  # Keyed by reproduction command.
         self._outcomes: list[RunResult] = []
-        self._unknown_settings: list[RandomizedSettings] = []  # for each of them that is unknown
-        self._failures: dict[str, FailedRuns] = {}  # by what they are called
+        self._unknown_settings: list[RandomizedSettings] = []  # Parallel to `_outcomes`.
+        self._failures: dict[str, FailedRuns] = {}  # Keyed by signature.
         self._stats = campaign_stats.RunTally(self._started_at, self._started_at)
         file_name = f"{format_directory_name(self._started_at)}-{secrets.token_hex(3)}.json"
         self._stats_file = overrides.results_dir / campaign_stats.TALLIES_DIRECTORY / file_name
         self._shrink_queue: list[RunResult] = []
-        self._shrink_seconds: dict[str, float] = {}  # seconds, by failure: set aside, or taken
-        self._coverage: dict[CoveragePoint, int] = {}  # the number of the run that first was in it
+        self._shrink_seconds: dict[str, float] = {}  # Time reserved or spent, by signature.
+        self._coverage: dict[CoveragePoint, int] = {}  # Index of the first run to reach it.
 
     def run(
         self,
@@ -222,12 +236,16 @@ class _Campaign:
         executor: ExecutorConfig,
         junit_path: Path | None,
     ) -> int:
-        """Go on until time is over; what is known by then is said also where somebody ends it."""
+        """Execute tasks until the deadline, and return the combined exit code.
+
+        The summary and the reports are written even if the campaign is interrupted.
+        """
         if junit_path is not None:
-            # what cannot be written is said now, not when all is over
+            # Report an unwritable path now, and not at the end of the campaign.
             junit.write_junit_xml(junit_path, [])
         results_dir = self._overrides.results_dir
-        if self._deadline > self._start:  # else it is one run, as we say to repeat it: no new night
+        # With no time, this reproduces one run and starts no session.
+        if self._deadline > self._start:
             self._stats.campaigns = [f"{command} {executor.shard}".strip()]
         examples = (
             failure_db.load_examples(results_dir, plans) if self._overrides.seed is None else ()
@@ -276,7 +294,7 @@ class _Campaign:
         )
 
     def _load_saved_outcome(self, task: RunTask) -> RunResult | None:
-        """What came of a run whose process was ended while it drew pictures."""
+        """Recover the result of a run whose worker was killed while rendering plots, if any."""
         return recover_run_result(
             self._overrides.results_dir, task.plan.name, task.command, self._started_at
         )
@@ -289,16 +307,16 @@ class _Campaign:
         self._save_stats()
 
     def _save_stats(self) -> None:
-        """Write down what is counted so far: the campaign may be killed."""
+        """Save the statistics so far, in case the campaign is killed."""
         self._stats.ended = datetime.now().astimezone()
         if self._outcomes:
-            with suppress(OSError, UserError):  # which is said at the end
+            with suppress(OSError, UserError):  # The summary reports this failure.
                 ensure_inside(self._overrides.results_dir, self._stats_file)
                 self._stats_file.parent.mkdir(parents=True, exist_ok=True)
                 write_json(self._stats_file, self._stats)
 
     def _print_summary(self) -> None:
-        """What failed, what did not fail again, and what was seen."""
+        """Print the failures, the reasons for unknown verdicts, the coverage and the totals."""
         if self._outcomes:
             unsaved_stats = None if self._stats_file.is_file() else self._stats
             if unsaved_stats:
@@ -313,13 +331,16 @@ class _Campaign:
             paragraph.print_totals(self._outcomes, paragraphs)
 
     def _tolerated_exit_codes(self) -> tuple[int, ...]:
-        """The exit code of runs of which nobody knows, where that may be, but not of all runs."""
+        """Return the nonzero exit codes of runs that do not fail the campaign.
+
+        A fuzzing campaign tolerates unknown runs, unless every run is unknown.
+        """
         may_be_unknown = EXIT_UNKNOWN in self._retention.passing_exit_codes
         has_verdict = any(outcome.exit != EXIT_UNKNOWN for outcome in self._outcomes)
         return (EXIT_UNKNOWN,) if may_be_unknown and has_verdict else ()
 
     def _resolved_signatures(self) -> set[str]:
-        """Earlier failures of which all examples pass now."""
+        """Return the signatures of earlier failures whose retried examples all passed."""
         return {
             signature
             for signature, exit_codes in self._stats.retried.items()
@@ -327,7 +348,7 @@ class _Campaign:
         }
 
     def _format_unknown_reasons(self) -> list[str]:
-        """Why nobody knows of some runs whether they went wrong; the most frequent reasons."""
+        """Format the most frequent reasons for unknown verdicts, one line each."""
         groups: dict[FailureSignature, tuple[str, list[RandomizedSettings]]] = {}
         for outcome, settings in zip(self._outcomes, self._unknown_settings, strict=True):
             if outcome.exit == EXIT_UNKNOWN and outcome.failure not in self._failures:
@@ -340,7 +361,7 @@ class _Campaign:
                         runs.append(settings)
         return [
             f"unknown in {pluralize(len(runs), 'run')}: {reason}"
-            + (f" (drawn: {common})" if common else "")
+            + (f" (random settings: {common})" if common else "")
             for reason, runs in sorted(groups.values(), key=lambda group: -len(group[1]))[
                 :MAX_ITEMS_SHOWN
             ]
@@ -354,10 +375,16 @@ class _Campaign:
         plan_count: int,
         jobs: int,
     ) -> Iterator[RunTask | ShrinkTask]:
-        """What to do next, as somebody is free: examples of earlier failures, in up to half of the
-        time, then at least one fresh plan. Each of the `plan_count` has a run before anything is made
-        smaller, while that fits in half of what is left. From then on a new failure is made smaller
-        at once, as long as that has taken no more than its SHARE of the time of all `jobs`."""
+        """Yield the next task whenever a worker is free.
+
+        There are three phases:
+
+        1. Retry saved examples of earlier failures, for at most half of the time.
+        2. Run each of the `plan_count` plans once, for at most half of the remaining time. At least
+           one plan always runs.
+        3. Run new plans until the deadline. Shrinking a new failure takes priority while shrinking
+           has used at most SHRINK_TIME_FRACTION of the elapsed time of all workers.
+        """
         overrides = PlanOverrides(results_dir=self._overrides.results_dir)
         for example in examples:
             for seed in range(example.plan.seed, example.plan.seed + SEEDS_PER_EXAMPLE):
@@ -376,7 +403,7 @@ class _Campaign:
             used_s, now = sum(self._shrink_seconds.values()), time.monotonic()
             if self._shrink_queue and used_s <= SHRINK_TIME_FRACTION * jobs * (now - self._start):
                 allowance_s = SHRINK_TIME_FRACTION * jobs * (self._deadline - self._start) - used_s
-                # Some of it is for the smallest run and its pictures, and for the next failure.
+                # Leave time to rerun and plot the shrunk plan, and for the next failure.
                 allotted_s = min(remaining_s / 2, allowance_s / max(1.5, len(self._shrink_queue)))
                 failed = self._shrink_queue.pop(0)
                 mode = failed.driver.capabilities.mode
@@ -386,7 +413,7 @@ class _Campaign:
                 self._shrink_seconds[failed.failure] = time_limit / SECOND
                 assert failed.folder is not None
                 echo_progress(
-                    f"{failed.plan}: making its plan smaller for {format_duration(time_limit)}",
+                    f"{failed.plan}: shrinking the plan for up to {format_duration(time_limit)}",
                     err=True,
                 )
                 yield ShrinkTask(failed.failure, failed.folder, time_limit, now)
@@ -405,7 +432,7 @@ class _Campaign:
         for point in outcome.situations:
             self._coverage.setdefault(point, len(self._outcomes))
         outcome = replace(outcome, situations=frozenset())
-        self._outcomes.append(replace(outcome, reached={}))  # which the tally sums up
+        self._outcomes.append(replace(outcome, reached={}))  # `_stats` has the totals.
         self._unknown_settings.append(settings if outcome.exit == EXIT_UNKNOWN else {})
         if task.retried_signature:
             self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit)
@@ -429,7 +456,7 @@ class _Campaign:
                 [
                     RunNote(
                         NoteCode.RANDOM_SETTINGS,
-                        f"drawn for this run: {_format_common_settings([settings])}",
+                        f"random settings of this run: {_format_common_settings([settings])}",
                     )
                 ]
                 if settings
@@ -443,7 +470,7 @@ class _Campaign:
             echo_progress(f"runs so far: {counts}", err=True)
 
     def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:
-        """From now on the smaller plan shows this failure. Its runs are not counted."""
+        """Make the shrunk plan the example of its failure. The shrinker's runs are not counted."""
         self._failures[signature].shrink_result = shrink_result
         run_dir = self._register_run_dir(shrink_result.outcome.folder)
         if shrink_result.reproductions:
@@ -456,7 +483,10 @@ class _Campaign:
         self._save_failures()
 
     def _register_run_dir(self, run_dir: Path | None) -> str:
-        """Note that this campaign has left a folder; its way from the results."""
+        """Record a run directory, and return its path within the results directory.
+
+        Return "" if `run_dir` is None.
+        """
         if run_dir is None:
             return ""
         self._stats.folders.append(f"{run_dir.parent.name}/{run_dir.name}")
@@ -464,24 +494,28 @@ class _Campaign:
 
 
 def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
-    """What was drawn for all of these runs, in words.
+    """Format the settings that were randomized in all of these runs, with their values.
 
-    >>> _format_common_settings([{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}])
+    >>> runs = [{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}]
+    >>> _format_common_settings(runs)
     '--batch 8 or 2, nodes 2'
     """
     names = [name for name in runs[0] if all(name in run for run in runs)]
     values = {name: [*dict.fromkeys(str(run[name]) for run in runs)] for name in names}
-    return ", ".join(
-        f"{name} {' or '.join(choices if len(choices) <= MAX_ITEMS_SHOWN else [*choices[:MAX_ITEMS_SHOWN], 'others'])}"
-        for name, choices in values.items()
-    )
+    for choices in values.values():
+        if len(choices) > MAX_ITEMS_SHOWN:
+            choices[MAX_ITEMS_SHOWN:] = ["others"]
+    return ", ".join(f"{name} {' or '.join(choices)}" for name, choices in values.items())
 
 
 def _excuse_rejected_settings(
     plan: Plan, settings: RandomizedSettings, outcome: RunResult
 ) -> RunResult:
-    """A program may refuse to start or to work with the `settings` that were drawn for it. That is no
-    failure: the runs that keep their plan's values say whether it works at all."""
+    """Turn the outcome into unknown if an external system rejected its randomized settings.
+
+    A program may fail to start or to serve requests with unusual settings. That is not a bug: the
+    runs with the base plan's values show whether the program works at all.
+    """
     if (
         outcome.error is None
         or not settings
@@ -503,7 +537,7 @@ def _excuse_rejected_settings(
 def _execute_task(
     results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
 ) -> RunResult | ShrinkResult | None:
-    """Carry out a piece of work. What cannot be made smaller stays as it is."""
+    """Execute a task in a worker. Return None if shrinking fails."""
     if isinstance(task, RunTask):
         retention = Retention.FAILURES if task.is_shrunk_example else retention
         return run_catching_errors(
@@ -519,8 +553,8 @@ def _execute_task(
         return shrink_saved_run(task.run_dir, task.time_limit, results_dir)
     except WeaklinkError:
         return None
-    except OSError as error:  # a full disk, or somebody deletes what is no longer wanted
-        echo(f"{task.run_dir}: its plan could not be made smaller: {error}", err=True)
+    except OSError as error:  # The disk is full, or the directory was deleted.
+        echo(f"{task.run_dir}: cannot shrink the plan: {error}", err=True)
         return None
 
 
@@ -531,8 +565,10 @@ def _task_timeout(task: RunTask | ShrinkTask) -> float:
 
 
 def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int) -> list[str]:
-    """How much of the system was seen, and whether there is still something new; nothing where
-    nodes do not say what they are."""
+    """Summarize the state coverage, and how much of it the last runs added.
+
+    Return no lines if the nodes do not report their roles.
+    """
     states = {state for state, _ in coverage} - {NO_ROLES}
     if not states:
         return []
@@ -544,10 +580,10 @@ def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int
         else ""
     )
     return [
-        f"seen: {len(coverage):,} situations, {late_count:,} of them only in the last tenth of runs "
-        "(a situation: the roles of all nodes, and a fault or none)",
+        f"coverage: {len(coverage):,} states, {late_count:,} of them first reached in the last "
+        "10% of runs (a state is the roles of all nodes and the active fault, if any)",
         *(
-            [f"never met by a fault: {'; '.join(unfaulted[:MAX_ITEMS_SHOWN])}{suffix}"]
+            [f"never tested under a fault: {'; '.join(unfaulted[:MAX_ITEMS_SHOWN])}{suffix}"]
             if unfaulted
             else []
         ),

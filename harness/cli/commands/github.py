@@ -1,4 +1,4 @@
-"""`weaklink github`: the last step of a nightly job, which tells GitHub what the night found."""
+"""`weaklink github`: publish the results of the latest test session to GitHub."""
 
 from __future__ import annotations
 
@@ -31,25 +31,37 @@ from weaklink.harness.store.triage import (
     load_triage,
 )
 
-MAX_NEW_ISSUES = 5  # a night: one bug can show in many ways
-MAX_ISSUE_PAGES, ISSUES_PER_PAGE = 20, 100  # of open issues that are looked through
+MAX_NEW_ISSUES = 5  # Per session, because one bug can have many signatures.
+MAX_ISSUE_PAGES, ISSUES_PER_PAGE = 20, 100  # Limits the search of open issues.
 PNG_SIGNATURE = b"\x89PNG\r\n\x1a\n"
 
 
 def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bool) -> int:
-    """Write the job's summary and its annotations; outside a job, print them. `upload_images` are put
-    where the summary can show them, and `file_issues` are filed. What GitHub refuses costs no summary,
-    and gives the exit code 255. Raises UserError where nothing has run tonight."""
+    """Write the job summary and annotations, or print the summary outside GitHub Actions.
+
+    Args:
+        results_dir: The results directory.
+        upload_images: Whether to upload the plots so that the summary can show them.
+        file_issues: Whether to file an issue for each failure that has none.
+
+    Returns:
+        EXIT_ERROR if a GitHub request failed, and EXIT_OK otherwise. The summary is written in both
+            cases.
+
+    Raises:
+        UserError: If there are no runs, or, in GitHub Actions, no recent runs.
+    """
     triage = load_triage(results_dir)
     if not triage.sessions:
-        raise UserError(f"{results_dir}: no runs are kept here")
+        raise UserError(f"{results_dir}: no saved runs were found")
     in_actions = "GITHUB_STEP_SUMMARY" in os.environ
     if (
         in_actions
         and datetime.now().astimezone() - (last_ended := triage.sessions[-1].end_time) > SESSION_GAP
     ):
         raise UserError(
-            f"{results_dir}: nothing has run since {format_day_and_time(last_ended)}, so there is no news"
+            f"{results_dir}: nothing has run since {format_day_and_time(last_ended)}, so there is "
+            "nothing to publish"
         )
     links, errors = _links_from_environment(), []
     if upload_images or file_issues:
@@ -61,7 +73,9 @@ def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bo
                         links, image_urls=_upload_images(detailed, results_dir, client, links)
                     )
             except InfrastructureError as error:
-                errors.append(f"The pictures are missing, which need `contents: write`: {error}")
+                errors.append(
+                    f"Could not upload the plots, which requires `contents: write`: {error}"
+                )
             try:
                 if file_issues:
                     for signature, url in _file_issues(
@@ -69,7 +83,7 @@ def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bo
                     ):
                         failure_db.save_issue_link(results_dir, signature, url)
             except InfrastructureError as error:
-                errors.append(f"Issues were not filed, which needs `issues: write`: {error}")
+                errors.append(f"Could not file issues, which requires `issues: write`: {error}")
         triage = load_triage(results_dir)
         write_index(results_dir)
     _append_job_summary(text.format_job_summary(triage, links, errors))
@@ -101,12 +115,15 @@ def _append_job_summary(summary: str) -> None:
 
 
 class _GitHubClient:
-    """The job's repository in GitHub's REST API. Raises UserError without a name and a token."""
+    """A client for the job's repository in GitHub's REST API.
+
+    The constructor raises UserError unless GITHUB_REPOSITORY and GITHUB_TOKEN are set.
+    """
 
     def __init__(self) -> None:
         for name in ("GITHUB_REPOSITORY", "GITHUB_TOKEN"):
             if not os.environ.get(name):
-                message = f"--pictures and --issues need the variable {name}"
+                message = f"--pictures and --issues need the environment variable {name}"
                 raise UserError(f"{message}: see docs/how-to/github.md")
         api_url = os.environ.get("GITHUB_API_URL", "https://api.github.com")
         self._http = httpx.Client(
@@ -119,30 +136,36 @@ class _GitHubClient:
         )
 
     def request(self, path: str, **body: Any) -> Any:
-        """What it answers to a GET, or with `body` to a POST. Raises InfrastructureError."""
+        """Send a GET request, or a POST request if `body` is given, and return the JSON response.
+
+        Raises:
+            InfrastructureError: If the request fails.
+        """
         try:
             response = self._http.request("POST" if body else "GET", path, json=body or None)
             if response.is_success:
                 return response.json()
         except (httpx.HTTPError, ValueError) as error:
             raise InfrastructureError(
-                f"GitHub did not answer: {error}", code=ErrorCode.GITHUB_REQUEST_FAILED
+                f"the request to GitHub failed: {error}", code=ErrorCode.GITHUB_REQUEST_FAILED
             ) from None
         raise InfrastructureError(
-            f"GitHub answered {response.status_code}: {response.text[:200]}",
+            f"GitHub returned {response.status_code}: {response.text[:200]}",
             code=ErrorCode.GITHUB_REQUEST_FAILED,
         )
 
     def close(self) -> None:
-        """Close the connection."""
         self._http.close()
 
 
 def _upload_images(
     groups: Sequence[FailureGroup], results_dir: Path, client: _GitHubClient, links: GitHubLinks
 ) -> dict[str, str]:
-    """The addresses of their pictures. GitHub only shows a picture that has one, so they become a
-    commit. It is on no branch, and clones do not fetch it."""
+    """Upload the plot of each failure group, and return the URLs by signature.
+
+    A job summary can only show images that have a URL, so the plots are stored in a commit. The
+    commit is on no branch, and clones do not fetch it.
+    """
     tree: list[dict[str, str]] = []
     file_names = {}
     for group in groups:
@@ -155,7 +178,7 @@ def _upload_images(
             )
     if not tree:
         return {}
-    message = f"Pictures of the failures that Weaklink found\n\n{links.run_url}"
+    message = f"Plots of the failures that Weaklink found\n\n{links.run_url}"
     tree_sha = client.request("git/trees", tree=tree)["sha"]
     commit = client.request("git/commits", message=message, tree=tree_sha, parents=[])["sha"]
     client.request("git/refs", ref=f"refs/weaklink/{commit}", sha=commit)
@@ -166,7 +189,10 @@ def _upload_images(
 
 
 def _read_png(path: Path | None, results_dir: Path) -> bytes:
-    """A picture among the results, and no other file that a link there may lead to."""
+    """Read a PNG file in the results directory.
+
+    Return b"" if it is missing, is not a PNG, or is reached by a link out of the directory.
+    """
     if path is None:
         return b""
     try:
@@ -180,8 +206,11 @@ def _read_png(path: Path | None, results_dir: Path) -> bytes:
 def _file_issues(
     groups: Sequence[FailureGroup], client: _GitHubClient, links: GitHubLinks
 ) -> Iterator[tuple[str, str]]:
-    """Have an issue for each cause that has none, or that is back after its issue was closed: the
-    cause's name, and the issue's address. Runs without a verdict accuse nobody."""
+    """Find or file an issue for each failure that needs one, and yield `(signature, url)`.
+
+    A failure needs an issue if it has none, or if it regressed after its issue was closed. Runs
+    without a verdict get no issue.
+    """
     unreported = [
         group
         for group in groups
@@ -204,7 +233,7 @@ def _file_issues(
 
 
 def _list_open_issues(client: _GitHubClient) -> Iterator[tuple[str, str]]:
-    """Their addresses and texts."""
+    """Yield the URL and the body of each open issue."""
     for page in range(1, MAX_ISSUE_PAGES + 1):
         issues = client.request(f"issues?state=open&per_page={ISSUES_PER_PAGE}&page={page}")
         yield from ((issue["html_url"], issue.get("body") or "") for issue in issues)

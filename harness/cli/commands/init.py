@@ -1,4 +1,4 @@
-"""`weaklink new`: a program of somebody's own under test, from its command alone."""
+"""`weaklink init`: generate a system file and a plan from a program's command line."""
 
 from __future__ import annotations
 
@@ -41,30 +41,30 @@ from weaklink.systems.external import protocol_detection
 BUILTIN_PLACEHOLDER = re.compile(
     r"client|node|number|address|data|peers|members|each_peer|each_member|n\d+"
 )
-# what tells of the others
+# Placeholders that expand to the addresses of other nodes.
 PEER_PLACEHOLDER = re.compile(r"\{(peers|members|each_peer|each_member|n\d+)\}")
 MENTIONS_ROOT = re.compile(r"(?<![/\w])root\b(?!/)")
-RETRY_STARTUP_TIMEOUT = "10s"  # for nodes that are started in another way than was typed
-DETECTION_TIMEOUT_S = 90.0  # seconds in which other ways to name the peers are tried
+RETRY_STARTUP_TIMEOUT = "10s"  # For attempts with a guessed peer format.
+DETECTION_TIMEOUT_S = 90.0  # The total time for trying alternative configurations.
 SYSTEM_TEMPLATE = """\
-# How Weaklink starts a node of {name}, and what clients ask it.
-# All keys are in docs/reference/programs.md.
+# How Weaklink starts a node of {name}, and which requests clients send to it.
+# All keys are described in docs/reference/programs.md.
 #
-# Words in braces are filled in: {{client}} the port to listen at, {{address}} the address, {{data}}
-# a folder that outlives a kill, {{node}} its name, {{peers}} the others and {{members}} all nodes,
-# each written like `peer_format`.
+# Placeholders: {{client}} is the port to listen on, {{address}} the node's address, {{data}} a
+# directory that survives a kill, and {{node}} the node's name. {{peers}} lists the other nodes and
+# {{members}} all nodes, each formatted with `peer_format`.
 {options}
-timeout: 5s  # of an operation
+timeout: 5s  # per operation
 
-# More that Weaklink can use:
-# healthcheck: {{get: /health}}  # ready once this is answered; otherwise once it takes connections
-# role: {{get: /status, name: role, names: {{primary: leader}}}}  # for faults that hit the leader
-# dump: {{get: /all}}  # what a node holds at the end, which must be the same for all
+# Optional keys:
+# healthcheck: {{get: /health}}  # by default, a node is ready once it accepts connections
+# role: {{get: /status, name: role, names: {{primary: leader}}}}  # lets faults target the leader
+# dump: {{get: /all}}  # a node's final state, which must be the same on all nodes
 """
 PLAN_TEMPLATE = """\
 # {run}
-# Every key is in docs/reference/plans.md.
-title: {name} {promise}
+# All keys are described in docs/reference/plans.md.
+title: {name} {guarantee}
 system: {system}
 driver: {driver}
 workload: {workload}
@@ -74,9 +74,7 @@ nemesis:
 time_limit: 20s
 rate: 50
 """
-SIM_DRIVER_YAML = (
-    "sim  # a seed gives the same run each time; `live` takes real time and real networks"
-)
+SIM_DRIVER_YAML = "sim  # deterministic for each seed; `live` uses real time and real networks"
 GUARANTEE_BY_WORKLOAD = {
     "register": "keeps its registers linearizable",
     "queue": "loses no job",
@@ -84,16 +82,16 @@ GUARANTEE_BY_WORKLOAD = {
 SINGLE_NODE_KILL_YAML = "  - {fault: kill, targets: one, interval: 4s}"
 PAUSE_YAML = """\
   - {fault: pause, targets: one, interval: 4s}
-  # When it is killed, it forgets what it had acknowledged. If it should remember, kill it, too:
+  # The program loses acknowledged writes when killed. If they should be durable, add this fault:
   # - {fault: kill, targets: one, interval: 4s}"""
 QUORUM_SAFE_KILL_YAML = (
-    "  - {fault: kill, targets: quorum-safe, interval: 4s}  # the others stay a majority"
+    "  - {fault: kill, targets: quorum-safe, interval: 4s}  # a majority stays up"
 )
 PARTITION_YAML = "  - {fault: partition, targets: quorum-safe, interval: 4s}"
-LEADER_THRESHOLDS_YAML = "thresholds: {reads_per_node: 0}  # a leader answers for all\n"
+LEADER_THRESHOLDS_YAML = "thresholds: {reads_per_node: 0}  # the leader serves all reads\n"
 CLIENT_TEMPLATE = """\
 client:
-  # None of the usual ways to write a key and read it again worked: say how it is done.
+  # No common protocol was detected. Describe how to write and read a key.
   http:
     read: {get: "/kv/{key}", value_path: value, not_found_on: 404}
     write: {put: "/kv/{key}", json: {value: "{value}"}}
@@ -105,9 +103,16 @@ client:
 
 
 class ProgramProfile(Struct, frozen=True):
-    """What became of nodes that were started with these `options`: how they are asked; which do not
-    get what the first was told (`unreplicated_nodes`); whether one of them answers for all (`leader_only`); whether all
-    is gone after a kill (`loses_data`); and what they say to whoever comes."""
+    """What probing a cluster of the user's program revealed.
+
+    Attributes:
+        options: The system options with which the nodes were started.
+        protocol: The client protocol, or None if none was detected.
+        unreplicated_nodes: The nodes that did not receive a write sent to another node.
+        leader_only: Whether a single node serves all requests.
+        loses_data: Whether acknowledged writes are lost when a node is killed.
+        banner: A description of the node's response, if no protocol was detected.
+    """
 
     options: Mapping[str, Any]
     protocol: protocol_detection.DetectedProtocol | None = None
@@ -118,8 +123,14 @@ class ProgramProfile(Struct, frozen=True):
 
 
 def init_plan(command: Sequence[str], results_dir: Path) -> int:
-    """Write the system's file and a plan, or take those that are there, and try them without
-    faults; the exit code. Raises UserError and InfrastructureError."""
+    """Write a system file and a plan for `command`, and run the plan without faults.
+
+    Existing files are used unchanged. Return the exit code.
+
+    Raises:
+        UserError: If the command is invalid.
+        InfrastructureError: If the program does not start or its nodes do not replicate.
+    """
     node_count = 3 if any(PEER_PLACEHOLDER.search(arg) for arg in command) else 1
     name = _validate_command(command, node_count).name
     system_path, plan_path = Path(f"{name}.yaml"), Path("plans", f"{name}.yaml")
@@ -129,10 +140,10 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
     retry_command = _format_command([executable_name(), "new", *command])
     profile: ProgramProfile | None = None
     if system_path.exists():
-        echo(f"{system_path} is there, and stays as it is")
+        echo(f"{system_path} already exists, and is left unchanged")
     else:
         node_text = "a node" if node_count == 1 else f"{node_count} nodes"
-        echo(f"starting {node_text} to see what {name} speaks ...")
+        echo(f"starting {node_text} to detect the protocol of {name} ...")
         profile = _detect_configuration(command, node_count)
         _write_system_file(system_path, name, profile)
         if profile.protocol is None:
@@ -150,7 +161,10 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
             SIM_DRIVER_YAML if is_simulated else "live",
         )
     if is_simulated:
-        echo(f"{name} is in Python, so it runs simulated: a failure can be replayed and stopped")
+        echo(
+            f"{name} is a Python program, so it runs simulated: failures can be replayed and "
+            "debugged"
+        )
     overrides = plan_loader.PlanOverrides(
         results_dir=results_dir, set_options=("nemesis=[]", "time_limit=3s", "recovery_time=0s")
     )
@@ -158,33 +172,39 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
     exit_code = run.run_plans([str(plan_path)], overrides, as_json=False, junit_path=None)
     if exit_code == EXIT_ERROR and is_simulated:
         plan_path.write_text(plan_path.read_text().replace(SIM_DRIVER_YAML, "live"))
-        echo(
-            f"{name} cannot be simulated as it is. {plan_path} now says `driver: live`: trying again"
-        )
+        echo(f"{name} cannot be simulated. Changed {plan_path} to `driver: live`, and trying again")
         exit_code = run.run_plans([str(plan_path)], overrides, as_json=False, junit_path=None)
     if exit_code == EXIT_FAILED:
-        echo(f"{name} is under test, and does not keep this promise even when nothing goes wrong.")
+        echo(f"{name} runs, but violates the plan's guarantee even without faults.")
         echo(
-            f"If it promises less, say so in {plan_path}: docs/reference/workloads.md has what there is"
+            f"If it offers a weaker guarantee, change the workload in {plan_path} (see "
+            "docs/reference/workloads.md)"
         )
     elif exit_code != EXIT_OK:
-        echo(f"mend {system_path} (docs/reference/programs.md), and try again: {retry_command}")
+        echo(f"fix {system_path} (docs/reference/programs.md), and try again: {retry_command}")
     else:
-        echo(f"it works. Would the plan notice if {name} lied? One short run for each lie:")
+        echo(
+            f"it works. Would the plan detect anomalies in {name}? One short run for each mutation:"
+        )
         mutate.run_quick_mutation_test(
             str(plan_path), plan_loader.PlanOverrides(results_dir=results_dir)
         )
         echo(f"(with more runs: {executable_name()} doubt {plan_path})")
         echo(f"Now with faults: {executable_name()} run {plan_path} --test-count 5")
         echo(
-            f"(five times, since some mistakes need luck); by hand: {executable_name()} shell {plan_path}"
+            "(five runs, because some bugs need a rare interleaving). To experiment "
+            f"interactively: {executable_name()} shell {plan_path}"
         )
     return exit_code
 
 
 def _validate_command(command: Sequence[str], node_count: int) -> System:
-    """The program as it was typed. Raises UserError: where it is not here, and where nothing tells
-    a node its port, with what to type instead."""
+    """Check that the command can start a node, and return a system that runs it.
+
+    Raises:
+        UserError: If the program is not found, or the command has no port placeholder. The message
+            suggests a fix.
+    """
     executable = command[0]
     if shutil.which(executable) is None and not Path(executable).is_file():
         hints = [
@@ -193,9 +213,7 @@ def _validate_command(command: Sequence[str], node_count: int) -> System:
             for requirement in requirements
             if requirement.name == executable
         ]
-        raise UserError(
-            f"there is no program {executable!r} here{f': {hints[0]}' if hints else ''}"
-        )
+        raise UserError(f"program {executable!r} was not found{f': {hints[0]}' if hints else ''}")
     try:
         return _build_probe_system(_options_from_command(command), node_count)
     except OptionErrors as error:
@@ -207,17 +225,15 @@ def _validate_command(command: Sequence[str], node_count: int) -> System:
         help_text = read_help_text(command)
         lines = [str(error)]
         if option := guess_port_option(help_text):
-            lines += [
-                f"so, by its help: {_format_command([executable_name(), 'new', *command, *option.split(' ')])}"
-            ]
+            suggestion = _format_command([executable_name(), "new", *command, *option.split(" ")])
+            lines += [f"based on its help text, try: {suggestion}"]
         elif relevant := find_matching_lines(help_text, "port", "listen", "addr", "bind"):
-            lines += ["its help says of it:", *relevant]
+            lines += ["relevant lines of its help text:", *relevant]
         raise UserError("\n".join(lines)) from None
 
 
 def _options_from_command(command: Sequence[str]) -> dict[str, Any]:
-    """The command, and its ports: words in braces that mean nothing by themselves stand for more of
-    them."""
+    """Return the system options for a command. Each unknown placeholder becomes a port."""
     placeholders = re.findall(r"\{(?:public_)?(\w+)\}", " ".join(command))
     extra_ports = [
         name for name in dict.fromkeys(placeholders) if not BUILTIN_PLACEHOLDER.fullmatch(name)
@@ -229,20 +245,24 @@ def _options_from_command(command: Sequence[str]) -> dict[str, Any]:
 
 
 def _build_probe_system(options: Mapping[str, Any], node_count: int) -> System:
-    """The program with a client that asks nothing."""
+    """Build a system that only starts the program. Its client is a stub that is never used."""
     client = {"http": {"read": {"get": "/"}}}
     return components.build_system(SystemSpec("program", node_count, {**options, "client": client}))
 
 
 def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramProfile:
-    """Start it, and find out what can be. Raises InfrastructureError, with what to do, where it
-    does not start."""
+    """Try candidate configurations of the program, and return the best profile.
+
+    Raises:
+        InfrastructureError: If no configuration starts, or the nodes do not replicate. The error
+            includes hints.
+    """
     best: ProgramProfile | None = None
     first_error: InfrastructureError | None = None
     deadline = time.monotonic() + DETECTION_TIMEOUT_S
     for attempt, options in enumerate(_candidate_options(command, node_count)):
         if attempt == 1:
-            echo("that does not work: trying other ways to start them ...")
+            echo("that did not work; trying other ways to start the nodes ...")
         try:
             profile = _probe_with_non_root_fallback(
                 {**options, "startup_timeout": RETRY_STARTUP_TIMEOUT}
@@ -258,7 +278,9 @@ def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramPro
                     echo("it works if n1 starts first")
                 elif attempt:
                     placeholders = _format_peer_placeholders(options["command"])
-                    echo(f"it works with {placeholders}, each as {options['peer_format']}")
+                    echo(
+                        f"it works with {placeholders}, each formatted as {options['peer_format']}"
+                    )
                 return profile
             best = best if best and (best.protocol or not profile.protocol) else profile
         if time.monotonic() > deadline:
@@ -274,7 +296,10 @@ def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramPro
             )
         )
     if best.protocol and best.unreplicated_nodes:
-        message = f"{' and '.join(best.unreplicated_nodes)} do not get what n1 was told: do they know one another?"
+        message = (
+            f"a write to n1 did not reach {' and '.join(best.unreplicated_nodes)}: check that the "
+            "nodes are configured as one cluster"
+        )
         raise InfrastructureError(
             message,
             code=ErrorCode.NODES_NOT_REPLICATING,
@@ -284,15 +309,18 @@ def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramPro
 
 
 def _format_peer_placeholders(command: Sequence[str]) -> str:
-    """The words that tell a node of the others."""
+    """List the peer placeholders that the command contains, joined by "and"."""
     return " and ".join(
         dict.fromkeys(match[0] for match in PEER_PLACEHOLDER.finditer(" ".join(command)))
     )
 
 
 def _candidate_options(command: Sequence[str], node_count: int) -> Iterator[Mapping[str, Any]]:
-    """As it was typed; then n1 first, if it is what others are told of; then with the other nodes
-    written in other ways, as its help has them."""
+    """Yield system options to try, starting with the command as given.
+
+    If the command refers to `{n1}`, the next candidate starts n1 first. The rest use peer formats
+    guessed from the program's help text.
+    """
     options = _options_from_command(command)
     yield options
     peer_index = next((i for i, arg in enumerate(command) if PEER_PLACEHOLDER.search(arg)), None)
@@ -313,8 +341,7 @@ def _candidate_options(command: Sequence[str], node_count: int) -> Iterator[Mapp
 
 
 def _probe_with_non_root_fallback(options: Mapping[str, Any], node_count: int) -> ProgramProfile:
-    """What nodes do that are started so; as `nobody`, if they refuse to run as root. Raises
-    InfrastructureError."""
+    """Probe a cluster, and retry as an unprivileged user if the program refuses to run as root."""
     try:
         return _probe_cluster(options, node_count)
     except InfrastructureError as error:
@@ -364,7 +391,7 @@ def _probe_cluster(options: Mapping[str, Any], node_count: int) -> ProgramProfil
 def _loses_data_on_kill(
     cluster: BlockingCluster, protocol: protocol_detection.DetectedProtocol, node: NodeId
 ) -> bool:
-    """Whether what a node had acknowledged is gone once it was killed."""
+    """Return whether a node loses an acknowledged write when it is killed and restarted."""
     address = cluster.get_address(node)
     if not cluster.run_coroutine(protocol_detection.try_write(protocol, address)):
         return False
@@ -376,40 +403,46 @@ def _loses_data_on_kill(
 
 
 def _startup_hints(command: Sequence[str], node_count: int) -> Iterator[str]:
-    """What else to try for a program that does not start."""
+    """Yield troubleshooting hints for a program that does not start."""
     yield from _adapter_hints(Path(command[0]).name)
     help_text = read_help_text(command)
     if re.search(r"daemon|background", " ".join([help_text, *command]), re.IGNORECASE):
-        yield "it has to stay in the foreground: leave out what makes it a daemon"
+        yield "the program must stay in the foreground: remove any option that makes it a daemon"
     if node_count > 1:
-        yield "if nodes are told of one primary, write {n1} instead of {peers}"
+        yield "if the nodes need the address of one primary, use {n1} instead of {peers}"
     if node_count > 1 and (
         relevant := find_matching_lines(help_text, "peers?", "cluster", "join", "members?")
     ):
-        yield from ("its help says of other nodes:", *relevant)
-    yield f"does this work by hand, with the words in braces filled in? {_format_command(command)}"
+        yield from ("its help text says this about peers:", *relevant)
+    yield (
+        "check that this works in a shell, with the placeholders filled in: "
+        f"{_format_command(command)}"
+    )
 
 
 def _format_command(argv: Sequence[str]) -> str:
-    """A command as it is typed: shells leave words in braces alone."""
+    """Join arguments into a shell command, without quoting placeholders in braces."""
     return " ".join(
         arg if re.fullmatch(r"[\w{}@%+=:./-]+", arg) else shlex.quote(arg) for arg in argv
     )
 
 
 def _adapter_hints(executable: str) -> Iterator[str]:
-    """That Weaklink has an adapter for this program."""
+    """Yield a hint if Weaklink has a bundled adapter for this program."""
     for system, requirements in DATABASE_PROGRAMS.items():
         if executable in {requirement.name for requirement in requirements} - {"java"}:
-            yield f"Weaklink has tests of its own for {executable}: {executable_name()} known {system}"
+            yield f"Weaklink has bundled tests for {executable}: {executable_name()} known {system}"
             return
 
 
 def _format_client_hint(name: str, system_path: Path, profile: ProgramProfile) -> str:
-    """What to do where none of the usual ways worked."""
-    lines = [f"{name} starts, but none of the usual ways to write and read works.", profile.banner]
+    """Tell the user how to configure the client when no protocol was detected."""
+    lines = [
+        f"{name} starts, but no common protocol for writes and reads was detected.",
+        profile.banner,
+    ]
     lines += _adapter_hints(name)
-    lines += [f"Say in {system_path} how a key is written and read (docs/reference/programs.md)"]
+    lines += [f"Describe in {system_path} how to write and read a key (docs/reference/programs.md)"]
     return "\n".join(filter(None, lines))
 
 
@@ -427,11 +460,11 @@ def _write_system_file(system_path: Path, name: str, profile: ProgramProfile) ->
     else:
         lines.append(CLIENT_TEMPLATE)
     system_path.write_text(SYSTEM_TEMPLATE.format(name=name, options="\n".join(lines)))
-    echo(f"wrote {system_path}: how a node is started, and what clients ask it")
+    echo(f"wrote {system_path}: how to start a node, and which requests clients send")
 
 
 def _format_client_section(key: str, value: Any) -> list[str]:
-    """A part of the client, an operation a line."""
+    """Format one key of the `client` section as YAML lines, one per operation."""
     if not isinstance(value, dict):
         return [f"  {key}: {_format_inline_yaml(value)}"]
     return [
@@ -459,7 +492,7 @@ def _write_plan_file(
     fields = {
         "run": f"{executable_name()} run {plan_path}",
         "name": name,
-        "promise": GUARANTEE_BY_WORKLOAD[workload],
+        "guarantee": GUARANTEE_BY_WORKLOAD[workload],
         "system": f"../{system_path}",
         "driver": driver,
         "workload": workload,
@@ -467,17 +500,20 @@ def _write_plan_file(
     }
     text = PLAN_TEMPLATE.format(**fields, nemesis="\n".join(faults))
     plan_path.write_text(text + (LEADER_THRESHOLDS_YAML if profile and profile.leader_only else ""))
-    fault_text = "killed and cut off" if node_count > 1 else "paused" if loses_data else "killed"
-    echo(f"wrote {plan_path}: {pluralize(node_count, 'node')}, {fault_text} again and again")
+    fault_text = (
+        "killed and partitioned" if node_count > 1 else "paused" if loses_data else "killed"
+    )
+    echo(f"wrote {plan_path}: {pluralize(node_count, 'node')}, repeatedly {fault_text}")
     if loses_data:
-        echo(f"(only paused, since {name} forgets what it had acknowledged when it is killed.")
+        echo(f"(only paused, because {name} loses acknowledged writes when it is killed.")
         echo(
-            "If it should remember, it lacks an option or has a bug: the plan has the line for it)"
+            "If they should be durable, it needs an option or has a bug; to test this, uncomment "
+            "the kill fault in the plan)"
         )
 
 
 def _format_inline_yaml(value: Any) -> str:
-    """On one line, as people write it."""
+    """Format a value as YAML on a single line, in flow style."""
     text: str = yaml.dump(
         value, Dumper=_InlineDumper, default_flow_style=True, sort_keys=False, width=1_000_000
     )
@@ -485,7 +521,7 @@ def _format_inline_yaml(value: Any) -> str:
 
 
 class _InlineDumper(yaml.SafeDumper):
-    """Keeps texts of several lines on one."""
+    """A YAML dumper that escapes newlines, so that every string stays on one line."""
 
 
 def _represent_string(dumper: _InlineDumper, text: str) -> yaml.ScalarNode:

@@ -1,4 +1,4 @@
-"""`weaklink list` and `weaklink validate`: what there is to run, and whether it is right."""
+"""`weaklink list` and `weaklink validate`: list plans and components, and validate plans."""
 
 from __future__ import annotations
 
@@ -20,12 +20,14 @@ from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 
-SPECIAL_MODELS = (ZOOKEEPER_MODEL, STALENESS_MODEL)  # what `check --model` knows beside the models
+SPECIAL_MODELS = (ZOOKEEPER_MODEL, STALENESS_MODEL)  # `check --model` also accepts these.
 
 
 def list_all(directory: Path | None) -> None:
-    """Say which plans there are in a folder and below it, or wherever they are looked for by name,
-    and all that a plan may name."""
+    """Print the plans under `directory`, and the names of all components.
+
+    If `directory` is None, list the plans in all search roots.
+    """
     for root in plan_loader.plan_search_roots() if directory is None else [directory]:
         plan_dirs = [
             plan_dir
@@ -36,7 +38,7 @@ def list_all(directory: Path | None) -> None:
             _list_plans(plan_dir)
     for kind, names in _component_names():
         echo(f"{kind}: {', '.join(names)}")
-    echo("what each is and its options: docs/reference/")
+    echo("descriptions and options: docs/reference/")
 
 
 def _list_plans(directory: Path) -> None:
@@ -53,12 +55,12 @@ def _describe_plan(path: Path) -> str:
     try:
         plan = read_plan(path)
     except PlanError as error:
-        return f"not right: {error.issues[0]}"
+        return f"invalid: {error.issues[0]}"
     return f"{sanitize_line(plan.title) or plan.system.name}{_format_expectations(plan)}"
 
 
 def _format_expectations(plan: Plan) -> str:
-    """The verdicts that the plan expects other than valid."""
+    """Format the plan's expected verdicts other than valid, or return "" if it has none."""
     non_valid = [
         f"{name}: {verdict}" for name, verdict in plan.expect.items() if verdict != Verdict.VALID
     ]
@@ -70,7 +72,7 @@ def _component_names() -> Iterable[tuple[str, list[str]]]:
     from weaklink.checker.models import MODELS
 
     yield "systems", list(systems.REGISTRY)
-    yield "databases (`weaklink doctor` says which are here)", list(systems.EXTERNAL_SYSTEMS)
+    yield "databases (`weaklink doctor` shows which are installed)", list(systems.EXTERNAL_SYSTEMS)
     yield "workloads", list(workloads.REGISTRY)
     for system, factories in workloads.WORKLOADS_BY_SYSTEM.items():
         yield (
@@ -83,15 +85,19 @@ def _component_names() -> Iterable[tuple[str, list[str]]]:
 
 
 def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -> None:
-    """Print that the plans are right. Raises PlanError with all mistakes of all plans."""
+    """Validate the plans, and print a confirmation for each.
+
+    Raises:
+        PlanError: With all problems in all plans.
+    """
     for plan in plan_loader.load_plans(names, overrides):
         expected = _format_expectations(plan) or " (expects every check valid)"
-        echo(f"{plan.path}: right: {sanitize_line(plan.title) or plan.name}{expected}")
+        echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{expected}")
         for executable in plan.system.options.get("command", ())[:1]:
             if shutil.which(str(executable)) is None:
-                echo(f"  note: a run needs the program {executable}, which is not here")
+                echo(f"  note: a run needs the program {executable}, which was not found")
         components = (plan.system, plan.workload, *plan.nemesis)
         for name in filter(
             is_import_path, (*(component.name for component in components), *plan.checkers)
         ):
-            echo(f"  note: {name} and its options are only looked at when it runs")
+            echo(f"  note: {name} and its options are validated only when the plan runs")

@@ -1,4 +1,4 @@
-"""`weaklink maelstrom test`: Maelstrom's own command line, made into a plan."""
+"""`weaklink maelstrom test`: translate Maelstrom's command line into a plan and run it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.workloads.maelstrom import MAELSTROM_WORKLOADS
 
-FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name, as plans have it
+FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # The values of --nemesis.
     "partition": {"fault": "partition", "targets": ["one", "majority", "majorities-ring"]},
     "one-way": {"fault": "partition", "targets": "one-way"},
     "ring": {"fault": "partition", "targets": "majorities-ring"},
@@ -41,7 +41,7 @@ FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # what --nemesis may name
     "lossy": {"fault": "packet", "loss": 0.2, "clients": False},
     "double": {"fault": "packet", "duplicate": 0.5, "clients": False},
 }
-# Flags by the field of the plan that they set, where it has another name.
+# The flag that sets a plan field, for those whose names differ.
 FLAG_BY_PLAN_FIELD = {
     "workload.name": "workload",
     "workload.keys": "key-count",
@@ -52,7 +52,7 @@ FLAG_BY_PLAN_FIELD = {
 
 
 class MaelstromFlags(Struct, frozen=True, kw_only=True):
-    """What was typed; None: not given. `args` go to the program."""
+    """The flags of `maelstrom test`. None means not given; `args` are passed to the program."""
 
     workload: str = "lin-kv"
     bin: str
@@ -80,9 +80,9 @@ class MaelstromFlags(Struct, frozen=True, kw_only=True):
 
 
 def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
-    """Run the plan that the flags stand for; the exit code."""
+    """Run the plan that the flags describe, and return the exit code."""
     plan = plan_from_flags(flags)
-    # What draws takes long to import: meanwhile the nodes start.
+    # Matplotlib is slow to import, so load it while the nodes start.
     Thread(target=import_module, args=["matplotlib.figure"], daemon=True).start()
     convert_signatures(flags.results, partial(has_same_components, others=[plan]))
     outcomes = []
@@ -101,7 +101,11 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
 
 
 def plan_from_flags(flags: MaelstromFlags) -> Plan:
-    """The plan. Raises PlanError that names the flags that are wrong."""
+    """Translate the flags into a validated plan.
+
+    Raises:
+        PlanError: If a flag is invalid. The error names the flag.
+    """
     issues: list[ValidationIssue] = []
 
     def parse_flag(flag: str, parse: Any, value: Any, default: Any) -> Any:
@@ -143,7 +147,8 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
                     ("topology", flags.topology),
                     ("availability", _parse_float_or_keep(flags.availability)),
                 )
-                if value is not None and option in known_options  # as there, others have no effect
+                # Like Maelstrom, ignore flags that the workload does not use.
+                if value is not None and option in known_options
             },
         ),
         driver=DriverMode.LIVE,
@@ -153,7 +158,7 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
         ),
         rate=flags.rate,
         time_limit=parse_flag("time-limit", parse_duration_flag, flags.time_limit, SECOND),
-        recovery_time=0,  # the workloads see to it
+        recovery_time=0,  # The workloads wait for recovery themselves.
         nemesis=tuple(
             parse_flag("nemesis", lambda name: _parse_nemesis(name, flags.node_count), fault, None)
             for fault in faults
@@ -186,9 +191,9 @@ def _parse_float_or_keep(text: str | None) -> float | str | None:
 
 
 def _parse_concurrency(text: str, flags: MaelstromFlags) -> int:
-    """As Jepsen has it: a number, or "4n", so many for each node."""
+    """Parse a client count in Jepsen's notation: "4" in total, or "4n" for 4 per node."""
     if not (match := re.fullmatch(r"([1-9]\d{0,3})(n?)", text)):
-        raise ValueError('expected a number, or one for each node, such as "2n"')
+        raise ValueError('expected a number of clients, or a number per node such as "2n"')
     return int(match[1]) * (flags.node_count if match[2] else 1)
 
 
@@ -197,7 +202,7 @@ def _parse_nemesis(name: str, node_count: int) -> ComponentSpec:
         raise ValueError(f"unknown fault: {suggest_spelling(name, set(FAULT_BY_NEMESIS))}")
     options = dict(FAULT_BY_NEMESIS[name])
     if name == "partition" and node_count == 2:
-        options["targets"] = "one"  # two can be parted in this way alone
+        options["targets"] = "one"  # The only way to partition two nodes.
     return ComponentSpec(options.pop("fault"), options)
 
 
@@ -208,7 +213,7 @@ def _flag_for_field(field: str) -> str:
 
 
 def format_maelstrom_command(flags: MaelstromFlags) -> str:
-    """What to type for these flags."""
+    """Return the shell command that reproduces a run with these flags."""
     argv = [executable_name(), "maelstrom", "test"]
     for field in fields(MaelstromFlags):
         value = getattr(flags, field.name)

@@ -1,4 +1,4 @@
-"""`weaklink doubt`: lies are told on a system's behalf, to see whether its plan would notice."""
+"""`weaklink mutate`: inject anomalies into runs to test whether a plan detects them."""
 
 from __future__ import annotations
 
@@ -41,14 +41,14 @@ from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
-TRIAL_RUNS = 3  # runs that show whether a change of the plan helps
-SLOW_WARNING_S = 120.0  # seconds that are worth a warning
-QUICK_TEST_TIMEOUT_S = 45.0  # seconds after which `briefly` begins no further run
-QUICK_FAULT_INTERVAL = "1s"  # between its faults
+TRIAL_RUNS = 3  # The number of runs that test a suggested change to the plan.
+SLOW_WARNING_S = 120.0  # Warn if the estimated duration is longer.
+QUICK_TEST_TIMEOUT_S = 45.0  # A quick test starts no run after this time.
+QUICK_FAULT_INTERVAL = "1s"
 
 
 class MutationTask(Struct, frozen=True):
-    """A run of a plan in which this lie is told; none, where it has no name."""
+    """One run of a plan with the named mutation. An empty name means a baseline run."""
 
     plan: Plan
     mutation: str = ""
@@ -63,15 +63,23 @@ class _MutationSummary(NamedTuple):
 
 
 class MutationOutcome(Struct, frozen=True):
-    """What became of a piece: the lie in words, empty where there was no occasion for it; and the
-    run's outcome."""
+    """The result of a MutationTask.
+
+    `effect` describes the injected anomaly, and is empty if the run offered no opportunity for it.
+    """
 
     effect: str
     run: RunResult
 
 
 class PlanSuggestion(Struct, frozen=True):
-    """What may help a plan to notice: what to do, in words; the plan with it; and lines of YAML."""
+    """A change that may help a plan detect a mutation.
+
+    Attributes:
+        description: The instruction shown to the user.
+        apply: Returns a plan with the change.
+        yaml_lines: YAML that is shown below the instruction.
+    """
 
     description: str
     apply: Callable[[Plan], Plan]
@@ -99,7 +107,7 @@ MORE_READS = (
     _suggest_workload_options(read_ratio=0.8, keys=2),
 )
 KILL_ALL = PlanSuggestion(
-    "add a plan in which all nodes go down at once",
+    "add a plan in which all nodes are killed at the same time",
     _with_kill_all,
     (
         "nemesis: [{fault: kill, targets: all, interval: 4s}]",
@@ -122,8 +130,14 @@ def run_mutation_tests(
     runs_per_mutation: int,
     executor: ExecutorConfig,
 ) -> int:
-    """Tell each lie in `runs_per_mutation` runs of each plan, and say which were noticed. The exit code is 1 if
-    one was missed that breaks a promise. Raises UserError."""
+    """Apply each mutation in several runs of each plan, and print which were detected.
+
+    Return the exit code, which is EXIT_FAILED if a mutation that violates the plan's guarantees
+    survived.
+
+    Raises:
+        UserError: If a plan expects a failure, or fails without any mutation.
+    """
     plans = load.load_runnable_plans(names, overrides)
     return combine_run_exit_codes(
         [_MutationTester(plan, overrides, executor).run_full(runs_per_mutation) for plan in plans]
@@ -131,7 +145,10 @@ def run_mutation_tests(
 
 
 def run_quick_mutation_test(name: str, overrides: PlanOverrides) -> None:
-    """Tell each lie in one short run, all in a minute, and say which were noticed."""
+    """Apply each mutation in one short run, and print which were detected.
+
+    This takes about a minute at most.
+    """
     (plan,) = load.load_runnable_plans([name], overrides)
     faults = [
         fault
@@ -144,11 +161,14 @@ def run_quick_mutation_test(name: str, overrides: PlanOverrides) -> None:
 
 
 class _MutationTester:
-    """What one plan notices."""
+    """Mutation testing of one plan."""
 
     def __init__(self, plan: Plan, overrides: PlanOverrides, executor: ExecutorConfig) -> None:
         if non_valid := [name for name, verdict in plan.expect.items() if verdict != Verdict.VALID]:
-            message = f"it expects {non_valid[0]} to be {plan.expect[non_valid[0]]}, lies or not"
+            message = (
+                f"mutation testing needs a plan that passes, but this one expects {non_valid[0]} "
+                f"to be {plan.expect[non_valid[0]]}"
+            )
             raise UserError(f"{plan.path or plan.name}: {message}")
         self._plan, self._overrides, self._executor = plan, overrides, executor
         workload = components.build_workload(plan)
@@ -157,31 +177,29 @@ class _MutationTester:
             workload.workload_operations or workload.required_operations,
         )
         self._actions = build.assemble_test(plan).driver_config.nemesis.required_actions
-        self._baseline_failure = ""  # what went wrong where nobody lied
+        self._baseline_failure = ""  # The headline of a failed run without mutations.
 
     def run_full(self, runs_per_mutation: int) -> int:
-        """Every lie with so many seeds; the exit code."""
+        """Test every mutation with `runs_per_mutation` seeds, and return the exit code."""
         start = time.monotonic()
-        echo(f"{self._plan.name}: would it notice if the system lied, once in a run?")
+        echo(f"{self._plan.name}: does the plan detect one injected anomaly per run?")
         plans = [replace(self._plan, seed=self._plan.seed + i) for i in range(runs_per_mutation)]
         passing = self._passing_baselines(plans)
         if not passing:
-            message = (
-                f"it does not come out as expected even where nobody lies: {self._baseline_failure}"
-            )
+            message = f"the plan fails even without a mutation: {self._baseline_failure}"
             raise UserError(f"{message}\n{format_repro_command(self._plan, self._overrides)}")
         if len(passing) < runs_per_mutation:
             skipped = pluralize(runs_per_mutation - len(passing), "seed")
-            echo(f"  ({skipped} left out, which failed without a lie: {self._baseline_failure})")
+            echo(f"  (skipped {skipped} that failed without a mutation: {self._baseline_failure})")
         if (estimate_s := (time.monotonic() - start) * len(MUTATIONS)) > SLOW_WARNING_S:
             hint = f"; --seeds {TRIAL_RUNS} is quicker" if runs_per_mutation > TRIAL_RUNS else ""
-            echo_progress(f"this takes some {estimate_s / 60:.0f} minutes{hint}", err=True)
+            echo_progress(f"this will take about {estimate_s / 60:.0f} minutes{hint}", err=True)
         return combine_run_exit_codes(
             [self._test_mutation(mutation, passing) for mutation in MUTATIONS]
         )
 
     def run_quick(self) -> None:
-        """Every lie once, as long as there is time, and without faults where it takes none."""
+        """Test each mutation once until time runs out, with faults only if it needs them."""
         start = time.monotonic()
         for mutation, mutation_type in MUTATIONS.items():
             if time.monotonic() - start > QUICK_TEST_TIMEOUT_S:
@@ -193,7 +211,7 @@ class _MutationTester:
             if needs_faults and not self._passing_baselines([plan]):
                 _print_mutation_line(
                     mutation,
-                    f"not known: faults alone are too much for it: {self._baseline_failure}",
+                    f"unknown: the plan fails under faults alone: {self._baseline_failure}",
                 )
             else:
                 _print_mutation_line(
@@ -201,13 +219,13 @@ class _MutationTester:
                 )
 
     def _run_mutation(self, mutation: str, plans: Sequence[Plan]) -> list[MutationOutcome]:
-        """What became of a lie in runs of the plan; no run, where there can be no occasion."""
+        """Run each plan with the mutation. Return no outcomes if it is not applicable."""
         if not MUTATIONS[mutation].is_applicable(self._operations, self._actions):
             return []
         return self._run_tasks([MutationTask(plan, mutation) for plan in plans])
 
     def _test_mutation(self, mutation: str, plans: Sequence[Plan]) -> int:
-        """Tell a lie in these runs, say what came of it, and what would help; the exit code."""
+        """Test one mutation, print the result and any suggestion, and return the exit code."""
         outcomes = self._run_mutation(mutation, plans[:TRIAL_RUNS])
         if any(outcome.effect for outcome in outcomes):
             outcomes += self._run_mutation(mutation, plans[TRIAL_RUNS:])
@@ -216,13 +234,13 @@ class _MutationTester:
         is_weak = 2 * detected <= len(outcomes) and not may_be_correct
         suggestion = self._find_suggestion(mutation, plans[:TRIAL_RUNS]) if is_weak else ()
         if suggestion and not any(outcome.effect for outcome in outcomes):
-            text = f"MISSED: {MUTATIONS[mutation].inapplicable_reason}"
+            text = f"SURVIVED: {MUTATIONS[mutation].inapplicable_reason}"
         _print_mutation_line(mutation, text)
         for line in suggestion:
             echo(f"    {line}")
         if not suggestion and exit_code == EXIT_FAILED:
             example = next(outcome.effect for outcome in outcomes if outcome.effect)
-            echo(f"    such as: {example}")
+            echo(f"    example: {example}")
         return EXIT_FAILED if suggestion and not detected else exit_code
 
     def _summarize(self, mutation: str, outcomes: Sequence[MutationOutcome]) -> _MutationSummary:
@@ -230,10 +248,8 @@ class _MutationTester:
         mutated = [outcome.run for outcome in outcomes if outcome.effect]
         exit_codes = Counter(run.exit for run in mutated)
         if not mutated:
-            return _MutationSummary(
-                EXIT_OK,
-                f"{'no occasion' if outcomes else 'not here'}: {MUTATIONS[mutation].inapplicable_reason}",
-            )
+            status = "not triggered" if outcomes else "not applicable"
+            return _MutationSummary(EXIT_OK, f"{status}: {MUTATIONS[mutation].inapplicable_reason}")
         if detected := exit_codes[EXIT_FAILED]:
             detectors = Counter(
                 name
@@ -242,29 +258,31 @@ class _MutationTester:
                 if result.exit_code == 1
             )
             unmutated = len(outcomes) - len(mutated)
-            suffix = f" (no occasion in {pluralize(unmutated, 'run')})" if unmutated else ""
+            suffix = f" (not triggered in {pluralize(unmutated, 'run')})" if unmutated else ""
             check = detectors.most_common(1)[0][0]
             return _MutationSummary(
-                EXIT_OK, f"noticed{_format_fraction(detected, mutated)}, by `{check}`{suffix}"
+                EXIT_OK, f"detected{_format_fraction(detected, mutated)}, by `{check}`{suffix}"
             )
         if reason := explain_why_permitted(self._checkers, self._plan.workload.options, mutation):
-            return _MutationSummary(EXIT_OK, f"allowed: {reason}", may_be_correct=True)
-        # but promises of one's own
+            return _MutationSummary(EXIT_OK, f"permitted: {reason}", may_be_correct=True)
+        # The workload has no built-in checkers, only user-defined properties.
         if exit_codes[EXIT_OK] and mutation == "twice" and not self._checkers:
             return _MutationSummary(
                 EXIT_OK,
-                "not noticed, which is right if the system knows a request again",
+                "not detected, which is correct if the system deduplicates requests",
                 may_be_correct=True,
             )
         if exit_codes[EXIT_OK]:
             return _MutationSummary(
-                EXIT_FAILED, f"MISSED{_format_fraction(exit_codes[EXIT_OK], mutated)}"
+                EXIT_FAILED, f"SURVIVED{_format_fraction(exit_codes[EXIT_OK], mutated)}"
             )
-        return _MutationSummary(EXIT_UNKNOWN, f"not known: {_unknown_reason(mutated[0])}")
+        return _MutationSummary(EXIT_UNKNOWN, f"unknown: {_unknown_reason(mutated[0])}")
 
     def _find_suggestion(self, mutation: str, plans: Sequence[Plan]) -> Sequence[str]:
-        """What to change so that most of these runs notice, line by line; none where nothing that
-        is tried helps."""
+        """Find a change with which most of these plans detect the mutation.
+
+        Return the lines that describe it, or no lines if no suggestion helps.
+        """
         for suggestion in SUGGESTIONS_BY_MUTATION[mutation]:
             changed_plans = [suggestion.apply(plan) for plan in plans]
             if not build.is_runnable(changed_plans[0]) or not (
@@ -276,12 +294,12 @@ class _MutationTester:
                 outcome.run.exit == EXIT_FAILED for outcome in outcomes if outcome.effect
             )
             if 2 * detected > len(plans):
-                text = f"{suggestion.description}: then {detected} of {len(outcomes)} are noticed"
+                text = f"{suggestion.description}: then {detected} of {len(outcomes)} are detected"
                 return text, *(f"  {line}" for line in suggestion.yaml_lines)
         return ()
 
     def _passing_baselines(self, plans: Sequence[Plan]) -> list[Plan]:
-        """The plans that come out as they expect where nobody lies."""
+        """Run the plans without mutations, and return those that pass."""
         outcomes = self._run_tasks([MutationTask(plan) for plan in plans])
         self._baseline_failure = next(
             (outcome.run.headline for outcome in outcomes if outcome.run.failure), ""
@@ -293,7 +311,7 @@ class _MutationTester:
         ]
 
     def _run_tasks(self, tasks: Sequence[MutationTask]) -> list[MutationOutcome]:
-        """What became of each piece."""
+        """Execute the tasks in parallel, and return their outcomes in the same order."""
         if not tasks:
             return []
         outcomes: dict[int, MutationOutcome] = {}
@@ -301,7 +319,7 @@ class _MutationTester:
         completed = self._executor.imap_unordered(
             partial(_execute_task, self._overrides), tasks, jobs, _task_timeout
         )
-        with show_count_progress(tasks[0].mutation or "no lie", "runs done") as progress:
+        with show_count_progress(tasks[0].mutation or "baseline", "runs done") as progress:
             for index, task, result in completed:
                 if isinstance(result, InfrastructureError):
                     result = MutationOutcome("", as_run_result(result, task.plan, ""))
@@ -311,7 +329,7 @@ class _MutationTester:
 
 
 def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutcome:
-    """Run a piece, and keep nothing of it."""
+    """Run a task without saving any results."""
     plan, hook = task.plan, None
     if task.mutation:
         system = plan_info.build_plan_system(plan)
@@ -335,18 +353,18 @@ def _task_timeout(task: MutationTask) -> float:
 
 
 def _format_fraction(count: int, mutated_runs: Sequence[RunResult]) -> str:
-    """How many of the runs in which a lie was told; nothing of a single one."""
+    """Return " N of M", or "" if only one run was mutated."""
     return f" {count} of {len(mutated_runs)}" if len(mutated_runs) > 1 else ""
 
 
 def _unknown_reason(run: RunResult) -> str:
-    """Why nobody knows what came of a run."""
+    """Return the reason why a run has no verdict."""
     messages = [
         result.cause
         for result in run.results.values()
         if result.exit_code == EXIT_UNKNOWN and result.cause
     ]
-    return str(next(filter(None, (*messages, run.error, *run.notes)), "nobody knows why"))
+    return str(next(filter(None, (*messages, run.error, *run.notes)), "no reason was recorded"))
 
 
 def _print_mutation_line(mutation: str, text: str) -> None:

@@ -1,4 +1,4 @@
-"""`weaklink report` and `weaklink check RUN`: a kept run is judged and drawn again, not run."""
+"""`weaklink report` and `weaklink check RUN`: recheck a saved run without running it again."""
 
 from __future__ import annotations
 
@@ -24,8 +24,10 @@ from weaklink.harness.store.run_result import format_headline
 
 
 def regenerate_report(name: str) -> int:
-    """Draw a run's report and pictures again, also one that was cut short; its exit code is 0 once
-    it is drawn, whatever the verdicts are."""
+    """Render the report and plots of a saved run again, even if the run was interrupted.
+
+    Return 0 regardless of the verdicts.
+    """
     from weaklink.harness import report
 
     run_dir = plan_loader.find_run_directory(name)
@@ -45,7 +47,7 @@ def regenerate_report(name: str) -> int:
         warning="; ".join(rechecked.notes),
         run_notes=saved_notes,
         error=error,
-        # not what is kept: who made the folder would choose it
+        # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
     )
     for note in dict.fromkeys((*rechecked.notes, *map(str, notes))):
@@ -57,8 +59,12 @@ def regenerate_report(name: str) -> int:
 
 
 def _ensure_report_writable(run_dir: Path) -> None:
-    """Raise UserError if the report cannot be written, would be written outside the directory, or
-    would replace a file of the user."""
+    """Check that the report can be written safely.
+
+    Raises:
+        UserError: If it is not writable, would be written outside the directory, or would replace a
+            user's file.
+    """
     report_files = [
         path
         for path in run_dir.iterdir()
@@ -78,11 +84,11 @@ def _ensure_report_writable(run_dir: Path) -> None:
 
 
 def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
-    """Judge a kept run by its own plan, print each check's verdict, and return the exit code."""
+    """Check a saved run according to its plan, print the verdicts, and return the exit code."""
     run_dir = plan_loader.find_run_directory(name)
     rechecked = recheck_run(run_dir, time_limit)
     if not rechecked.outcomes:
-        raise UserError(f"{run_dir}: {'; '.join(rechecked.notes)}; judge it with --model")
+        raise UserError(f"{run_dir}: {'; '.join(rechecked.notes)}; check it with --model")
     exit_code = combine_check_exit_codes(
         [outcome.exit_code for outcome in rechecked.outcomes.values()]
     )

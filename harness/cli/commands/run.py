@@ -1,4 +1,4 @@
-"""`weaklink run` and `weaklink replay`: plans are run, and each run's verdict is said."""
+"""`weaklink run` and `weaklink replay`: run plans and print their verdicts."""
 
 from __future__ import annotations
 
@@ -58,17 +58,17 @@ def run_plans(
     junit_path: Path | None,
     executor: ExecutorConfig = LOCAL_EXECUTOR,
 ) -> int:
-    """Run every plan `test_count` times, with seeds from the plan's own upwards; the exit code.
+    """Run each plan `test_count` times with consecutive seeds, and return the exit code.
 
-    Of many runs of one plan only those that fail are drawn: drawing takes longer than a simulated
-    run, and `weaklink report` draws any of them later.
-    `junit_path` is the file of the JUnit XML. What is done when the user stops it is still reported.
+    If a plan runs more than once, only failing runs are plotted, because plotting takes longer than
+    a simulated run. `weaklink report` can plot the others later. If the user interrupts, the
+    completed runs are still reported.
     """
     outcomes: list[RunResult] = []
     built = plan_loader.build_plans(names, overrides)
     plans = [entry.plan for entry in built]
     if junit_path is not None:
-        # what cannot be written is said now, not when all is over
+        # Report an unwritable path now, and not after the last run.
         junit.write_junit_xml(junit_path, [])
     convert_signatures(overrides.results_dir, partial(has_same_components, others=plans))
     # The first run of each plan uses the components that were built to validate it.
@@ -80,7 +80,7 @@ def run_plans(
     runs = list(executor.select_shard(runs))
     shard_plans = [as_plan(entry) for entry in runs]
     if not shard_plans:
-        echo("no run is in this share of the work", err=True)
+        echo("this shard has no runs", err=True)
     jobs = min(len(shard_plans), executor.parallelism(plans))
     try:
         if jobs > 1 or executor.dask_scheduler:
@@ -94,14 +94,14 @@ def run_plans(
                         finished[index] = as_run_result(
                             outcome, plan, format_repro_command(plan, overrides)
                         )
-                        while len(outcomes) in finished:  # they are said in their order
+                        while len(outcomes) in finished:  # Print in submission order.
                             counter.pause()
                             _print_outcome(
                                 finished[len(outcomes)], shard_plans[len(outcomes)], as_json=as_json
                             )
                             outcomes.append(finished[len(outcomes)])
                         counter.update(len(finished), len(shard_plans))
-                finally:  # where it was stopped, some have ended before their turn
+                finally:  # After an interrupt, print the runs that finished out of order.
                     for index in sorted(finished)[len(outcomes) :]:
                         _print_outcome(finished[index], shard_plans[index], as_json=as_json)
                         outcomes.append(finished[index])
@@ -133,7 +133,6 @@ def run_and_print(
 def _run_with_progress(
     overrides: PlanOverrides, command: str | None, runnable: Plan | BuiltPlan
 ) -> RunResult:
-    """Run a plan once, and show how it goes."""
     plan = as_plan(runnable)
     with show_run_progress(plan, f"{plan.name} (seed {plan.seed})") as progress_display:
         return _run_silently(overrides, runnable, command, progress_display.update)
@@ -145,7 +144,7 @@ def _run_silently(
     command: str | None = None,
     on_status: Callable[..., None] | None = None,
 ) -> RunResult:
-    """Run a plan once, and print nothing."""
+    """Run a plan once without printing its outcome."""
     plan = as_plan(runnable)
     return run_catching_errors(
         runnable,
@@ -175,8 +174,10 @@ def write_reports(
     junit_path: Path | None,
     tolerated_exit_codes: Collection[int] = (),
 ) -> None:
-    """Write the JUnit file, in which runs of `tolerated_exit_codes` exit codes do not fail, and
-    results/index.html."""
+    """Write results/index.html, and the JUnit XML file if `junit_path` is given.
+
+    Runs with one of the `tolerated_exit_codes` are not failures in the JUnit file.
+    """
     if junit_path is not None:
         junit.write_junit_xml(junit_path, outcomes, tolerated_exit_codes)
     if outcomes:
@@ -184,7 +185,7 @@ def write_reports(
 
 
 def write_index(results_dir: Path) -> None:
-    """Write results/index.html; a page that cannot be drawn is no reason to fail."""
+    """Write results/index.html. On failure, print a warning instead of raising."""
     from weaklink.harness import report
 
     try:
@@ -196,9 +197,12 @@ def write_index(results_dir: Path) -> None:
 def replay_run(
     name: str, results_dir: Path | None, debug_node: str = "", debug_time: str = "0s"
 ) -> int:
-    """Run a kept run again, once, from its plan.yaml. In the simulator the history must be the
-    same, byte for byte; where it is not, the exit code is at least 1. Where a `debug_node` is given,
-    somebody looks at its program at this moment of the run."""
+    """Run the plan of a saved run once more, and return the exit code.
+
+    A simulated run must reproduce its history; otherwise the exit code is at least 1. If
+    `debug_node` is given, that node's program stops in the debugger at the simulated time
+    `debug_time`.
+    """
     run_dir = plan_loader.find_run_directory(name, results_dir or Path("results"))
     plan = load_saved_plan(run_dir / "plan.yaml", ["test_count=1"]).plan
     if debug_node:
@@ -215,18 +219,23 @@ def replay_run(
 
 
 def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos]:
-    """Which node is stopped, and when. Raises UserError where that cannot be done."""
+    """Validate `--debug` and `--at`, and return the node and the time at which to stop it.
+
+    Raises:
+        UserError: If a flag is invalid or the run cannot be debugged.
+    """
     if not plan.driver.deterministic:
-        raise UserError("--debug: this run is live, and only simulated ones can be stopped")
+        raise UserError("--debug: only simulated runs can be debugged, and this run is live")
     if not driver_kind(plan).capabilities.supports_debugger:
-        raise UserError(f"--debug: {plan.system.name} has no processes: only programs are stopped")
+        raise UserError(
+            f"--debug: only external programs can be debugged, and {plan.system.name} has no "
+            "processes"
+        )
     nodes = all_node_ids(build_plan_system(plan))
     if node not in nodes:
-        raise UserError(
-            f"--debug: no node is called {node!r}; {suggest_spelling(node, list(nodes))}"
-        )
+        raise UserError(f"--debug: unknown node {node!r}; {suggest_spelling(node, list(nodes))}")
     if not sys.stdin.isatty():
-        raise UserError("--debug: this is no terminal, so nobody could look")
+        raise UserError("--debug: standard input must be a terminal")
     try:
         return node, parse_duration_flag(time_text)
     except ValueError as error:
@@ -234,10 +243,13 @@ def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos
 
 
 def _compare_histories(run_dir: Path, outcome: RunResult) -> int:
-    """Say whether the replayed history is the recorded one; 0 if it is, or cannot be known."""
+    """Compare the replayed history with the recorded one, and print the result.
+
+    Return EXIT_FAILED if they differ, and EXIT_OK if they match or either is missing.
+    """
     recorded_path = run_dir / HISTORY_FILE
     if outcome.folder is None or not recorded_path.is_file():
-        echo(f"{run_dir} keeps no {HISTORY_FILE}: nothing to compare with")
+        echo(f"{run_dir} has no {HISTORY_FILE}: nothing to compare with")
         return EXIT_OK
     recorded, replayed = (
         safe_read_bytes(recorded_path),
@@ -253,8 +265,8 @@ def _compare_histories(run_dir: Path, outcome: RunResult) -> int:
         return EXIT_OK
     line_number = _first_difference(old_events, new_events)
     echo(
-        f"NOT the same history: it differs from line {line_number} on "
-        f"({recorded_path}, {outcome.folder / HISTORY_FILE}). Is this the code that recorded it?"
+        f"NOT the same history: it differs from line {line_number} on ({recorded_path}, "
+        f"{outcome.folder / HISTORY_FILE}). Has the code changed since it was recorded?"
     )
     return EXIT_FAILED
 
@@ -265,7 +277,7 @@ def _first_difference(old: Sequence[bytes], new: Sequence[bytes]) -> int:
 
 
 def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:
-    """A line for each run that did not come out as expected, with the command again."""
+    """Return one line for each run that did not pass, with the command that reproduces it."""
     failed = [outcome for outcome in outcomes if outcome.exit]
     return [
         f"{summary.format_exit_counts([run.exit])}: {run.plan}, seed {run.seed}: {run.command}"
@@ -280,7 +292,7 @@ def serialize_run(
     results: Mapping[str, CheckOutcome],
     exit_code: int,
 ) -> dict[str, Any]:
-    """A run as `--json` prints it: each check's verdict, what was expected, and the cause."""
+    """Return the dictionary that `--json` prints for a run."""
     return {
         "plan": plan.name,
         "seed": plan.seed,

@@ -1,4 +1,4 @@
-"""`weaklink shell`: a live cluster and a prompt, to see what a system really answers."""
+"""`weaklink shell`: an interactive prompt for sending requests and faults to a live cluster."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ from weaklink.harness.shell.session_log import ShellClientState, ShellSessionLog
 from weaklink.nemesis.target import resolve_nodes
 
 MAX_NODES = 9
-USAGE_BY_SYSTEM = {  # systems that are nothing without a program, and what to type
-    "program": "PLAN.yaml, as docs/your-store.md has it",
+USAGE_BY_SYSTEM = {  # Usage hints for systems that need a program to run.
+    "program": "PLAN.yaml (see docs/your-store.md)",
     "maelstrom": "maelstrom --set system.bin=./node",
 }
 
@@ -52,16 +52,18 @@ USAGE_BY_SYSTEM = {  # systems that are nothing without a program, and what to t
 def run_shell(
     system_or_plan: str, *, node_count: int | None, set_options: Sequence[str], hosts: str | None
 ) -> int:
-    """Start a cluster of a system, or of that in a plan, and do what is typed, until the end of the
-    input; the exit code: 254 where a command was not right and nobody sits at a terminal to mend
-    it."""
+    """Start a cluster of the named system or plan, and execute commands until end of input.
+
+    Return EXIT_USAGE if a command was invalid and the input is not a terminal, and EXIT_OK
+    otherwise.
+    """
     target = (
         _target_from_plan(system_or_plan, node_count, set_options, hosts)
         if _is_plan_path(system_or_plan)
         else _target_from_name(system_or_plan, node_count, set_options, hosts)
     )
     if not 1 <= target.spec.nodes <= MAX_NODES:
-        raise UserError(f"nodes: a shell has 1 to {MAX_NODES}, not {target.spec.nodes}")
+        raise UserError(f"nodes: a shell supports 1 to {MAX_NODES} nodes, not {target.spec.nodes}")
     command_set = shell_commands.select_command_set(target.spec.name)
     spec = replace(target.spec, options={**command_set.options, **target.spec.options})
     system = command_set.prepare(components.build_system(spec))
@@ -92,7 +94,7 @@ def run_shell(
 
 
 class _ShellTarget(Struct, frozen=True):
-    """What is to be started, and where; `driver_options` are the driver's."""
+    """The system that the shell starts, and the hosts that it runs on."""
 
     name: str
     spec: SystemSpec
@@ -108,13 +110,13 @@ def _is_plan_path(name: str) -> bool:
 def _target_from_plan(
     path: str, node_count: int | None, set_options: Sequence[str], hosts: str | None
 ) -> _ShellTarget:
-    """The system of a plan, as a run of it would have it."""
+    """Return the system and hosts that a run of the plan would use."""
     nodes_override = () if node_count is None else (f"nodes={node_count}",)
     plans = plan_loader.load_runnable_plans(
         [path], plan_loader.PlanOverrides(set_options=(*set_options, *nodes_override), hosts=hosts)
     )
     if len(plans) != 1:
-        raise UserError(f"{path}: a shell takes one plan, and here are {len(plans)}")
+        raise UserError(f"{path}: a shell needs exactly one plan, but found {len(plans)}")
     (plan,) = plans
     return _ShellTarget(
         plan.name,
@@ -128,10 +130,12 @@ def _target_from_plan(
 def _target_from_name(
     name: str, node_count: int | None, set_options: Sequence[str], hosts: str | None
 ) -> _ShellTarget:
-    """A system by its name."""
     options = plan_loader.options_from_flags(set_options, "system", name)
     if name in USAGE_BY_SYSTEM and not options:
-        raise UserError(f"{name}: which program? {executable_name()} shell {USAGE_BY_SYSTEM[name]}")
+        raise UserError(
+            f"{name}: this system needs a program; use {executable_name()} shell "
+            f"{USAGE_BY_SYSTEM[name]}"
+        )
     spec = SystemSpec(name, 3 if node_count is None else node_count, options)
     if hosts is None or hosts in LOCAL_HOST_KINDS:
         return _ShellTarget(name, spec, hosts or "local")
@@ -141,7 +145,7 @@ def _target_from_name(
 
 
 class InteractiveShell:
-    """Carries out what is typed, one command after another. A client sits before each node."""
+    """The command loop of the shell. It has one client for each node."""
 
     def __init__(
         self,
@@ -153,7 +157,7 @@ class InteractiveShell:
     ) -> None:
         self._name = name
         self._command_set = command_set
-        self._no_partition_reason = no_partition_reason  # why no link can be cut
+        self._no_partition_reason = no_partition_reason  # Empty if partitions are supported.
         self._system = system
         self._terminal = terminal
         self._log = ShellSessionLog(command_set)
@@ -161,12 +165,12 @@ class InteractiveShell:
         self._current = 0
         self._partition = ""
         self._quiet = True
-        self._ended_sessions: set[Any] = set()  # sessions
+        self._ended_sessions: set[Any] = set()
         self._targets = [*(role for role in ROLE_TARGETS if role in system.roles), *COUNT_TARGETS]
         self._cluster: BlockingCluster
 
     def run(self, cluster: BlockingCluster) -> int:
-        """Read commands and carry them out until the input ends; returns the exit code."""
+        """Execute commands until the input ends, and return the exit code."""
         self._cluster = cluster
         self._start_sessions()
         had_error = False
@@ -190,7 +194,7 @@ class InteractiveShell:
         return EXIT_USAGE if had_error and not self._terminal.is_interactive else EXIT_OK
 
     def on_event(self, op: Op) -> None:
-        """An event has come; called while a line may be being typed."""
+        """Record and print an asynchronous event. The user may be typing a line meanwhile."""
         for index, client in enumerate(self._clients):
             if client.session and client.session == op.session:
                 self._update_client(index, op)
@@ -204,11 +208,11 @@ class InteractiveShell:
         self._terminal.write_line(f"* {event}")
 
     def on_node_error(self, error: ErrorInfo) -> None:
-        """Tell the user that a node has ended by itself."""
+        """Tell the user that a node has crashed."""
         self._terminal.write_line(f"* {error}")
 
     def _start_sessions(self) -> None:
-        """Wait until somebody leads, and open a session at each node."""
+        """Wait for a leader, open a session at each node, and print the greeting."""
         leader_roles = {"leader", "head"} & self._system.roles
         self._cluster.wait_until(
             lambda view: all(view.nodes_with_role(role) for role in leader_roles)
@@ -220,13 +224,13 @@ class InteractiveShell:
                 self._send_request(index, ShellRequest(CONNECT, client.home_node))
         self._quiet = False
         self._terminal.write_line(
-            f"{self._name} is up. You {sessions}talk to {self._clients[0].home_node}; "
-            "`help` says what to do."
+            f"{self._name} is up. You {sessions}talk to {self._clients[0].home_node}; `help` "
+            "lists the commands."
         )
         self._terminal.write_line(self._format_node_table())
 
     def _execute(self, command: parser.ShellCommand, text: str) -> str:
-        """Carry out a command; returns what to print."""
+        """Execute a command, and return the text to print."""
         if isinstance(command, parser.RequestCommand):
             node = self._clients[self._current].node
             invocation, completion = self._send_request(self._current, command.request)
@@ -263,14 +267,20 @@ class InteractiveShell:
         return invocation, completion
 
     def _update_client(self, index: int, op: Op) -> None:
-        """Update a seat after its client's answer or event; a session may end before the answer
-        that ends it is handled here."""
+        """Update a client's state from a completion or an event.
+
+        Ended sessions are remembered, because the event that ends a session may be handled before
+        an earlier completion of that session.
+        """
         if op.f == "session" and op.value in ENDED_SESSION_STATES:
             self._ended_sessions.add(op.session)
         self._clients[index] = self._clients[index].updated_by(op, self._ended_sessions)
 
     def _switch_node(self, node: NodeId) -> str:
-        """Sit down before a node; the client that does so before it comes back to it."""
+        """Make the node's client the current one, and return a status message.
+
+        If that client had failed over to another node, reconnect it to this one.
+        """
         self._current = self._system.nodes.index(node)
         view = self._cluster.view()
         if not self._command_set.has_sessions:
@@ -280,8 +290,10 @@ class InteractiveShell:
         client = self._clients[self._current]
         description = session_log.describe_client(client, self._command_set)
         if client.node != node:
-            reason = "is down" if node not in view.up else "did not take the session"
-            description += f" ({node} {reason}: perhaps it is behind what this session has seen)"
+            reason = "is down" if node not in view.up else "did not accept the session"
+            description += (
+                f" ({node} {reason}: it may be behind the state that this session has seen)"
+            )
         return description
 
     def _apply_fault(
@@ -307,11 +319,14 @@ class InteractiveShell:
                     reports += self._fail_over_clients(node)
             return "\n".join(reports) or fault_commands.explain_no_targets(command)
         if self._no_partition_reason:
-            return f"partition: nodes of {self._name} cannot be cut off here: {self._no_partition_reason}"
+            return (
+                f"partition: nodes of {self._name} cannot be partitioned on this machine: "
+                f"{self._no_partition_reason}"
+            )
         sides = fault_commands.resolve_partition(command.groups, view, self._target_resolver(view))
         if len(sides) < 2:
-            return "partition: nothing to do: there are no two sides"
-        self._cluster.apply_actions(fault_commands.build_heal_action())  # one partition at a time
+            return "partition: nothing to do: a partition needs at least two groups of nodes"
+        self._cluster.apply_actions(fault_commands.build_heal_action())  # Replace any partition.
         (outcome,) = self._cluster.apply_actions(fault_commands.build_partition_action(sides))
         self._partition = fault_commands.format_partition(sides) if outcome.applied else ""
         return f"{self._partition or outcome.reason}: clients still reach every node"
@@ -320,8 +335,7 @@ class InteractiveShell:
         return lambda target: resolve_nodes(target, view, Random())
 
     def _fail_over_clients(self, node: NodeId) -> list[str]:
-        """A node has gone and its connections with it: its clients go to another, as they would
-        where a connection breaks. What is to be said of it."""
+        """Move the clients of a killed node to nodes that are up, and return the lines to print."""
         up_nodes = [n for n in self._system.nodes if n in self._cluster.view().up]
         if not self._command_set.has_sessions:
             if not up_nodes or self._clients[self._current].home_node != node:

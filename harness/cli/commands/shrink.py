@@ -1,4 +1,4 @@
-"""`weaklink shrink`: from a run that went wrong comes the smallest plan that still does."""
+"""`weaklink shrink`: find the smallest plan that reproduces the failure of a run."""
 
 from __future__ import annotations
 
@@ -68,39 +68,48 @@ from weaklink.harness.store.run_result import (
 )
 from weaklink.harness.store.signature import FailureSignature
 
-# seconds for one simulated run, or so many times what the first took
+# A simulated trial times out after this multiple of the original run's duration, or the minimum.
 MIN_TRIAL_TIMEOUT_S, TRIAL_TIMEOUT_FACTOR = (10.0, 20)
-CONFIRMATION_RUNS = 5  # runs of the smallest plan of a live run
-# of the budget, for the schedule of simulated programs once their plan is small
+CONFIRMATION_RUNS = 5  # How often a shrunk live plan is run to measure its failure rate.
+# The fraction of the time that is reserved for shrinking the schedule of simulated programs.
 SCHEDULE_TIME_FRACTION = 0.4
 
 
 class _TrialTimeout(BaseException):
-    """No error of a run's own: whoever catches all errors must not catch this."""
+    """A trial timed out. Derived from BaseException so that a run's handlers do not catch it."""
 
 
 @contextmanager
 def _alarm_timeout(timeout_s: float) -> Iterator[None]:
-    """Raises _TookLong after so many seconds: a client may ask for ever where it has one node."""
+    """Raise _TrialTimeout in the block after `timeout_s` seconds.
+
+    A shrunk plan may never finish; for example, a client with a single node may retry forever.
+    """
 
     def on_alarm(*_: object) -> NoReturn:
         raise _TrialTimeout
 
     old_handler = signal.signal(signal.SIGALRM, on_alarm)
-    # again, where somebody caught it
+    # Repeat every second, in case the exception is swallowed.
     old_timer = signal.setitimer(signal.ITIMER_REAL, timeout_s, 1.0)
     try:
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, old_handler)
-        signal.setitimer(signal.ITIMER_REAL, *old_timer)  # of whoever called this, such as a test
+        signal.setitimer(signal.ITIMER_REAL, *old_timer)  # The caller's timer, such as a test's.
 
 
 class ShrinkResult(Struct, frozen=True):
-    """The smallest plan that was found, whether that `is_minimal` or time was over, what came of
-    its run, how many runs have `reproductions` what it was to show, and a sentence on how much smaller it
-    is."""
+    """The result of shrinking a failed run.
+
+    Attributes:
+        plan: The smallest plan that was found.
+        is_minimal: Whether the search finished before time ran out.
+        outcome: The result of running that plan.
+        reproductions: The number of confirmation runs that reproduced the failure.
+        summary: One line that says how much smaller the plan is.
+    """
 
     plan: Plan
     is_minimal: bool
@@ -110,14 +119,19 @@ class ShrinkResult(Struct, frozen=True):
 
 
 def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
-    """Write the smallest plan that was found within `max_time` into the run's folder, run it, and
-    return its exit code. Raises UserError for a run that shows nothing."""
+    """Shrink a saved run for up to `max_time`, and return the shrunk run's exit code.
+
+    If nothing smaller is found, return the original run's exit code.
+
+    Raises:
+        UserError: If no check of the run is invalid.
+    """
     time_limit = plan_loader.parse_duration_option("--budget", max_time)
     run_dir = plan_loader.find_run_directory(name, results_dir)
-    echo_progress(f"{run_dir}: making its plan smaller for {format_duration(time_limit)}")
+    echo_progress(f"{run_dir}: shrinking the plan for up to {format_duration(time_limit)}")
     result = shrink_saved_run(run_dir, time_limit, results_dir)
     if result is None:
-        echo(f"nothing smaller was found in {format_duration(time_limit)}: the plan stays as it is")
+        echo(f"nothing smaller was found in {format_duration(time_limit)}: the plan is unchanged")
         return int(load_results(run_dir).get("exit", EXIT_FAILED))
     summary.print_run_summary(result.outcome, result.plan)
     echo(result.summary)
@@ -125,9 +139,12 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
 
 
 def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> ShrinkResult | None:
-    """The smallest plan for what a run showed, found within `time_limit` and written into its folder:
-    also where this is stopped, with a note of it on KeyboardInterrupt. Its run has no more faults
-    than the first, and no more operations. None where there is no such plan."""
+    """Find the smallest plan that reproduces a run's failure, and save it in `run_dir`.
+
+    The shrunk run has no more faults and no more operations than the original. Return None if no
+    such plan is found within `time_limit`. On KeyboardInterrupt, the best plan so far is saved, and
+    a note on the exception gives its path.
+    """
     start, search_time_s = time.monotonic(), time_limit / SECOND
     stored = load_run(run_dir)
     plan = build.load_saved_plan(run_dir / "plan.yaml").plan
@@ -136,7 +153,7 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
         run_dir, plan, load_results_with_findings(run_dir, plan)
     )
     run_duration_s = stored.results.get("duration_s", 0.0)
-    if not plan.driver.deterministic:  # some time is for the runs of the smallest plan
+    if not plan.driver.deterministic:  # Reserve time for the confirmation runs.
         search_time_s -= min(search_time_s / 2, CONFIRMATION_RUNS * run_duration_s)
     has_schedule = plan_info.driver_kind(plan).capabilities.controls_schedule
     original = _load_original_failure(target_plan, stored, signature)
@@ -174,13 +191,14 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
     shrunk_plan, repro_command = save_plan(best)
     outcome, reproductions = _confirm_shrunk_plan(shrunk_plan, repro_command, results_dir, trials)
     fault_count = _count_faults(shrunk_plan, outcome)
-    # live, no two runs are alike
+    # Live runs vary, so the confirmation run may be larger than the original.
     if fault_count > original.fault_count or outcome.ops > original.op_count:
         _discard_shrunk_plan(path, outcome, results_dir)
         return None
     choices = shrunk_plan.driver_options.get("schedule_choices")
-    summary_text = f"from {_format_size(original.fault_count, original.op_count)} to {_format_size(fault_count, outcome.ops)}"
-    summary_text += f", by {pluralize(trials.run_count, 'run')}"
+    original_size = _format_size(original.fault_count, original.op_count)
+    summary_text = f"from {original_size} to {_format_size(fault_count, outcome.ops)}"
+    summary_text += f", in {pluralize(trials.run_count, 'run')}"
     if (fault_count, outcome.ops) == (original.fault_count, original.op_count) and choices is None:
         summary_text = f"nothing smaller was found in {pluralize(trials.run_count, 'run')}"
     if not is_minimal:
@@ -194,10 +212,10 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
         summary_text += (
             f"; {len(choices) or 'none'} of {original_choices:,} random delays and switches remain"
         )
-    if not shrunk_plan.driver.deterministic:  # another time it may come out otherwise
+    if not shrunk_plan.driver.deterministic:  # A live run may not fail every time.
         summary_text += f"; fails in {reproductions} of {CONFIRMATION_RUNS} runs"
     elif not reproductions and outcome.exit != EXIT_ERROR:
-        reason = "something outlives a run, or depends on the order of a set"
+        reason = "state leaks between runs, or the code depends on the iteration order of a set"
         summary_text += f"; in a new process it DOES NOT fail: {reason}"
     if reproductions and outcome.folder:
         explicit_plan = replace(plan, nemesis=extract_applied_faults(plan, stored.history))
@@ -207,7 +225,7 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
             run_dir.resolve().name,
             outcome.folder.name,
         )
-        with suppress(OSError, UserError):  # the smallest plan is kept all the same
+        with suppress(OSError, UserError):  # The shrunk plan is already saved.
             save_shrink_summary(outcome.folder, note)
             save_shrink_summary(run_dir, note)
     return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary_text}: {path}")
@@ -216,8 +234,11 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
 def _load_original_failure(
     plan: Plan, stored: StoredRun, signature: FailureSignature
 ) -> FailingRun:
-    """The run that was kept. Its files do not say which operations prove the failure, so that check
-    is made again."""
+    """Load a saved run as the starting point for shrinking.
+
+    The failed check is repeated, because the saved files do not identify the operations in the
+    counterexample.
+    """
     all_checkers = build.assemble_test(replace(plan, stop_on="")).checkers
     checkers = {name: checker for name, checker in all_checkers.items() if name == signature.check}
     results = run_checkers(checkers, stored.history)
@@ -241,22 +262,27 @@ def _make_failing_run(
 def _select_target_failure(
     run_dir: Path, plan: Plan, outcomes: Mapping[str, CheckOutcome]
 ) -> tuple[Plan, FailureSignature]:
-    """What a run showed that its plan does not expect, and the plan; where there is nothing else,
-    what it does expect, and the plan without that. Raises UserError for
-    a run that showed nothing."""
+    """Choose the failure to preserve, and return a plan that does not expect it, and its signature.
+
+    An unexpected failure is preferred. If all failures are expected, the plan is returned without
+    its `expect`.
+
+    Raises:
+        UserError: If no check is invalid.
+    """
     invalid = {
         name: outcome for name, outcome in outcomes.items() if outcome.verdict == Verdict.INVALID
     }
     for target_plan in (plan, replace(plan, expect={})):
         if signatures := _unexpected_signatures(invalid, target_plan.expect):
             return target_plan, signatures[0]
-    raise UserError(f"{run_dir}: no check of this run is invalid: there is nothing to look for")
+    raise UserError(f"{run_dir}: no check of this run is invalid, so there is no failure to shrink")
 
 
 def _unexpected_signatures(
     results: Mapping[str, CheckOutcome], expect: Mapping[str, str]
 ) -> tuple[FailureSignature, ...]:
-    """What went wrong for a plan that expects this."""
+    """Return the signatures of the results that differ from the verdicts in `expect`."""
     return failure_signatures(
         {
             name: replace(outcome, expected=get_expected_verdict(name, expect))
@@ -268,9 +294,11 @@ def _unexpected_signatures(
 def _confirm_shrunk_plan(
     plan: Plan, repro_command: str, results_dir: Path, trials: _TrialRunner
 ) -> tuple[RunResult, int]:
-    """What came of the smallest plan's run, and in how many it was shown: live, where another run
-    may come out otherwise, in a few; then the first that shows it stands for all. The first run is
-    in a process of its own, where nothing is left of others."""
+    """Run the shrunk plan, and return its result and how often the failure recurred.
+
+    The first run is in a new process, so that no state from the trials affects it. A live plan runs
+    CONFIRMATION_RUNS times, and the first run that reproduces the failure is saved.
+    """
     execute = partial(
         run_catching_errors, options=RunOptions(results_dir=results_dir, command=repro_command)
     )
@@ -289,17 +317,17 @@ def _confirm_shrunk_plan(
 
 
 def _discard_shrunk_plan(path: Path, outcome: RunResult, results_dir: Path) -> None:
-    """Delete a plan that is not smaller after all, and its run. `latest` is the first run again."""
+    """Delete a shrunk plan and its run, and point `latest` back at the original run."""
     path.unlink()
     if outcome.folder:
         delete_run_directory(outcome.folder)
-        if RUN_DIRECTORY_NAME.fullmatch(path.parent.name):  # not a copy with another name
+        if RUN_DIRECTORY_NAME.fullmatch(path.parent.name):  # Not a renamed copy.
             with suppress(OSError):
                 update_symlink(results_dir / "latest", os.path.relpath(path.parent, results_dir))
 
 
 def _record_schedule_choices(plan: Plan) -> dict[str, int]:
-    """Those that are made in the run of simulated programs."""
+    """Run a plan of simulated programs, and return the scheduling choices that were made."""
     test = build.assemble_test(plan)
     with ScratchDirectory() as scratch_dir:
         interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
@@ -310,7 +338,7 @@ def _record_schedule_choices(plan: Plan) -> dict[str, int]:
 
 
 def _count_faults(plan: Plan, outcome: RunResult) -> int:
-    """How many faults a run had: one entry of its plan may strike again and again."""
+    """Count the faults that a run applied. One entry of a plan can apply many."""
     try:
         history = load_run(outcome.folder).history if outcome.folder else None
     except UserError:
@@ -323,9 +351,15 @@ def _format_size(fault_count: int, op_count: int) -> str:
 
 
 class _TrialRunner:
-    """Runs plans, and says whether they show what is `wrong` in the `first` run. The `best` is the
-    smallest run that did. A simulated run takes `longest` s at most. One with more faults or more
-    operations than the first is no gain: without some faults, clients get more done."""
+    """The shrinker's test function: runs candidate plans and looks for the original failure.
+
+    A run with more faults or operations than the original is rejected. This can happen because
+    clients complete more operations when a fault is removed.
+
+    Attributes:
+        best: The smallest failing run so far.
+        run_count: The number of runs so far.
+    """
 
     def __init__(
         self, signature: FailureSignature, original: FailingRun, *, timeout_s: float
@@ -335,8 +369,10 @@ class _TrialRunner:
         self.run_count = 0
 
     def __call__(self, plan: Plan) -> FailingRun | None:
-        """The plan's run, if it shows the failure. Live, two of three runs have to: one may be
-        luck."""
+        """Return the plan's run if it reproduces the failure, and None otherwise.
+
+        A live plan must fail in its first run and in one of the next two, to rule out a fluke.
+        """
         run = (
             self._run_skipping_recovery(plan)
             if self._fails_before_recovery()
@@ -354,14 +390,17 @@ class _TrialRunner:
         return run
 
     def _fails_before_recovery(self) -> bool:
-        """Whether simulated cores show the failure before their recovery begins."""
+        """Return whether the best run uses the `sim` driver and fails before the recovery phase."""
         best = self.best
         is_early = best.failure_time is not None and best.failure_time <= best.plan.time_limit
         return is_early and plan_info.driver_kind(best.plan) is DriverKind.SIM
 
     def _run_skipping_recovery(self, plan: Plan) -> FailingRun | None:
-        """Most plans show nothing, so the first run leaves out the recovery. If a broken invariant
-        stops it before that, it is the whole run."""
+        """Run the plan without its recovery phase first, and in full only if that run fails.
+
+        This saves time because most candidates pass. A run that an invariant violation stops before
+        recovery is already complete, and is not repeated.
+        """
         run = self.run_once(
             replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
         )
@@ -374,7 +413,7 @@ class _TrialRunner:
         return run and self.run_once(plan)
 
     def run_once(self, plan: Plan) -> FailingRun | None:
-        """Run the plan once; no file of the run is kept."""
+        """Run the plan without saving files. Return None unless it reproduces the failure."""
         self.run_count += 1
         captured: list[tuple[History, Mapping[str, CheckResult]]] = []
         try:
@@ -389,13 +428,13 @@ class _TrialRunner:
                     ),
                 )
         except (Exception, SystemExit, _TrialTimeout):
-            return None  # the system cannot do with it, or it is no plan
+            return None  # The candidate is invalid, or the system cannot run it.
         if not self.reproduces_failure(outcome):
             return None
         return _make_failing_run(plan, *captured[0], outcome.figures, self._signature)
 
     def reproduces_failure(self, outcome: RunResult) -> bool:
-        """Whether the same went wrong, also where the plan itself expects it."""
+        """Return whether a run has the original failure, even if its plan expects that failure."""
         return self._signature in _unexpected_signatures(
             outcome.results, self._original.plan.expect
         )

@@ -1,8 +1,8 @@
-"""Work on the machines of a Dask cluster, as `crew` does it on this one.
+"""Execute tasks on a Dask cluster, with the same interface as `process_pool`.
 
-Dask finds who is free, and what a lost worker was at is done again by another. Each worker has the
-work done by processes of ours, one for each thread that it gives us: they have the code of this
-checkout, whatever the worker itself has imported, and runs do not share an interpreter.
+Dask schedules the tasks, and retries those of a lost worker. Each worker delegates to one Weaklink
+subprocess per thread. The subprocesses use the client's code regardless of what the worker has
+imported, and concurrent runs do not share an interpreter.
 """
 
 from __future__ import annotations
@@ -55,16 +55,16 @@ from weaklink.harness.store.run_result import RunResult
 T = TypeVar("T")
 R = TypeVar("R")
 
-CONNECT_TIMEOUT_S = 5.0  # seconds in which the scheduler has to answer
-WORKER_POLL_INTERVAL_S = 5.0  # seconds between looks at who is there
-CANCEL_POLL_INTERVAL_S = 1.0  # seconds between a worker's looks at whether its work is still wanted
-# Dask's word for a task that goes on, though nobody wants it any more
+CONNECT_TIMEOUT_S = 5.0
+WORKER_POLL_INTERVAL_S = 5.0  # How often the client looks for new workers.
+CANCEL_POLL_INTERVAL_S = 1.0  # How often a worker checks whether its task was cancelled.
+# Dask's state for a task that is still running but whose result is no longer wanted.
 CANCELLED_STATE = "cancelled"
-# what histories and verdicts come from
+# The versions of these packages can affect histories and verdicts.
 VERSION_SENSITIVE_PACKAGES = ("python", "msgspec", "numpy", "numba")
 SUBPROCESS_CODE = "from weaklink.harness.cli.executors.remote_task import main; main()"
 
-for name in (__name__, unpack_archive.__module__):  # which workers cannot import
+for name in (__name__, unpack_archive.__module__):  # Workers cannot import these modules.
     cloudpickle.register_pickle_by_value(sys.modules[name])
 
 
@@ -75,15 +75,21 @@ def imap_unordered(
     jobs: int,
     timeout_s: Callable[[T], float] = lambda item: NO_TIMEOUT_S,
 ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
-    """As `crew.carry_out`, by the workers of the Dask scheduler at this address: `jobs` at a time,
-    for 0 as many as keep them busy. `fn` finds the files of a piece's `folder`, and what it writes
-    below the user's folder comes back. Raises InfrastructureError where the cluster is of no
-    use."""
+    """Apply `fn` to the items on the workers of the Dask scheduler at `address`.
+
+    This works like `process_pool.imap_unordered`. At most `jobs` tasks are in flight; 0 means
+    enough to keep all workers busy. The files in an item's `run_dir` are sent with it, and the
+    files that `fn` writes are copied back.
+
+    Raises:
+        InfrastructureError: If the scheduler is unreachable or a worker is incompatible.
+    """
     try:
         client = Client(address, timeout=CONNECT_TIMEOUT_S)
     except (OSError, ValueError) as error:
         raise InfrastructureError(
-            f"no Dask scheduler answers at {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
+            f"cannot connect to a Dask scheduler at {address}: {error}",
+            code=ErrorCode.DASK_UNAVAILABLE,
         ) from None
     with client:
         try:
@@ -138,8 +144,10 @@ def _distribute_tasks(
 
 
 def _check_worker_versions(client: Client) -> None:
-    """Raise InfrastructureError for a worker that would do the work otherwise than this machine, or
-    not at all; say so where there is no worker yet."""
+    """Raise InfrastructureError if a worker has missing or incompatible packages.
+
+    Print a notice if the cluster has no workers yet.
+    """
     requirements = [line for line in requires("weaklink") or () if "extra ==" not in line]
     libraries = [re.split(r"[^\w.-]", line)[0] for line in requirements]
     versions = client.get_versions(packages=libraries)
@@ -158,7 +166,7 @@ def _check_worker_versions(client: Client) -> None:
 def find_version_mismatches(
     local_versions: Mapping[str, str | None], worker_versions: Mapping[str, str | None]
 ) -> list[str]:
-    """The libraries that a worker lacks, or has in another version where that matters."""
+    """Describe each package that a worker lacks or has in an incompatible version."""
     mismatches = []
     for name, version in local_versions.items():
         local, remote = (
@@ -186,8 +194,14 @@ def _pickle_task(fn: Callable[[Any], Any], item: Any) -> bytes:
 
 
 class _RelativePathPickler(pickle.Pickler):
-    """Writes folders as they are seen from the user's, which is elsewhere on a worker; of a plan's
-    file only the name is needed there. It notes these `directories`, and plans of `runs_project_files`."""
+    """A pickler that makes directory paths relative, since a worker has another working directory.
+
+    Paths of files are unchanged, because a worker needs only the name of a plan's file.
+
+    Attributes:
+        directories: The relative paths that were pickled.
+        runs_project_files: Whether a pickled plan runs programs from the user's project.
+    """
 
     def __init__(self, out: BytesIO) -> None:
         super().__init__(out)
@@ -195,7 +209,6 @@ class _RelativePathPickler(pickle.Pickler):
         self.runs_project_files = False
 
     def reducer_override(self, value: Any) -> Any:
-        """How a value is written, if not as always."""
         self.runs_project_files |= (
             isinstance(value, Plan) and effective_traits(value).runs_project_files
         )
@@ -206,13 +219,17 @@ class _RelativePathPickler(pickle.Pickler):
 
 
 def _collect_result(future: Future) -> Any:
-    """What came of a piece of work, whose files are put where they belong; an InfrastructureError
-    where its process or several workers were lost. Raises what it raised."""
+    """Return a task's result, and write its output files locally.
+
+    Return an InfrastructureError if the task's subprocess or several workers were lost. An
+    exception from the task is raised again.
+    """
     try:
         payload = future.result()
     except KilledWorker:
         return InfrastructureError(
-            "worker after worker was lost while at it", code=ErrorCode.WORKER_CRASHED
+            "several Dask workers in a row died while executing this run",
+            code=ErrorCode.WORKER_CRASHED,
         )
     if isinstance(payload, InfrastructureError):
         return payload
@@ -223,9 +240,12 @@ def _collect_result(future: Future) -> Any:
 
 
 def _store_remote_files(result: Any, files: FileContents) -> Any:
-    """An answer once its files are here. Runs that began in the same ms on two machines have
-    folders of one name: the later one takes the next."""
-    outcome = getattr(result, "outcome", result)  # a smaller plan comes with that of its run
+    """Write a task's output files, and return its result with the local run directory.
+
+    Runs that start in the same millisecond on two machines have the same directory name, so the
+    second one is renamed.
+    """
+    outcome = getattr(result, "outcome", result)  # A ShrinkResult contains a RunResult.
     if isinstance(outcome, RunResult) and outcome.folder:
         remote_dir = outcome.folder
         ensure_inside(remote_dir.parents[1], remote_dir.parent)
@@ -247,13 +267,13 @@ def _store_remote_files(result: Any, files: FileContents) -> Any:
 
 
 class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
-    """On a worker: processes that have our code, and do one piece of work after another."""
+    """A Dask worker plugin that executes tasks in a pool of Weaklink subprocesses."""
 
     def __init__(self, archive: ssh_upload.CodeArchive) -> None:
         self._archive_name, self._archive_data = archive.name, archive.to_zip_bytes()
 
     def setup(self, worker: Any) -> None:
-        """Unpack the code, which is kept for the next time."""
+        """Unpack the client's code into the worker's cache."""
         self._code_dir, token = os.path.join(cache_directory(), self._archive_name), uuid4().hex
         with open(f"{self._code_dir}.{token}.zip", "wb") as file:
             file.write(self._archive_data)
@@ -264,17 +284,20 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
         self._is_active = True
 
     async def teardown(self, worker: Any) -> None:
-        """Have all of them heal, reap and end."""
+        """Stop all subprocesses, and let them clean up their runs."""
         self._is_active = False
         for process in self._processes:
             process.stdin.close()
         for process in self._processes:
             await asyncio.to_thread(_stop_subprocess, process)
-        rmtree(self._temp_dir, ignore_errors=True)  # where a process was killed, it left something
+        rmtree(self._temp_dir, ignore_errors=True)  # Killed processes leave files behind.
 
     def run_task(self, payload: bytes, timeout_s: float) -> bytes | InfrastructureError:
-        """What the next free process answers; an error where it was lost. It is stopped where
-        whoever asked is gone, be it by kill -9."""
+        """Execute a pickled task in a subprocess, and return the pickled response.
+
+        Return an InfrastructureError if the subprocess is lost or the task is cancelled. Dask also
+        cancels the task if the client dies, even from SIGKILL.
+        """
         worker = get_worker()
         task = worker.state.tasks[worker.get_current_task()]
         while self._is_active and task.state != CANCELLED_STATE:
@@ -293,7 +316,8 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
                     process.kill()
                 response: bytes = pipe.recv_bytes()
             except (EOFError, OSError):
-                if (exit_status := process.wait()) or is_new:  # else it was idle for too long
+                # A reused process that exited cleanly reached its idle timeout, so try another.
+                if (exit_status := process.wait()) or is_new:
                     return worker_lost_error(exit_status, timed_out=timed_out)
             else:
                 self._idle.append((process, pipe))
@@ -320,7 +344,7 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
 
 
 def _stop_subprocess(process: Any) -> None:
-    """Have a process heal, reap and end."""
+    """Ask a subprocess to clean up and exit, and kill it after a timeout."""
     process.stdin.close()
     try:
         process.wait(SHUTDOWN_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""A piece of work done on another machine, in a folder that stands for the user's own."""
+"""Execute a task on a Dask worker, in a temporary stand-in for the client's working directory."""
 
 from __future__ import annotations
 
@@ -20,15 +20,24 @@ from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.runner.process_pool import serve_tasks
 from weaklink.harness.store.run_directory import update_symlink
 
-# by their way from the user's folder; of a link, where it leads
+# Maps a path, relative to the working directory, to a file's bytes or a symlink's target.
 FileContents = dict[str, bytes | str]
 INITIAL_CWD = os.getcwd()
-IDLE_TIMEOUT_S = 300.0  # seconds after which a process that nobody gives work ends
+IDLE_TIMEOUT_S = 300.0  # The process exits if it receives no task for this long.
 
 
 class RemoteTask(Struct, frozen=True):
-    """`do(piece)`, the user's folder and program there, and the files that it needs of them. One
-    that may start programs needs all of the project, but for its `excluded_dirs` folders."""
+    """A call of `fn(item)`, with the context that it needs on another machine.
+
+    Attributes:
+        fn: A module-level function.
+        item: Its argument.
+        client_cwd: The client's working directory.
+        executable: The name by which the user invoked Weaklink.
+        files: The input files.
+        excluded_dirs: None if the task does not need the user's project. Otherwise the project is
+            linked into the working directory, except for these directories.
+    """
 
     fn: Callable[[Any], Any]
     item: Any
@@ -39,8 +48,10 @@ class RemoteTask(Struct, frozen=True):
 
 
 def main() -> None:
-    """Do what comes through the pipe of this number, until the worker that began this process ends,
-    closes its standard input, or has no more work."""
+    """Serve tasks from the pipe whose file descriptor is the first argument.
+
+    Exit when the parent worker exits or closes standard input, or after the idle timeout.
+    """
     unshare.enter_user_namespace()
     Thread(target=_exit_with_worker, daemon=True).start()
     serve_tasks(execute_remote_task, Connection(int(sys.argv[1])), IDLE_TIMEOUT_S)
@@ -52,9 +63,10 @@ def _exit_with_worker() -> None:
 
 
 def execute_remote_task(task: RemoteTask) -> tuple[Any, FileContents]:
-    """What comes of it, and the files that it made. Nothing is left here."""
-    sys.argv[0] = task.executable  # which commands that are said begin with
-    root = Path(gettempdir(), f"weaklink-{os.getpid()}")  # the same each time, as templates need it
+    """Execute a task in a temporary directory, and return its result and the files it created."""
+    sys.argv[0] = task.executable  # Reproduction commands start with it.
+    # Fork servers need the same path for every task.
+    root = Path(gettempdir(), f"weaklink-{os.getpid()}")
     work_dir = Path(f"{root}{task.client_cwd}")
     try:
         work_dir.mkdir(parents=True)
@@ -70,8 +82,11 @@ def execute_remote_task(task: RemoteTask) -> tuple[Any, FileContents]:
 
 
 def _project_symlinks(task: RemoteTask) -> FileContents:
-    """Links to what this machine has of the user's project, where programs are found: at the same
-    path, or else where the worker was started."""
+    """Return symlinks to the entries of this machine's copy of the user's project.
+
+    The project is at the client's path if that exists, and otherwise in the directory where the
+    worker was started.
+    """
     if task.excluded_dirs is None:
         return {}
     project = Path(task.client_cwd if os.path.isdir(task.client_cwd) else INITIAL_CWD)
@@ -82,7 +97,7 @@ def _project_symlinks(task: RemoteTask) -> FileContents:
 
 
 def read_files(directory: Path) -> FileContents:
-    """All files below a folder."""
+    """Read all files and symlinks under a directory, recursively."""
     return {
         os.path.relpath(path): os.readlink(path) if path.is_symlink() else path.read_bytes()
         for path in sorted(directory.rglob("*"))
@@ -91,7 +106,7 @@ def read_files(directory: Path) -> FileContents:
 
 
 def write_files(files: FileContents) -> None:
-    """Put files where they belong. A log that is there goes on."""
+    """Write files and symlinks. An existing file, such as a log, is appended to."""
     for name, content in files.items():
         path = Path(name)
         path.parent.mkdir(parents=True, exist_ok=True)

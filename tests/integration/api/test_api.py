@@ -138,7 +138,9 @@ def test_custom_checker_may_share_name_with_builtin(weaklink: RunPlanFixture) ->
 def test_saved_plan_with_unmarked_component_says_what_to_mark(weaklink: RunPlanFixture) -> None:
     outcome = weaklink(PLAN)
     del register_workload.__weaklink__  # type: ignore[attr-defined]  # as another program finds it
-    with pytest.raises(PlanError, match=r"plan.yaml:\d+: .*register is not made for plans: put"):
+    with pytest.raises(
+        PlanError, match=r"plan.yaml:\d+: .*register is not marked for use in plans"
+    ):
         weaklink(outcome.folder / "plan.yaml")
 
 

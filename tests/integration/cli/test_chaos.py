@@ -201,14 +201,14 @@ START_FAILURE = ErrorInfo(
 @pytest.mark.parametrize(
     ("error", "ops", "code", "message"),
     [
-        (START_FAILURE, 0, 0, "runs: node-crashes: no start: no batch below 100 (dr"),
+        (START_FAILURE, 0, 0, "runs: node-crashes: no start: no batch below 100 (ra"),
         (
             ErrorInfo(ErrorCode.OPERATION_NEVER_SUCCEEDED, "no reads"),
             9,
             0,
-            "no reads (drawn: --batch ",
+            "no reads (random settings: --batch ",
         ),
-        (describe_exception(KeyError(3)), 9, 255, "note: drawn for this run: --batch "),
+        (describe_exception(KeyError(3)), 9, 255, "note: random settings of this run: --batch "),
     ],
 )
 def test_program_rejecting_generated_settings_is_not_a_failure(

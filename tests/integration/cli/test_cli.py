@@ -162,7 +162,7 @@ USAGE_ERRORS = {
     "seed that is no number": (["run", "toy", "--seed", "x"], "Invalid value for '--seed'"),
     "missing plan": (["run", "plans/toi.yaml"], "plans/toi.yaml: no such file; did you mean 'toy'"),
     "unknown name": (["run", "splt"], "splt: no such file; did you mean 'split'?"),
-    "folder without plans": (["run", "."], "no plans (*.yaml) in this folder"),
+    "folder without plans": (["run", "."], "no plans (*.yaml) in this directory"),
     "unknown driver": (
         ["run", "toy", "--driver", "simm"],
         "--driver simm: driver: ",
@@ -189,7 +189,7 @@ USAGE_ERRORS = {
     "bad split": (["check", "x", "--model", "register", "--split", "kee"], "--split: expected key"),
     "bound of another model": (
         ["check", "x", "--model", "kv", "--bound", "1s"],
-        "--bound: only with --model bounded-staleness",
+        "--bound: requires --model bounded-staleness",
     ),
     "bad bound": (
         ["check", "x", "--model", "bounded-staleness", "--bound", "1 parsec"],
@@ -197,11 +197,14 @@ USAGE_ERRORS = {
     ),
     "bad number of versions": (
         ["check", "x", "--model", "bounded-staleness", "--bound-versions", "-1"],
-        "--bound-versions: expected a number from 0",
+        "--bound-versions: expected an integer of at least 0",
     ),
     "missing history": (["check", "x.jsonl", "--model", "register"], "x.jsonl: No such file"),
-    "no run": (["report", "nope"], "nope: no such run, neither here nor in results/"),
-    "folder that is no run": (["replay", "plans"], "plans: not a run's folder: no plan.yaml in it"),
+    "no run": (["report", "nope"], "nope: no such run in the current directory or in results/"),
+    "folder that is no run": (
+        ["replay", "plans"],
+        "plans: not a run directory: it has no plan.yaml",
+    ),
 }
 
 
@@ -275,7 +278,7 @@ def test_validate_reports_all_issues_of_all_plans(capsys: Output) -> None:
 
 def test_validate_confirms_valid_plan(capsys: Output) -> None:
     assert main(["validate", "toy"]) == 0
-    assert capsys.readouterr().out == "plans/toy.yaml: right: A toy (expects every check valid)\n"
+    assert capsys.readouterr().out == "plans/toy.yaml: ok: A toy (expects every check valid)\n"
 
 
 def test_run_prints_one_json_object_per_run(capsys: Output) -> None:
@@ -636,7 +639,7 @@ def test_report_and_check_work_on_unfinished_run(capsys: Output, failing_run: Pa
     assert main(["report", str(failing_run)]) == 0
     assert (failing_run / "report.html").is_file()
     assert list(failing_run.glob("anomalies/*.svg"))
-    actual = "this run has not ended: what it recorded until 12"
+    actual = "this run did not finish: only its history up to 12"
     assert f"note: {actual}" in capsys.readouterr().out
     assert actual in (failing_run / "report.html").read_text()
 
@@ -713,7 +716,7 @@ def test_check_rejects_plot_path_that_is_not_a_directory(capsys: Output) -> None
     Path("stale.jsonl").write_text(STALE_HISTORY)
     command = ["check", "stale.jsonl", "--model", "register", "--pictures"]
     assert main([*command, "stale.jsonl"]) == 254
-    assert capsys.readouterr() == ("", "--pictures: stale.jsonl is no folder\n")
+    assert capsys.readouterr() == ("", "--pictures: stale.jsonl is not a directory\n")
     assert main([*command, "stale.jsonl/pics"]) == 254
     assert "--pictures: stale.jsonl/pics/stale: Not a directory" in capsys.readouterr().err
 
@@ -723,7 +726,7 @@ def test_check_reports_read_staleness(capsys: Output) -> None:
     Path("stale.jsonl").write_text(keyed)
     command = ["check", "stale.jsonl", "--model", "bounded-staleness"]
     assert main(command) == 0
-    assert "1 of 1 reads were behind, by 1 versions and 0.0 ms at most" in capsys.readouterr().out
+    assert "1 of 1 reads were stale, by 1 versions and 0.0 ms at most" in capsys.readouterr().out
     assert main([*command, "--bound-versions", "1", "--bound", "1ms"]) == 0
     assert main([*command, "--bound-versions", "0"]) == 1
     assert main([*command, "--bound", "0ms"]) == 1
@@ -770,7 +773,7 @@ def test_check_verifies_zookeeper_guarantees(capsys: Output) -> None:
     assert main(["check", "good.jsonl", "--model", "zookeeper"]) == 0
     out = capsys.readouterr().out
     assert out.startswith("good.jsonl: all that ZooKeeper promises; whether it is linearizable is ")
-    assert "not judged: Z7, Z8, Z9: no node said at the end what its log is" in out
+    assert "not checked: Z7, Z8, Z9: no node said at the end what its log is" in out
     assert main(["check", "bad.jsonl", "--model", "zookeeper", "--json"]) == 1
     (result,) = read_json_lines(capsys)
     assert result["cause"].startswith("reply differs from the state: getData /a by process 1 saw 2")
@@ -809,7 +812,7 @@ def test_list_append_check_reports_line_of_malformed_transaction(capsys: Output)
     assert main(["check", "h.edn", "--model", "list-append"]) == 2
     assert "line 4: a read gives a list, not 7" in capsys.readouterr().out
     assert main(["check", "h.edn", "--model", "list-append", "--split", "key"]) == 254
-    assert "--split: list-append judges all keys together" in capsys.readouterr().err
+    assert "--split: list-append checks all keys together" in capsys.readouterr().err
 
 
 def test_check_uses_the_requested_consistency_model(capsys: Output) -> None:
@@ -820,7 +823,7 @@ def test_check_uses_the_requested_consistency_model(capsys: Output) -> None:
     assert main(["check", "h.edn", "--model", "list-append", "--level", "snapshots"]) == 254
     assert "unknown level 'snapshots': did you mean" in capsys.readouterr().err
     assert main(["check", "h.edn", "--model", "register", *level]) == 254
-    assert "--level: only with --model list-append or rw-register" in capsys.readouterr().err
+    assert "--level: requires --model list-append or rw-register" in capsys.readouterr().err
 
 
 def test_list_shows_plans_and_components(capsys: Output) -> None:
@@ -828,10 +831,10 @@ def test_list_shows_plans_and_components(capsys: Output) -> None:
     assert main(["list"]) == 0
     out = capsys.readouterr().out
     assert "  toy    A toy\n" in out
-    assert "  wrong  not right: plans/wrong.yaml:1: " in out
+    assert "  wrong  invalid: plans/wrong.yaml:1: " in out
     for name in ("zookeeper", "cas-register", "partition", "linearizable", "kv-append"):
         assert name in out
-    assert f"which are here): {', '.join(EXTERNAL_SYSTEMS)}\n" in out
+    assert f"which are installed): {', '.join(EXTERNAL_SYSTEMS)}\n" in out
 
 
 def test_plans_in_subdirectories_are_listed_and_found_by_name(capsys: Output) -> None:
@@ -842,7 +845,7 @@ def test_plans_in_subdirectories_are_listed_and_found_by_name(capsys: Output) ->
     assert "plans in plans/recipes/:\n  tiny  Tiny\n" in capsys.readouterr().out
     for name in ("tiny", "recipes/tiny", "plans/recipes/tiny.yaml"):
         assert main(["validate", name]) == 0
-        assert "plans/recipes/tiny.yaml: right: Tiny" in capsys.readouterr().out
+        assert "plans/recipes/tiny.yaml: ok: Tiny" in capsys.readouterr().out
     assert main(["validate", "tiney"]) == 254
     assert "did you mean 'tiny'?" in capsys.readouterr().err
 
@@ -911,7 +914,7 @@ def test_interrupted_run_reports_where_its_history_is_saved(
     finally:
         process.kill()
     assert process.returncode == 130
-    assert "stopped; its history so far is kept in results/toy/" in err
+    assert "stopped; the partial history is saved in results/toy/" in err
     lines = history.read_bytes().splitlines()
     assert json.loads(lines[-1])["index"] == len(lines) - 1
     assert main(

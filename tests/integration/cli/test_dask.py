@@ -252,7 +252,7 @@ def test_task_directory_is_copied_to_worker_and_back(
 def test_unreachable_scheduler_is_reported_as_error(capsys: pytest.CaptureFixture[str]) -> None:
     Path("own.yaml").write_text(PLAN)
     assert main(["run", "own.yaml", "--cluster", "tcp://127.0.0.1:9"]) == 255
-    assert "no Dask scheduler answers at tcp://127.0.0.1:9" in capsys.readouterr().err
+    assert "cannot connect to a Dask scheduler at tcp://127.0.0.1:9" in capsys.readouterr().err
 
 
 def test_worker_version_mismatches_are_listed() -> None:

@@ -50,7 +50,7 @@ def test_demos_are_listed_with_their_requirements(
 ) -> None:
     assert main(["known"]) == 0
     output = capsys.readouterr().out
-    assert "no   redis-failover " in output and "takes: apt-get install redis-server" in output
+    assert "no   redis-failover " in output and "needs: apt-get install redis-server" in output
     probe_results.update(dict.fromkeys(("redis-server", "redis"), ("yes", "")))
     probe_results.update(dict.fromkeys(("ip", "nft", "networks-as-local"), ("yes", "")))
     assert main(["known"]) == 0
@@ -79,10 +79,13 @@ def test_packages_that_need_root_are_left_to_the_user(
 ) -> None:
     assert main(["known", "redis-failover"]) == 255
     output = capsys.readouterr().err
-    assert "redis-failover takes more than this machine has: apt-get install redis-server" in output
+    assert (
+        "redis-failover needs dependencies that this machine lacks: apt-get install redis-server"
+        in output
+    )
     assert not any(command[0] in ("run", "apt-get") for command in executed_commands)
 
 
 def test_unknown_demo_name_suggests_closest_match(capsys: Output) -> None:
     assert main(["known", "redsi"]) == 254
-    assert "nothing is known of 'redsi': did you mean 'redis'?" in capsys.readouterr().err
+    assert "there is no demo named 'redsi': did you mean 'redis'?" in capsys.readouterr().err

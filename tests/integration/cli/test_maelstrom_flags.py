@@ -93,9 +93,9 @@ def test_reproduce_command_repeats_the_given_flags() -> None:
     ("change", "message"),
     [
         ({"driver": "sim"}, "cannot be simulated"),
-        ({"hosts": "namespaces"}, "run on this machine"),
-        ({"nemesis": (ComponentSpec("bump-clock"),)}, "bump-clock is not for 'node'"),
-        ({"nemesis": (ComponentSpec("packet", {"duplicate": 0.5}),)}, "must not come twice"),
+        ({"hosts": "namespaces"}, "run only on this machine"),
+        ({"nemesis": (ComponentSpec("bump-clock"),)}, "'node' does not support bump-clock"),
+        ({"nemesis": (ComponentSpec("packet", {"duplicate": 0.5}),)}, "must not be duplicated"),
         ({"nemesis": (ComponentSpec("kill", {"targets": ["n5"]}),)}, "there is no node 'n5'"),
         ({"workload": ComponentSpec("echo", {"keys": 3})}, "workload.keys"),
         ({"workload": ComponentSpec("cas-register")}, "unknown workload 'cas-register'"),

@@ -30,7 +30,7 @@ def test_thorough_plan_detects_every_mutation(
 ) -> None:
     assert run_mutate(tmp_path, reads=0.5, targets="all") == EXIT_OK
     output = capsys.readouterr().out
-    assert output.count("  noticed") == 4 and "half of a transaction is shown       not" in output
+    assert output.count("  detected") == 4 and "half of a transaction is shown       not" in output
     assert list(tmp_path.iterdir()) == [tmp_path / "some.yaml"]  # nothing is kept
 
 
@@ -40,9 +40,10 @@ def test_weak_plan_gets_suggestions_for_surviving_mutations(
     assert run_mutate(tmp_path, reads=0, targets="one") == EXIT_FAILED
     output = capsys.readouterr().out
     assert (
-        "dropped  MISSED" in output and "write `read_ratio: 0.5` under `workload`: then 2" in output
+        "dropped  SURVIVED" in output
+        and "write `read_ratio: 0.5` under `workload`: then 2" in output
     )
-    assert "its data   MISSED" in output and "{fault: kill, targets: all, interval: 4s}" in output
+    assert "its data   SURVIVED" in output and "{fault: kill, targets: all, interval: 4s}" in output
 
 
 def test_plan_that_expects_a_violation_is_rejected(
@@ -51,4 +52,4 @@ def test_plan_that_expects_a_violation_is_rejected(
     plan = tmp_path / "wrong.yaml"
     plan.write_text("system: toy\nworkload: register\nexpect: {linearizable: invalid}\n")
     assert main(["doubt", str(plan)]) == EXIT_USAGE
-    assert "it expects linearizable to be invalid" in capsys.readouterr().err
+    assert "this one expects linearizable to be invalid" in capsys.readouterr().err

@@ -100,7 +100,7 @@ def unload_user_module() -> None:
 def test_only_running_a_plan_imports_its_modules(saved_run: Path, capsys: Output) -> None:
     capsys.readouterr()
     assert main(["validate", "own"]) == main(["list"]) == 0
-    note = "note: own_toy:Own and its options are only looked at when it runs"
+    note = "note: own_toy:Own and its options are validated only when the plan runs"
     assert note in capsys.readouterr().out
     assert main(["check", str(saved_run)]) == main(["report", str(saved_run)]) == 0
     assert "convergence" not in capsys.readouterr().out  # judged by what is kept
@@ -128,7 +128,7 @@ def test_run_does_not_call_an_unmarked_function(capsys: Output) -> None:
     assert main(["run", "p.yaml"]) == 254
     output = capsys.readouterr().err
     assert output.startswith("p.yaml:3: system: subprocess:run: ")
-    assert "subprocess.py: run is not made for plans: put @for_plans" in output
+    assert "subprocess.py: run is not marked for use in plans: decorate it" in output
 
 
 @pytest.mark.parametrize("name", ["report.html", "latency.svg", "anomalies"])
@@ -218,7 +218,7 @@ def test_run_on_full_disk_is_checked_from_in_memory_history(
     assert json.loads(capsys.readouterr().out)["results"]["linearizable"]["verdict"] == "valid"
     run_dir = next(Path("results/own").glob("2*"))
     assert main(["check", str(run_dir)]) == 2  # of so few operations nobody can say more
-    assert "this run has not ended: what it recorded until " in capsys.readouterr().out
+    assert "this run did not finish: only its history up to " in capsys.readouterr().out
 
 
 def test_node_crash_on_full_disk_is_reported_as_disk_full(project_dir: Path) -> None:

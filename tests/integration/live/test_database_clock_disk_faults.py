@@ -62,7 +62,7 @@ def test_clock_fault_on_go_program_is_rejected_by_validation() -> None:
 
 def test_corrupt_fault_on_external_program_is_rejected() -> None:
     with pytest.raises(
-        PlanError, match="nobody but 'redis' knows its records, and how a node comes"
+        PlanError, match="record format and recovery procedure of 'redis' are unknown"
     ):
         load_plan(DATABASE_PLANS / "redis-synced.yaml", ["nemesis=[{fault: corrupt}]"])
 

@@ -173,7 +173,7 @@ def test_init_creates_plan_from_command_alone(
     assert "Now with faults: weaklink run plans/kvd.yaml --test-count 5" in output
     plan = load_plan(tmp_path / "plans/kvd.yaml")  # whose system is in a file of its own
     assert plan.nodes == 3 and plan.system.options["client"]["http"]["read"]["not_found_on"] == 404
-    assert plan.driver == "sim" and "an old value is read                 noticed" in output
+    assert plan.driver == "sim" and "an old value is read                 detected" in output
 
 
 def test_wrong_port_and_missing_script_are_diagnosed(

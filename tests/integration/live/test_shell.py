@@ -180,7 +180,12 @@ def test_partitioned_program_returns_stale_value(
     ("system", "extra_args", "code", "error"),
     [
         ("crqa", (), 254, "unknown system 'crqa': did you mean 'craq'?"),
-        ("maelstrom", (), 254, "which program? weaklink shell maelstrom --set system.bin=./node"),
+        (
+            "maelstrom",
+            (),
+            254,
+            "needs a program; use weaklink shell maelstrom --set system.bin=./node",
+        ),
         ("mine.yaml", (), 254, "mine.yaml: no such file"),
         (
             KVD_PLAN,

@@ -131,9 +131,9 @@ def test_terminal_is_released_when_simulation_is_killed(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("node", "change", "message"),
     [
-        ("n1", ("driver: sim", "driver: live"), "this run is live, and only simulated ones can"),
-        ("n9", ("", ""), "no node is called 'n9'; one of n1, n2, n3"),
-        ("n1", ("", ""), "this is no terminal"),
+        ("n1", ("driver: sim", "driver: live"), "can be debugged, and this run is live"),
+        ("n9", ("", ""), "unknown node 'n9'; one of n1, n2, n3"),
+        ("n1", ("", ""), "must be a terminal"),
     ],
 )
 def test_debug_request_that_cannot_be_served_is_rejected(

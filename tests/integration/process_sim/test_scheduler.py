@@ -209,7 +209,11 @@ def test_schedule_shrinks_to_the_necessary_choices() -> None:
             "driver_options.schedule_choices=5",
             "driver_options.schedule_choices: ",
         ),
-        ("plans/demo/demo-craq.yaml", "driver_options.schedule_depth=2", "only simulated programs"),
+        (
+            "plans/demo/demo-craq.yaml",
+            "driver_options.schedule_depth=2",
+            "only to simulated programs",
+        ),
     ],
 )
 def test_invalid_schedule_options_are_rejected(plan: str, option: str, message: str) -> None:

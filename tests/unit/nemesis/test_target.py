@@ -201,11 +201,11 @@ def test_two_follower_targets_require_two_followers():
     [
         ("kill", ["leader", "follower", "follower"], "follower is named twice"),
         ("kill", ["all", "all"], "all is named twice"),
-        ("kill", ["follower"] * 3, "follower is named 3 times, for 2 such nodes"),
+        ("kill", ["follower"] * 3, "follower is named 3 times, but there are at most 2 such nodes"),
         ("kill", [["leader", "tail"]], "has no tail"),
         ("kill", [["leader", "folower"]], "did you mean 'follower'"),
         ("partition", [["leader", "bridge"]], "bridge cannot be hit together with others"),
-        ("partition", ["one"] * 3, "cuts nothing"),
+        ("partition", ["one"] * 3, "cuts no link"),
     ],
 )
 def test_ambiguous_or_unsatisfiable_target_lists_are_rejected(fault, targets, pattern):

@@ -349,7 +349,7 @@ def test_sample_report_violations_include_source_locations(capsys: CapturedOutpu
 
 def test_report_rejects_model_flag(capsys: CapturedOutput) -> None:
     assert main(["check", str(SAMPLE_REPORT), "--model", "kv"]) == 254
-    assert "leave out --model" in capsys.readouterr().err
+    assert "omit --model" in capsys.readouterr().err
 
 
 def test_json_names_member_key_and_line_of_an_indented_file(

@@ -132,7 +132,10 @@ def test_unloadable_model_is_reported(account_module_dir: Path, name: str, messa
     ("step", "message"),
     [
         ("[*state, f]", "unhashable type: 'list': a state must be hashable, such as a tuple"),
-        ("value['amount']", "the model broke: TypeError: 'int' object is not subscriptable"),
+        (
+            "value['amount']",
+            "the model raised an exception: TypeError: 'int' object is not subscriptable",
+        ),
     ],
 )
 def test_model_that_raises_is_unknown_with_source_location(

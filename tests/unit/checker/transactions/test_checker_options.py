@@ -61,7 +61,7 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
         (
             HIDDEN_LOST_UPDATE_ARGS + " --initial 9",
             254,
-            ["--initial: only with --model register, "],
+            ["--initial: requires --model register, "],
         ),
         (
             TWO_LEVELS_ARGS + "serializable,linearizable-keys",

@@ -196,10 +196,10 @@ def test_busy_client_does_not_block_other_clients() -> None:
         ("register", "{at: 1s, client: 0, f: cas}", "'register' has no 'cas'"),
         ("register", "{at: 1s, client: 10, f: read}", "ops.0.client: "),
         ("register", "{at: 1s, client: 0, f: read, node: n9}", "there is no node 'n9'"),
-        ("register", "{at: 1s}, {at: 2s, client: 0, f: read}", "some have none"),
+        ("register", "{at: 1s}, {at: 2s, client: 0, f: read}", "all entries or none"),
         ("register", "{at: 1s, client: 0, f: read, key: [1]}", "ops.0.key: "),
         ("cas-register", "{at: 1s, client: 0, f: cas, value: 3}", "expected .old, new."),
-        ("append", "{at: 1s, client: 0, f: txn, value: [1]}", "value: expected steps"),
+        ("append", "{at: 1s, client: 0, f: txn, value: [1]}", "value: expected micro-operations"),
         ("bank", "{at: 1s, client: 0, f: read}", "give only their times"),
     ],
 )
@@ -247,7 +247,7 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
         ),
     )
     assert main(["shrink", "latest", "--budget", "1ms"]) == 0
-    assert "the plan stays as it is" in capsys.readouterr().out
+    assert "the plan is unchanged" in capsys.readouterr().out
     (directory,) = tmp_path.glob("results/toy-split-brain/2*")
     assert (
         not (directory / "shrunk.yaml").exists() and Path("results/latest").resolve() == directory
@@ -261,7 +261,7 @@ def test_shrunk_plan_reproduces_the_failure(
     assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0  # which expects it
     assert main(["shrink", "latest", "--budget", "2s"]) == 0
     output = capsys.readouterr().out
-    assert ": making its plan smaller for 2 s" in output and "DOES NOT fail" not in output
+    assert ": shrinking the plan for up to 2 s" in output and "DOES NOT fail" not in output
     (path,) = tmp_path.glob("results/toy-split-brain/*/shrunk.yaml")
     assert main(["run", str(path)]) == 0
     assert main(["run", "toy-split-brain", "--set", "nemesis=[]", "--time-limit", "5s"]) == 1

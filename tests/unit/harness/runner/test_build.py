@@ -232,8 +232,12 @@ def test_external_system_is_named_after_its_executable(system: ComponentSpec, na
     ("request_paths", "workload", "expected_error"),
     [
         ({"enqeue": "{value}", "dequeue": ""}, "queue", "'enqeue' meant to be 'enqueue'"),
-        ({"push": "{value}", "pop": ""}, "queue", "cannot do dequeue, enqueue: it supports pop"),
-        ({"read": "", "write": "{value}"}, "register", "5 keys, and {key} is missing in read, wr"),
+        (
+            {"push": "{value}", "pop": ""},
+            "queue",
+            "does not support dequeue, enqueue: it supports pop",
+        ),
+        ({"read": "", "write": "{value}"}, "register", "5 keys, but {key} is missing in read, wr"),
     ],
 )
 def test_client_requests_incompatible_with_workload_are_rejected(

@@ -38,16 +38,14 @@ def test_malformed_responses_abort_run_early_with_an_example() -> None:
         run_health_check(ops, 6)
     assert (
         str(raised.value)
-        == f"no 'read' has ever worked; 30 of 32 failed like this: {MALFORMED_RESPONSE_ERROR[1]}"
+        == f"no 'read' operation has succeeded; 30 of 32 failed with: {MALFORMED_RESPONSE_ERROR[1]}"
     )
 
 
 def test_system_without_leader_gets_a_grace_period() -> None:
     ops = failed_ops(300, ["status-503", "no leader"])
     run_health_check(ops, 9)
-    with pytest.raises(
-        InfrastructureError, match="all 300 failed like this: status-503: no leader"
-    ):
+    with pytest.raises(InfrastructureError, match="all 300 failed with: status-503: no leader"):
         run_health_check(ops, 11)
 
 
@@ -79,5 +77,5 @@ def test_grace_period_restarts_after_a_fault() -> None:
     health_check.poll(ops, 20 * SECOND)
     ops += failed_ops(100, "timeout")
     health_check.poll(ops, 29 * SECOND)
-    with pytest.raises(InfrastructureError, match="all 100 failed like this: no answer in time"):
+    with pytest.raises(InfrastructureError, match="all 100 failed with: timed out"):
         health_check.poll(ops, 31 * SECOND)

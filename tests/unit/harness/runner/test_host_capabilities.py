@@ -68,7 +68,8 @@ def test_namespaces_need_no_root_if_kernel_allows() -> None:
     table = evaluate_features(make_probe_results(root="user 1000", **denied))
     assert not find_row("hosts: namespaces", table).available
     assert (
-        "relays cut programs off" in find_row("networks of programs and databases", table).fallback
+        "relays can partition programs"
+        in find_row("networks of programs and databases", table).fallback
     )
     assert find_row("driver: live, hosts: local", table).available
 
@@ -133,7 +134,7 @@ def test_doctor_probes_local_host_without_leaking_namespaces(
     assert list_namespaces() == before
     assert main.main(["doctor"]) == 0
     text = capsys.readouterr().out
-    assert "Where plans run" in text and "hosts: namespaces" in text
+    assert "Drivers and hosts" in text and "hosts: namespaces" in text
 
 
 def list_namespaces() -> set[str]:

@@ -145,7 +145,7 @@ def test_truncated_log_is_reported_and_later_lines_are_searched(
     append(log, "oops, while it is ended\n")
     match, truncation = monitor.close()
     assert (match.value["at"], match.value["count"]) == (9, 1)
-    assert truncation.error.startswith("n1 emptied its log")
+    assert truncation.error.startswith("n1 truncated its log")
 
 
 def test_forbidden_line_fails_unsaved_saved_and_rechecked_runs(
