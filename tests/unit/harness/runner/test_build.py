@@ -123,8 +123,8 @@ def test_service_time_for_unknown_message_is_rejected() -> None:
         ("service_times.zzz", "unknown-name"),
         ("service_times.nodes.n9", "unknown-name"),
     ]
-    assert errors_for("toy", receive={"request/raed": 1}, send={"reply": 1}) == [
-        ("service_times.request/raed", "unknown-name")
+    assert errors_for("toy", receive={"toyrequest/raed": 1}, send={"toyreply": 1}) == [
+        ("service_times.toyrequest/raed", "unknown-name")
     ]
     (error,) = build.find_plan_errors(
         replace(make_plan(), service_times=ServiceTimes({"updat": 1}))
@@ -132,9 +132,22 @@ def test_service_time_for_unknown_message_is_rejected() -> None:
     assert "'update'" in error.message
     assert "getdata" not in error.message  # The messages of the inner service come last.
     assert errors_for("toy", nodes={"n1": 2.0}) == [("service_times.nodes", "conflict")]
-    assert errors_for("craq", receive={"request/read": 1, "Request/getdata": 1, "append": 1}) == []
-    assert errors_for("zookeeper", receive={"request/getdata": 1, "forward/multi": 1}) == []
-    assert errors_for("raft", receive={"write/put": 1, "appended": 1}, send={"append": 1}) == []
+    assert (
+        errors_for(
+            "craq", receive={"request/read": 1, "sessionrequest/getdata": 1, "appendentries": 1}
+        )
+        == []
+    )
+    assert (
+        errors_for("zookeeper", receive={"sessionrequest/getdata": 1, "forwardedwrite/multi": 1})
+        == []
+    )
+    assert (
+        errors_for(
+            "raft", receive={"kvwrite/put": 1, "appendaccepted": 1}, send={"appendentries": 1}
+        )
+        == []
+    )
 
 
 def test_sim_driver_rejects_hosts() -> None:
@@ -162,7 +175,7 @@ def test_nft_backend_is_rejected_on_localhost() -> None:
 
 def test_live_driver_rejects_service_times() -> None:
     base_plan = replace(
-        make_plan("toy"), driver=DriverMode.LIVE, service_times=ServiceTimes({"request": 1})
+        make_plan("toy"), driver=DriverMode.LIVE, service_times=ServiceTimes({"toyrequest": 1})
     )
     assert [field for field, _ in plan_errors(base_plan)] == ["service_times"]
 

@@ -13,7 +13,7 @@ from weaklink.harness.history.op import INFO
 from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, tell
 
 FIXED_LATENCY = {"latency": "1ms", "jitter": 0, "fsync": 0}
-FIVE_MS_PER_REQUEST = ServiceTimes({"request": 5 * MS})
+FIVE_MS_PER_REQUEST = ServiceTimes({"echorequest": 5 * MS})
 
 
 def simulate(scenario: Scenario, service_times: ServiceTimes, **options: Any) -> Any:
@@ -54,7 +54,9 @@ def test_per_operation_service_time_overrides_the_default() -> None:
     def scenario() -> Any:
         yield [RunOp("echo", 1, "n1"), RunOp("count", None, "n2"), RunOp("list", None, "n3")]
 
-    service_times = ServiceTimes({"request": 5 * MS, "request/echo": 2 * MS, "request/list": 0})
+    service_times = ServiceTimes(
+        {"echorequest": 5 * MS, "echorequest/echo": 2 * MS, "echorequest/list": 0}
+    )
     assert op_latencies(scenario, service_times) == [4 * MS, 7 * MS, 2 * MS]
 
 
@@ -62,7 +64,7 @@ def test_node_may_be_slower_than_the_others() -> None:
     def scenario() -> Any:
         yield [RunOp("echo", 1, "n1"), RunOp("echo", 2, "n2")]
 
-    assert op_latencies(scenario, ServiceTimes({"request": 5 * MS}, nodes={"n2": 10})) == [
+    assert op_latencies(scenario, ServiceTimes({"echorequest": 5 * MS}, nodes={"n2": 10})) == [
         7 * MS,
         52 * MS,
     ]
@@ -74,7 +76,9 @@ def test_send_time_delays_all_outgoing_messages() -> None:
         yield WaitFor(1 * MS)
         assert (yield RunOp("heard", node="n2")).value == [1, 2, 3]
 
-    service_times = ServiceTimes({"request/tell": 5 * MS}, {"number": 2 * MS, "reply": 1 * MS})
+    service_times = ServiceTimes(
+        {"echorequest/tell": 5 * MS}, {"echonumber": 2 * MS, "echoreply": 1 * MS}
+    )
     assert op_latencies(scenario, service_times) == [14 * MS, 3 * MS]
 
 
@@ -86,7 +90,7 @@ def test_timer_queues_behind_earlier_messages() -> None:
 
     # set at 6 ms and told of at 7; the echoes are worked on from 8 to 13 and to 18 ms. The alarm is
     # due at 10, and behind the second echo. Decided was all of it when the work on it began
-    service_times = ServiceTimes({"request/alarm": 5 * MS, "request/echo": 5 * MS})
+    service_times = ServiceTimes({"echorequest/alarm": 5 * MS, "echorequest/echo": 5 * MS})
     assert op_latencies(scenario, service_times)[:3] == [7 * MS, 7 * MS, 12 * MS]
 
 
@@ -113,7 +117,7 @@ def test_work_started_before_a_crash_does_not_affect_later_work() -> None:
         # the old work would have ended at 6 ms; this comes at about 5
         yield RunOp("echo", 2, "n1")
 
-    service_times = ServiceTimes({"request/echo": 5 * MS})
+    service_times = ServiceTimes({"echorequest/echo": 5 * MS})
     ops = simulate(scenario, service_times, system_options={"timeout": "5ms"}).ops
     assert ops[-1].type == INFO  # it takes 7 ms
 
@@ -145,7 +149,7 @@ def test_disk_write_starts_after_the_service_time() -> None:
     def scenario() -> Any:
         yield [RunOp("put", 1, "n1"), RunOp("put", 2, "n1")]
 
-    service_times = ServiceTimes({"request/put": 5 * MS})
+    service_times = ServiceTimes({"echorequest/put": 5 * MS})
     result = tell(
         SimDriver(), scenario, costs=service_times, options={**FIXED_LATENCY, "fsync": "2ms"}
     )
@@ -175,7 +179,7 @@ def test_same_seed_gives_the_same_run() -> None:
 
     def run(seed: int) -> Any:
         service_times = ServiceTimes(
-            {"request": 3 * MS, "reply": 1 * MS}, {"reply": 1 * MS}, {"n3": 2}
+            {"echorequest": 3 * MS, "echoreply": 1 * MS}, {"echoreply": 1 * MS}, {"n3": 2}
         )
         return tell(SimDriver(), scenario, costs=service_times, seed=seed)
 
