@@ -1,8 +1,9 @@
-"""Judging transactions over lists or registers: which levels of isolation does a history keep?
+"""Check which isolation levels a history of list-append or register transactions satisfies.
 
-`parts` has what clients asked and were told, `observed` who read what from whom, `level` the levels
-by name. `judge` looks for an order that explains every read: `events` is the graph that all this
-comes together in, `precedence` its loops. `proof` says why there is none, `explanation` in words.
+`micro_ops` parses the transactions, `reads_from` finds the writer behind each read, and
+`isolation_levels` defines the levels. `solver` searches for an order that explains every read,
+using `dependency_graph` and `graph_kernels`. If there is none, `cycle_proof` derives a cycle, and
+`explanation` describes it.
 """
 
 from weaklink.checker.transactions.checker import DEFAULT_LEVEL, TransactionChecker

@@ -1,4 +1,4 @@
-"""The checker `transactions`: which levels of isolation does a history of transactions keep?"""
+"""The `transactions` checker, which decides the isolation levels that a history satisfies."""
 
 from __future__ import annotations
 
@@ -49,13 +49,13 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
-DEFAULT_LEVEL = STRICT_SERIALIZABLE.name  # the level that is asked for where none is named
-MAX_READ_INTERPRETATIONS = 200  # ways that are tried to take the reads that may be of a first value
-MAX_TXNS_TO_MINIMIZE = 50  # a proof that needs more transactions than this is not made any smaller
+DEFAULT_LEVEL = STRICT_SERIALIZABLE.name
+MAX_READ_INTERPRETATIONS = 200  # combinations to try for reads that may have seen the initial value
+MAX_TXNS_TO_MINIMIZE = 50  # A proof with more transactions is not minimized.
 
-# Reads that show no one version of their key: with them, there would be cycles that say the same.
+# These reads identify no single version of their key. Keeping them would add redundant cycles.
 INCONSISTENT_READ_ANOMALIES = ("unrepeatable", "duplicate-elements", "incompatible-order")
-# What cannot be allowed by its name, and the strongest level that allows it.
+# Cycle anomalies cannot be allowed by name. Each maps to the strongest level that permits it.
 LEVEL_ALLOWING_CYCLE = {
     "G2-item": "snapshot-isolation",
     "G-nonadjacent": "parallel-snapshot-isolation",
@@ -66,17 +66,28 @@ LEVEL_ALLOWING_CYCLE = {
 
 
 class TransactionChecker:
-    """The checker `transactions`: does the history keep `level`, by any of its names
-    (checker.transactions.level), or each of several, separated by commas? `linearizable-keys` may
-    be among them. Operations are transactions over lists or registers (checker.transactions.parts).
+    """Checks that a history of list-append or register transactions satisfies an isolation level.
 
-    `initial` is what registers hold at first, or a map of keys to that. `allow` names anomalies of
-    single reads (observed.BREAKS) that the database does not promise to avoid. Raises ValueError.
+    The format of a transaction is described in `micro_ops`. The verdict is unknown if an operation
+    is not a transaction, if the writer behind a read is ambiguous, or if the budget runs out.
 
-    Result.data: `models` has the verdict on each level that was decided, `strongest` one that holds
-    while none above it is known to ("none" where none holds), `statement` says both, and `names`
-    counts the anomalies by name, `allowed` those that were let pass. Unknown where an operation is
-    no transaction, where it is not known who wrote what one read, or the budget is spent.
+    The result's `data` includes:
+
+    - `models`: the verdict for each level that was decided.
+    - `strongest`: a level that holds while no stronger one is known to, or "none".
+    - `statement`: a one-line summary of the two.
+    - `names`: the number of anomalies of each name.
+    - `allowed`: the number of anomalies of each name that `allow` permitted.
+
+    Args:
+        level: The name or alias of a level (see `isolation_levels`), or several separated by
+            commas. `linearizable-keys` may be one of them.
+        initial: The initial value of all registers, or a mapping from keys to initial values.
+        allow: The names of single-read anomalies to tolerate, such as "internal" or "G1a", as a
+            sequence or separated by commas.
+
+    Raises:
+        ValueError: If a level is unknown, or an anomaly is unknown or cannot be allowed.
     """
 
     name = "transactions"
@@ -85,20 +96,23 @@ class TransactionChecker:
         self, level: str = DEFAULT_LEVEL, *, initial: Any = None, allow: str | Sequence[str] = ()
     ) -> None:
         if not isinstance(level, str):
-            raise ValueError(f"a level of isolation has a name, not {level!r}")
+            raise ValueError(f"the isolation level must be a string, not {level!r}")
         self._levels = tuple(dict.fromkeys(map(parse_level, level.split(","))))
         self._initial = initial
         names = allow if isinstance(allow, (list, tuple)) else str(allow).split(",")
         self._allowed = {_parse_allowed_anomaly(str(name).strip()) for name in names if name}
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Valid, invalid with the reads or the cycles that rule the level out, or unknown."""
+        """Check `history` against the requested levels, within `budget`.
+
+        An invalid result includes the reads or cycles that violate a level.
+        """
         try:
             txns = parse_transactions(history)
             if self._initial is None:
                 return self._check_transactions(txns, budget)
             if txns.is_list_append and (len(txns.elements) or txns.is_write.any()):
-                message = "lists are empty at first: a first value is for registers"
+                message = "an initial value only applies to registers; lists always start empty"
                 return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
             return self._check_with_initial_values(replace(txns, is_list_append=False), budget)
         except MalformedHistoryError as error:
@@ -107,8 +121,11 @@ class TransactionChecker:
     def _check_with_initial_values(
         self, txns: TransactionTable, budget: CheckBudget
     ) -> CheckResult:
-        """Where a first value is written again, a read of it may be of either. The history is
-        invalid if it is so without those reads, or whichever way they are taken."""
+        """Check registers that have an initial value.
+
+        If the initial value is written again, a read of it is ambiguous. The history is invalid if
+        it is invalid without those reads, or under every interpretation of them.
+        """
         likely, ambiguous = apply_initial_values(txns, self._initial)
         certain = self._check_transactions(likely.without_reads(list(ambiguous)), budget)
         if certain.verdict != Verdict.VALID or not ambiguous:
@@ -125,13 +142,13 @@ class TransactionChecker:
                 return results[-1]
             if budget.exceeded_limit():
                 break
-        reason = "some reads may be of the first value, or of a write of the same value"
+        reason = "some reads may have seen either the initial value or a write of the same value"
         if [result.verdict for result in results].count(Verdict.INVALID) < 2 ** len(ambiguous):
-            message = f"{reason}; of {len(results)} ways to take them, none fits"
+            message = f"{reason}; none of the {len(results)} interpretations tried is valid"
             return CheckResult.unknown(
                 FindingCode.AMBIGUOUS_HISTORY.finding(message, tried=len(results))
             )
-        note = f"{reason}: it is invalid whichever way they are taken"
+        note = f"{reason}; the history is invalid under every interpretation"
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
     def _check_transactions(self, txns: TransactionTable, budget: CheckBudget) -> CheckResult:
@@ -149,13 +166,13 @@ class TransactionChecker:
         levels = [level for level in self._levels if level != LINEARIZABLE_KEYS]
         weaker = {weaker for level in levels for weaker in implied_levels(level)}
         results = check_all_levels(reads_from, budget, levels)
-        if LINEARIZABLE_KEYS not in self._levels:  # which forbids them all
+        if LINEARIZABLE_KEYS not in self._levels:  # Linearizability forbids every read anomaly.
             anomalies = [
                 anomaly
                 for anomaly in anomalies
                 if IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name]) in weaker
             ]
-        # a wrong read must not hide a cycle
+        # An anomalous read must not hide a cycle.
         clean = _reads_from_without_anomalies(consistent) if anomalies else reads_from
         clean_results = check_all_levels(clean, budget, levels) if anomalies else results
         cycles = _explain_cycles(txns, clean, clean_results, weaker, budget)
@@ -177,13 +194,17 @@ class TransactionChecker:
 
 
 def _parse_allowed_anomaly(name: str) -> str:
-    """The name of an anomaly that can be allowed, as BREAKS has it. Raises ValueError."""
+    """Return the canonical spelling of an anomaly's name.
+
+    Raises:
+        ValueError: If the anomaly is unknown, or is a cycle and so cannot be allowed.
+    """
     canonical = {
         anomaly.lower(): anomaly for anomaly in (*WEAKEST_VIOLATED_LEVEL, *LEVEL_ALLOWING_CYCLE)
     }.get(name.lower())
     if canonical in LEVEL_ALLOWING_CYCLE:
         raise ValueError(
-            f"to allow {canonical}, ask for a weaker level, such as {LEVEL_ALLOWING_CYCLE[canonical]}"
+            f"to allow {canonical}, check a weaker level, such as {LEVEL_ALLOWING_CYCLE[canonical]}"
         )
     if canonical is None:
         raise ValueError(
@@ -201,7 +222,7 @@ def _drop_inconsistent_reads(
 
 
 def _reads_from_without_anomalies(txns: TransactionTable) -> ReadsFrom:
-    """What came of transactions, as if no read were wrong by itself."""
+    """Build the reads-from relation, discarding the single-read anomalies."""
     return replace(build_reads_from(txns), anomalies=())
 
 
@@ -212,7 +233,7 @@ def _explain_cycles(
     levels: Collection[IsolationLevel],
     budget: CheckBudget,
 ) -> list[Violation]:
-    """A cycle for each of the weakest of these levels that are broken."""
+    """Explain one cycle for each weakest violated level in `levels`, without duplicates."""
     cycles = [
         AnomalyExplainer(txns).explain_cycle(
             _minimize_proof(reads_from, result.proof, level, budget), level
@@ -227,7 +248,7 @@ def _explain_cycles(
 def _check_per_key(
     txns: TransactionTable, results: Mapping[IsolationLevel, LevelResult], budget: CheckBudget
 ) -> tuple[LevelResult, list[Violation]]:
-    """Whether each key by itself is linearizable, and a cycle where one is not."""
+    """Check that each key is linearizable, and return the result with a violating cycle, if any."""
     if results[STRICT_SERIALIZABLE].verdict == Verdict.VALID:
         return results[STRICT_SERIALIZABLE], []
     split = split_by_key(txns)
@@ -242,7 +263,10 @@ def _check_per_key(
 def _minimize_proof(
     reads_from: ReadsFrom, proof: CycleProof, level: IsolationLevel, budget: CheckBudget
 ) -> CycleProof:
-    """A proof of which no transaction can be left out, unless time is short or there are many."""
+    """Shrink a proof until every transaction in it is necessary.
+
+    The result may not be minimal if the budget runs out, or the proof exceeds MAX_TXNS_TO_MINIMIZE.
+    """
 
     def is_sufficient(subset: list[int]) -> bool:
         nonlocal proof
@@ -251,7 +275,7 @@ def _minimize_proof(
             proof = check_level(reads_from.restrict_to(sorted(kept)), level, budget).proof or proof
         return proof.transactions() <= kept
 
-    # the latest go first
+    # Try to remove the latest transactions first.
     minimize_subset(sorted(proof.transactions(), reverse=True), is_sufficient, MAX_TXNS_TO_MINIMIZE)
     return proof
 
@@ -262,8 +286,10 @@ def _invalid_result(
     cycles: Sequence[Violation],
     data: dict[str, Any],
 ) -> CheckResult:
-    """All anomalies counted by name, and some of them told: first a read of each kind that is wrong
-    by itself, then the cycles."""
+    """Build an invalid result that counts all anomalies by name, and explains some of them.
+
+    One read anomaly of each kind comes first, then the cycles, then further read anomalies.
+    """
     representatives = list({anomaly.name: anomaly for anomaly in reversed(anomalies)}.values())
     others = [anomaly for anomaly in anomalies if anomaly not in representatives]
     rest = others[: max(MAX_PLOTTED_VIOLATIONS - len(representatives) - len(cycles), 0)]
@@ -279,7 +305,10 @@ def _invalid_result(
 def _suggest_options(
     txns: TransactionTable, anomalies: Sequence[ReadAnomaly]
 ) -> dict[str, list[str]]:
-    """What else can be asked, where the history looks as if that was meant."""
+    """Suggest `--initial-value` or `--allow-anomalies` if the anomalies look like a missing option.
+
+    Returns `{"hints": [...]}`, or an empty dict if there is nothing to suggest.
+    """
     hints = []
     unwritten = [
         anomaly.read for anomaly in anomalies if anomaly.name in ("phantom", "future-read")
@@ -294,15 +323,19 @@ def _suggest_options(
         is_refuted = keys[0] in txns.key[completed_writes] or np.isin(keys, txns.key[nulls]).any()
         if len(observed) == len(set(keys)) and not is_refuted:
             first, *others = {value for _, value in observed}
-            advice = "had first values, give them" if others else f"held {first} at first, give it"
-            hints.append(f"if registers {advice} with --initial")
+            advice = (
+                "have initial values, pass them" if others else f"start at {first}, pass that value"
+            )
+            hints.append(f"if registers {advice} with --initial-value")
     if any(anomaly.name == "internal" for anomaly in anomalies):
-        hints.append("if transactions need not see their own writes, say --allow internal")
+        hints.append(
+            "if transactions need not see their own writes, pass --allow-anomalies internal"
+        )
     return {"hints": hints} if hints else {}
 
 
 def _count_transactions(txns: TransactionTable, reads_from: ReadsFrom) -> dict[str, Any]:
-    """How many transactions there are."""
+    """Count the transactions by outcome, and the keys, for the result's `data`."""
     counts = np.bincount(txns.outcome, minlength=len(OP_TYPES)).tolist()
     ok, failed = counts[OP_TYPES.index(OK)], counts[OP_TYPES.index(FAIL)]
     return {
@@ -319,7 +352,7 @@ def _count_transactions(txns: TransactionTable, reads_from: ReadsFrom) -> dict[s
 def _summarize_levels(
     results: Mapping[IsolationLevel, LevelResult], requested: Sequence[IsolationLevel]
 ) -> dict[str, Any]:
-    """Which levels held, see Transactions."""
+    """Build the `strongest`, `statement` and `models` fields described in `TransactionChecker`."""
     held = [level for level in LEVELS if results[level].verdict == Verdict.VALID]
     below = {weaker for level in held for weaker in implied_levels(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")

@@ -1,9 +1,9 @@
-"""Why a level does not hold: a cycle, each step of it with its reason.
+"""Proofs that an isolation level is violated: a dependency cycle with a reason for each step.
 
-A step is known from the history (who read whom, sessions, real time, the order in a list), or a
-rule forced it, as another order would close a cycle too: then it opens into the read and the steps
-that the rule was applied to. Where neither order of two writers was forced, one was tried; the
-proof that it leads to a cycle is the reason for the other one.
+Some steps come directly from the history: reads-from, session order, real time, or the order within
+a list. Others are inferred by a rule, because the opposite order would also close a cycle; these
+record the read and the premises that the rule used. If neither order of two writers is forced, the
+solver guesses one. A proof that the guess leads to a cycle then justifies the other order.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from weaklink.checker.transactions.graph_kernels import ANTI_DEPENDENCY, NO_CONF
 from weaklink.checker.transactions.isolation_levels import READ_ATOMIC
 from weaklink.checker.transactions.reads_from import INITIAL_WRITER
 
-STEP_KIND_AND_RULE = {  # the kind and the rule of a step, by the kind of its edge
+STEP_KIND_AND_RULE = {  # maps an edge kind to the `kind` and `rule` of a ProofStep
     READS_FROM: ("wr", ""),
     SESSION: ("session", ""),
     REAL_TIME: ("time", ""),
@@ -40,21 +40,24 @@ STEP_KIND_AND_RULE = {  # the kind and the rule of a step, by the kind of its ed
 
 
 class ProofStep(Struct, frozen=True):
-    """Transaction `source` comes before `target`. `kind`: ww, wr, rw, session or time; a wr,
-    session or time step leads from an end to a start, a rw step from a start to an end, a ww step
-    from an end to a start (in prefix: to an end). Why, by `rule`:
+    """One dependency in a proof: transaction `source` precedes transaction `target`.
 
-    ""           the history says so.
-    order        `reader` read `key` from `target`, and `premises` leads to it from `source`, which
-                 wrote `key` too.
-    overwritten  `source` read `key` from `writer` (or the first value), and `premises` leads from
-                 there to `target`, which wrote `key` too.
-    apart        `premises` leads from the start of `source` to the end of `target`, and both wrote
-                 `key`.
-    guess        tried, within a proof that refutes it.
-    refuted      the other order of these writers leads to the cycle of `refutation`.
+    `kind` is ww, wr, rw, session or time. A wr, session or time step leads from an end to a start,
+    and an rw step from a start to an end. A ww step leads from an end to a start or, under prefix
+    consistency, to an end. Transaction numbers refer to the whole history.
 
-    Transactions have the numbers that they have in the whole history."""
+    `rule` gives the reason for the step:
+
+    - "": The history shows it directly.
+    - "order": `reader` read `key` from `target`, and `premises` leads to `reader` from `source`,
+      which also wrote `key`.
+    - "overwritten": `source` read `key` from `writer` (or read the initial value), and `premises`
+      leads from there to `target`, which also wrote `key`.
+    - "apart": `premises` leads from the start of `source` to the end of `target`, and both wrote
+      `key`.
+    - "guess": It is an assumption, within a proof that refutes it.
+    - "refuted": The opposite order of these writers leads to the cycle in `refutation`.
+    """
 
     source: int
     target: int
@@ -68,14 +71,18 @@ class ProofStep(Struct, frozen=True):
 
 
 class CycleProof(Struct, frozen=True):
-    """A cycle, each step of which leads to where the next one begins. `steps` has these and all
-    that they follow from, each after its reasons."""
+    """A dependency cycle and its justification.
+
+    Attributes:
+        cycle: The steps of the cycle, in order.
+        steps: These steps and all their premises, with each step after its premises.
+    """
 
     cycle: tuple[ProofStep, ...]
     steps: tuple[ProofStep, ...]
 
     def open_guesses(self) -> set[tuple[int, int]]:
-        """The writers whose order is assumed and not refuted within."""
+        """Return the `(source, target)` write orders that are assumed and not refuted."""
         guesses = set()
         for step in self.steps:
             if step.rule == "guess":
@@ -85,24 +92,25 @@ class CycleProof(Struct, frozen=True):
         return guesses
 
     def all_steps(self) -> Iterator[ProofStep]:
-        """All steps, also those of refuted guesses."""
+        """Yield all steps, including those of nested refutations."""
         for step in self.steps:
             yield step
             if step.refutation is not None:
                 yield from step.refutation.all_steps()
 
     def transactions(self) -> set[int]:
-        """The transactions that its steps name."""
+        """Return the transactions that any step mentions."""
         steps = self.all_steps()
         ids = {txn for s in steps for txn in (s.source, s.target, s.reader, s.writer)}
         return ids - {INITIAL_WRITER}
 
     def simplified_cycle(self) -> Sequence[ProofStep]:
-        """The cycle as it is told.
+        """Return the cycle to report, with inferred write orders rewritten as anti-dependencies.
 
-        Where `order` says that W2 comes before W1, the rest of the cycle leads from W1 to W2. So
-        the reader of W1's value read it before W2 overwrote it, and yet comes after W2: told so the
-        cycle is shorter, and has the name that people know."""
+        If an "order" step puts W2 before W1, the rest of the cycle leads from W1 to W2. So the
+        reader of W1's value read it before W2 overwrote it, and yet follows W2. This form of the
+        cycle is shorter, and matches the well-known anomaly names.
+        """
         cycle = self.cycle
         while inferred := [step for step in cycle if step.rule == "order"]:
             step = max(inferred, key=self.steps.index)
@@ -118,12 +126,12 @@ class CycleProof(Struct, frozen=True):
 
 
 def prove_cycle(graph: DependencyGraph, refutations: Sequence[CycleProof] = ()) -> CycleProof:
-    """The proof of the cycle that the events have; `refutations` are the proofs that edges name."""
+    """Build the proof of a cycle in `graph`, whose REFUTED edges cite `refutations`."""
     return _CycleProver(graph, refutations).build_proof()
 
 
 class _CycleProver:
-    """Looks for the paths that edges follow from, and makes steps of them."""
+    """Finds the paths that justify the edges of a cycle, and converts them to proof steps."""
 
     def __init__(self, graph: DependencyGraph, refutations: Sequence[CycleProof]) -> None:
         self._graph, self._refutations = graph, refutations
@@ -167,7 +175,7 @@ class _CycleProver:
         return [int(column[edge]) for column in self._graph.edges]
 
     def _find_closing_edge(self) -> int:
-        """An edge that closes a cycle with edges before it."""
+        """Return an edge that closes a cycle with lower-numbered edges."""
         graph, source = self._graph, self._graph.edges.source
         if graph.has_cycle:
             return graph.edge_count - 1
@@ -177,7 +185,7 @@ class _CycleProver:
         offsets, in_edges = graph.adjacency(graph.edges.target, self._edge_ids)
         edges: dict[int, int] = {}
         v = int(is_unsorted.argmax())
-        while v not in edges:  # each that has no place in the order comes after such a one
+        while v not in edges:  # Every unsorted node has an unsorted predecessor.
             edges[v] = next(
                 int(e) for e in in_edges[offsets[v] : offsets[v + 1]] if is_unsorted[source[e]]
             )
@@ -185,20 +193,20 @@ class _CycleProver:
         return max([*edges.values()][[*edges].index(v) :])
 
     def _shortest_path(self, start: int, end: int, limit: int) -> list[int]:
-        """A shortest path from one event to another, of the edges before number `limit`."""
+        """Return the edges of a shortest path between two events, using edges below `limit`."""
         graph, edges = self._graph, self._graph.edges
         parent_edge = graph.select_kernel(graph_kernels.breadth_first_search)(
             *self._out_edges, edges.target, start, end, limit
         )
         path = []
         while end != start:
-            assert parent_edge[end] >= 0, "an edge that follows from nothing"
+            assert parent_edge[end] >= 0, "an inferred edge has no premise path"
             path.append(int(parent_edge[end]))
             end = edges.source[parent_edge[end]]
         return path[::-1]
 
     def _premise_path(self, edge: int) -> list[int]:
-        """The path that an edge follows from."""
+        """Return the path from which `edge` was inferred, or [] if it needs none."""
         graph = self._graph
         source, target, kind, cause = self._edge_fields(edge)
         end_offset = graph.events_per_txn - 1
@@ -214,9 +222,11 @@ class _CycleProver:
         return []
 
     def _path_steps(self, path: list[int]) -> Iterator[ProofStep]:
-        """The steps of a path. What is inside a transaction is none, and a way through moments is
-        one."""
-        first_time_node = self._graph.events_per_txn * self._graph.txn_count  # the first of them
+        """Convert a path of edges to proof steps.
+
+        Edges within a transaction are skipped, and a run of real-time edges becomes one step.
+        """
+        first_time_node = self._graph.events_per_txn * self._graph.txn_count
         for edge in path:
             source, target, kind, _ = self._edge_fields(edge)
             if source < first_time_node:
@@ -227,7 +237,7 @@ class _CycleProver:
                 yield self._step_by_edge[edge]
 
     def _visibility_step(self, writer: int, row: int) -> ProofStep:
-        """How the reader of a row saw a writer at once."""
+        """Add the step that makes `writer` directly visible to the reader of read `row`."""
         reads_from = self._graph.reads_from
         reader = int(reads_from.reads[0][row])
         end = (
@@ -247,7 +257,7 @@ class _CycleProver:
         cause: int = -1,
         premises: tuple[ProofStep, ...] = (),
     ) -> ProofStep:
-        """Add the step for such an edge to the proof."""
+        """Append the step for an edge between two events to the proof, and return it."""
         reads_from, per_txn = self._graph.reads_from, self._graph.events_per_txn
         key, reader, writer = (
             cause if kind in (NO_CONFLICT, dependency_graph.VERSION_ORDER) else -1,

@@ -1,8 +1,8 @@
-"""The graph of what must come before what, for one level of isolation, and why.
+"""The precedence graph of a history's transactions under one isolation level.
 
-Nodes are the starts and ends of transactions (where a level tells them apart) and, where real time
-counts, the moments between a return and the next call: two edges a transaction, instead of one for
-each pair of them.
+The nodes are *events*: one for each transaction, or its start and its end if the level
+distinguishes them. If real time matters, there are also *time nodes* for the points between a
+return and the next call. These need two edges for each transaction instead of one for each pair.
 """
 
 from __future__ import annotations
@@ -33,23 +33,29 @@ from weaklink.checker.transactions.reads_from import (
     previous_marked_row,
 )
 
-# The kinds of edges beside those that a rule forces: their numbers come after ORDER, ANTI, APART.
+# Edge kinds, numbered after the inferred kinds WRITE_ORDER, ANTI_DEPENDENCY and NO_CONFLICT.
 WITHIN_TXN, READS_FROM, VERSION_ORDER, SESSION, REAL_TIME, GUESS, REFUTED = range(3, 10)
 
-PYTHON_US_PER_ROW = 20  # microseconds that a loop takes for a row in plain Python
-MAX_CHAIN_COVER_ROUNDS = 4  # rounds after which chains stay, where they are looked for
-MAX_SESSION_CHAINS = 100  # beyond so many, chains are looked for that are longer than sessions
-MAX_CLOCK_ENTRIES = 1 << 27  # numbers in the clocks, of which there are two, of 4 bytes each
+PYTHON_US_PER_ROW = 20  # approximate cost of an uncompiled kernel, in microseconds
+MAX_CHAIN_COVER_ROUNDS = 4  # saturation rounds in which the chain cover is recomputed
+MAX_SESSION_CHAINS = 100  # With more session chains, a smaller chain cover is tried.
+MAX_CLOCK_ENTRIES = 1 << 27  # for each of the two clock arrays; an entry takes 4 bytes
 
 
 class ClocksTooLargeError(Exception):
-    """The clocks would not fit into memory."""
+    """The vector clocks would need too much memory."""
 
 
 class LevelSemantics(Struct, frozen=True):
-    """What a level makes of transactions: `events_per_txn` is 2 where start and end are apart, `rules` are
-    those that hold, and with `ww_end_to_end` the writers of a key are only in the order of their ends.
-    Where an order `needs_search`, what is inferred is a premise for more."""
+    """How an isolation level is modeled in the graph.
+
+    Attributes:
+        events_per_txn: 2 if a transaction's start and end are separate events, and otherwise 1.
+        rules: The inference rules that apply; see `graph_kernels.infer_edges`.
+        ww_end_to_end: Whether the writers of a key are only ordered by their ends.
+        needs_search: Whether deciding the level needs a search. If so, inferred edges are premises
+            for further inference.
+    """
 
     events_per_txn: int = 1
     rules: tuple[int, ...] = ()
@@ -57,7 +63,7 @@ class LevelSemantics(Struct, frozen=True):
     needs_search: bool = True
 
 
-# where only what a transaction saw itself is a premise
+# Levels at which only what a transaction saw directly is a premise, without transitivity.
 DIRECT_VISIBILITY_LEVELS = (isolation_levels.MONOTONIC_ATOMIC_VIEW, isolation_levels.READ_ATOMIC)
 LEVEL_SEMANTICS = {
     **dict.fromkeys(
@@ -80,8 +86,10 @@ LEVEL_SEMANTICS = {
 
 
 class DependencyGraph:
-    """The graph, which grows as more is known. Edges are numbered in the order in which they were
-    added; one that follows from others follows from edges before it."""
+    """A precedence graph that grows as edges are inferred.
+
+    Edges are numbered in insertion order, and an inferred edge follows from lower-numbered edges.
+    """
 
     def __init__(self, reads_from: ReadsFrom, level: IsolationLevel) -> None:
         self.reads_from, self.level, self.semantics = (
@@ -98,12 +106,14 @@ class DependencyGraph:
         self.edges = EdgeColumns(*np.empty((4, 0), np.int32))
         self.edge_count = self.time_node_count = 0
         self.has_cycle = False  # whether the last edge closes a cycle
-        self.uses_chain_cover = False  # whether chains are other than sessions
+        # whether the chains come from a greedy cover instead of sessions
+        self.uses_chain_cover = False
         if self.events_per_txn == 2:
             ids = np.flatnonzero(reads_from.committed)
             self._add_edges(2 * ids, 2 * ids + 1, WITHIN_TXN)
         if level.order != NO_ORDER:
-            # whoever never returned comes after those before it in its session, and before none
+            # An indeterminate transaction follows the earlier ones in its session, but precedes
+            # none.
             last = previous_marked_row(
                 _sort_by_session(reads_from), reads_from.process, reads_from.ret != FOREVER
             )
@@ -114,15 +124,18 @@ class DependencyGraph:
             rows = np.flatnonzero(writer != INITIAL_WRITER)
             self._add_precedence(writer[rows], reader[rows], READS_FROM, rows)
         self.node_count = self.events_per_txn * self.txn_count + self.time_node_count
-        self.base_edge_count = self.edge_count  # edges that are no order of writers
+        self.base_edge_count = self.edge_count  # the edges that do not depend on write order
 
     def select_kernel(self, kernel: Kernel) -> Kernel:
-        """One of the loops of `precedence`, for one run over these events."""
+        """Return `kernel`, compiled if the graph is large enough to justify that."""
         rows = self.txn_count + len(self.reads_from.reads[0]) + len(self.reads_from.writes[0])
         return maybe_compile(kernel, PYTHON_US_PER_ROW * rows)
 
     def end_event(self, txn: Any) -> Any:
-        """The end of a transaction, or those of several. The start is `halves * txn`."""
+        """Return the end event of a transaction, or of an array of them.
+
+        The start event is `events_per_txn * txn`.
+        """
         return self.events_per_txn * txn + self.events_per_txn - 1
 
     def _add_edges(self, source: Any, target: Any, kind: int, cause: Any = -1) -> None:
@@ -134,11 +147,11 @@ class DependencyGraph:
         self.edge_count = count
 
     def _add_precedence(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
-        """Transactions a ended before transactions b started."""
+        """Add edges from the ends of transactions `a` to the starts of transactions `b`."""
         self._add_edges(self.end_event(a), self.events_per_txn * b, kind, cause)
 
     def add_write_order(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
-        """Writer a of some key comes before writer b; or several such."""
+        """Add the edge that orders writer `a` of a key before writer `b`. Both may be arrays."""
         self._add_edges(
             self.end_event(a),
             self.end_event(b) if self.semantics.ww_end_to_end else self.events_per_txn * b,
@@ -147,19 +160,20 @@ class DependencyGraph:
         )
 
     def _grow(self, min_capacity: int = 0) -> None:
-        """Make room for twice as many edges."""
+        """Grow the edge arrays to twice their capacity, and to at least `min_capacity`."""
         edges = np.empty((4, max(2 * len(self.edges.source), min_capacity, 64)), np.int32)
         edges[:, : self.edge_count] = [column[: self.edge_count] for column in self.edges]
         self.edges = EdgeColumns(*edges)
 
     def _add_real_time_edges(self) -> None:
-        """What returned before another was called, by way of moments: one for each call that has
-        returns between it and the call before."""
+        """Order each transaction after all that returned before it was called.
+
+        The edges pass through time nodes, one for each call with a return since the previous call.
+        """
         reads_from = self.reads_from
         returned = np.flatnonzero(reads_from.committed & (reads_from.ret != FOREVER))
         returned = returned[np.argsort(reads_from.ret[returned], kind="stable")]
         ids = np.flatnonzero(reads_from.committed)
-        # returns before each call
         returns_before = np.searchsorted(reads_from.ret[returned], reads_from.call[ids])
         points = np.flatnonzero(np.bincount(returns_before, minlength=1)[1:]) + 1
         base = self.events_per_txn * self.txn_count
@@ -179,21 +193,28 @@ class DependencyGraph:
         )
 
     def add_direct_visibility_edges(self) -> None:
-        """Add the order of writers that follows from what each reader saw itself: by its reads
-        before, or with read atomic by all its reads, and by sessions and real time."""
+        """Add the write orders implied by what each reader saw directly.
+
+        Under monotonic atomic view, that is what its earlier reads saw. Under read atomic, it is
+        what all its reads saw, and its session and real-time predecessors if the level includes
+        them.
+        """
         reads_from, order = self.reads_from, self.level.order
         is_atomic = self.level.isolation == isolation_levels.READ_ATOMIC
         chain, position, _ = _session_chains(reads_from, order == REAL_TIME_ORDER, by_reads=False)
         writers = _index_writers(reads_from, chain, position)
         times = chain, position, reads_from.call, reads_from.ret[writers.txn]
         while not self._run_edge_kernel(
-            graph_kernels.infer_direct_visibility, is_atomic, is_atomic and order != NO_ORDER, order == REAL_TIME_ORDER, times,
-            reads_from.versions, self.reads, writers,
+            graph_kernels.infer_direct_visibility, is_atomic, is_atomic and order != NO_ORDER,
+            order == REAL_TIME_ORDER, times, reads_from.versions, self.reads, writers,
         ):  # fmt: skip
             self.edge_count = self.base_edge_count
 
     def _run_edge_kernel(self, kernel: Kernel, *args: Any) -> bool:
-        """Run a loop that adds edges. False where it ran out of room: then there is more."""
+        """Run a kernel that adds edges, and return whether it finished.
+
+        If the edge arrays filled up, they are grown, and the caller must run the kernel again.
+        """
         self.edge_count, status = self.select_kernel(kernel)(*args, self.edges, self.edge_count)
         self.has_cycle = status == graph_kernels.CYCLE
         if status == graph_kernels.FULL:
@@ -201,7 +222,7 @@ class DependencyGraph:
         return bool(status != graph_kernels.FULL)
 
     def add_version_order_edges(self) -> None:
-        """Add what lists tell: which writer came next, and which one overwrote what was read."""
+        """Add the ww and rw edges implied by the order of elements in list reads."""
         key, writer = self.reads_from.version_order
         keys = self.reads_from.key_count
         previous = np.where(np.diff(key, prepend=-1) == 0, np.roll(writer, 1), INITIAL_WRITER)
@@ -231,13 +252,18 @@ class DependencyGraph:
             )
 
     def adjacency(self, endpoints: Column, values: Column) -> Any:
-        """Values of the edges, by their source or target: see precedence.linked."""
+        """Group the edges' `values` by `endpoints`; see `graph_kernels.build_adjacency`."""
         return self.select_kernel(graph_kernels.build_adjacency)(
             self.node_count, endpoints, values, self.edge_count
         )
 
     def topological_sort(self) -> tuple[Any, Any, Any, int]:
-        """The edges by source, all events in an order that keeps them, and how many have one."""
+        """Sort the nodes topologically.
+
+        Returns:
+            `(offsets, successors, order, count)`: the adjacency lists by source, the sorted nodes,
+                and their number. `count` is less than `node_count` if there is a cycle.
+        """
         offsets, successors = self.adjacency(self.edges.source, self.edges.target)
         return (
             offsets,
@@ -248,11 +274,12 @@ class DependencyGraph:
         )
 
     def predecessors(self) -> Any:
-        """The edges by target."""
+        """Return each node's predecessors, as the `(offsets, values)` of `build_adjacency`."""
         return self.adjacency(self.edges.target, self.edges.source)
 
-    # Clocks: for each event and chain, what is known to come before (`last`) and after (`next`).
-    # `later` and `sooner` mark the events whose clocks have changed since rules were applied.
+    # Vector clocks: for each event and chain, the last position known to precede the event, and the
+    # first known to follow it. `before_changed` and `after_changed` flag the events whose clocks
+    # have changed since the rules were last applied.
 
     before_changed: Column
     after_changed: Column
@@ -260,8 +287,11 @@ class DependencyGraph:
     first_after: Column
 
     def saturate(self, *, reset: bool = True) -> bool:
-        """Add all edges that are forced, round by round; false where they make a cycle. Not `reset`:
-        one edge was added since this was done last, and only what follows from it is looked at."""
+        """Apply the inference rules to a fixed point, and return False if a cycle appears.
+
+        Pass `reset=False` if exactly one edge was added since the last call. Only its consequences
+        are then examined.
+        """
         if not reset:
             a, b = self.edges.source[self.edge_count - 1], self.edges.target[self.edge_count - 1]
             self.last_before[b] = np.maximum(self.last_before[a], self.last_before[b])
@@ -291,7 +321,7 @@ class DependencyGraph:
         return False
 
     def update_clocks(self, *, reset: bool) -> bool:
-        """Bring the clocks up to date, or begin them anew; false where there is a cycle."""
+        """Propagate the vector clocks (recompute them if `reset`); return False on a cycle."""
         offsets, successors, order, count = self.topological_sort()
         self.has_cycle = False
         if count < self.node_count:
@@ -310,20 +340,29 @@ class DependencyGraph:
         return True
 
     def apply_rule(self, rule: int, clocks: Any, changed: Any) -> bool:
-        """Apply one rule to the premises at marked events; false where the last edge closes a
-        cycle."""
+        """Apply one inference rule at the events flagged in `changed`, with premises from `clocks`.
+
+        Returns False if the last edge added closes a cycle.
+        """
         txn, key = self.writers.txn, self.writers.key
         rows = (txn, key, txn) if rule == NO_CONFLICT else self.reads_from.reads
         while not self._run_edge_kernel(
-            graph_kernels.infer_edges, rule, self.events_per_txn, self.semantics.ww_end_to_end, rows, self.writers,
-            (self.chain, self.position), clocks, self.last_before, self.first_after, changed, self.before_changed, self.after_changed,
+            graph_kernels.infer_edges, rule, self.events_per_txn, self.semantics.ww_end_to_end,
+            rows, self.writers, (self.chain, self.position), clocks, self.last_before,
+            self.first_after, changed, self.before_changed, self.after_changed,
         ):  # fmt: skip
             pass
         return not self.has_cycle
 
     def _assign_chains(self, order: Any) -> None:
-        """Put all events into chains, and begin their clocks: sessions, or where these do not count
-        or are too many, whatever follows one from the other so far."""
+        """Partition the events into chains, and initialize the vector clocks.
+
+        The chains are the sessions. If the level ignores sessions or there are too many, a greedy
+        cover along the topological `order` is used instead.
+
+        Raises:
+            ClocksTooLargeError: If the clocks would exceed MAX_CLOCK_ENTRIES.
+        """
         chain, position, count = _session_chains(
             self.reads_from, self.level.order == REAL_TIME_ORDER
         )
@@ -347,7 +386,8 @@ class DependencyGraph:
         self.chain_count = max(count, 1) + (self.time_node_count > 0)
         if self.node_count * self.chain_count > MAX_CLOCK_ENTRIES:
             raise ClocksTooLargeError(
-                f"{self.txn_count} transactions, of which {count} could have come in any order"
+                f"the history is too large to check: {self.txn_count} transactions, of which "
+                f"{count} could have come in any order"
             )
         ids = np.arange(self.node_count)
         self.last_before = np.full((self.node_count, self.chain_count), -1, np.int32)
@@ -357,7 +397,7 @@ class DependencyGraph:
 
 
 def _sort_by_session(reads_from: ReadsFrom) -> Column:
-    """The transactions that happened, by process and in order."""
+    """Return the committed transactions, sorted by process and then by call."""
     ids = np.flatnonzero(reads_from.committed)
     return ids[np.lexsort((reads_from.call[ids], reads_from.process[ids]))]
 
@@ -365,9 +405,15 @@ def _sort_by_session(reads_from: ReadsFrom) -> Column:
 def _session_chains(
     reads_from: ReadsFrom, by_time: bool, *, by_reads: bool = True
 ) -> tuple[Column, Column, int]:
-    """The chain of each transaction, the place in it, and how many there are. With `by_time` a
-    session may go on the chain of one that was over before it began: that had returned, or with
-    `by_reads`, whose reader had. With read atomic one may see the reader and not what it read."""
+    """Partition the committed transactions into chains by session.
+
+    With `by_time`, a session may extend the chain of one that ended before it began. A transaction
+    has ended once it has returned or, with `by_reads`, once one of its readers has. Read atomic
+    cannot use `by_reads`, because a transaction may see the reader without seeing what it read.
+
+    Returns:
+        Each transaction's chain, its position in that chain, and the number of chains.
+    """
     ids = _sort_by_session(reads_from)
     returned, indeterminate = (
         ids[reads_from.ret[ids] != FOREVER],
@@ -382,7 +428,7 @@ def _session_chains(
     if by_reads:
         np.minimum.at(ended_by, writer[writer >= 0], ended_by[reader[writer >= 0]])
     chain, position = np.zeros((2, len(reads_from.committed)), np.int32)
-    free: list[tuple[int, int, int]] = []  # when the chain's last returned, chain, its length
+    free: list[tuple[int, int, int]] = []  # heap of (end rank, chain, length)
     for run in sorted(filter(len, runs), key=lambda run: int(reads_from.call[run[0]])):
         is_free = by_time and free and free[0][0] < reads_from.call[run[0]]
         _, chain_id, length = heappop(free) if is_free else (0, len(free), 0)

@@ -1,7 +1,7 @@
-"""Puts a wrong read or a cycle of transactions into a sentence, with the edges that are drawn.
+"""Describe anomalous reads and dependency cycles, as messages and as edges for plots.
 
-Anomalies have Adya's names (1999), by the steps of the cycle: those of Kingsbury and Alvaro, Elle,
-VLDB 2020.
+Cycles are classified by their steps, with the names from Adya 1999 as used by Elle (Kingsbury and
+Alvaro, VLDB 2020).
 """
 
 from __future__ import annotations
@@ -28,19 +28,21 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 
-MAX_STEPS_SHOWN = 6  # steps of a cycle that are put into words and drawn
-MAX_ELEMENTS_SHOWN = 6  # elements of a list, the newest
+MAX_STEPS_SHOWN = 6  # steps of a cycle that are described and plotted
+MAX_ELEMENTS_SHOWN = 6  # Longer lists are abbreviated.
 
-PLOT_EDGE_KINDS = {"time": "rt", "session": "process"}  # as pictures call them
-ORDER_SUFFIXES = {"-realtime": " by real time", "-process": " by process order"}  # ends of names
+PLOT_EDGE_KINDS = {"time": "rt", "session": "process"}  # the names that plots use
+ORDER_SUFFIXES = {"-realtime": " by real time", "-process": " by process order"}  # of anomaly names
 
 
 def _make_rule(name: str, headline: str) -> ConsistencyRule:
     return ConsistencyRule(FindingCode.TRANSACTION_ANOMALY, name, headline)
 
 
-ANOMALY_RULES = {  # by the name of the anomaly, or by what a cycle means where that says more
-    "phantom": _make_rule("a value from nowhere", "a transaction read a value that nobody wrote"),
+ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cycle
+    "phantom": _make_rule(
+        "a value from nowhere", "a transaction read a value that was never written"
+    ),
     "duplicate-elements": _make_rule(
         "one append took effect twice", "one append took effect twice"
     ),
@@ -89,30 +91,29 @@ ANOMALY_RULES = {  # by the name of the anomaly, or by what a cycle means where 
     "lost-write": _make_rule("a lost write", "a committed write was lost"),
 }
 WRITER_TEMPLATES = {
-    "phantom": "which nobody wrote",
-    "future-read": "before it wrote that itself",
-    "partial-append": "which {other} wrote, and without the {before} that it wrote before that",
-    "G1a": "which {other} wrote, and that failed for certain",
-    "G1b": "which {other} wrote, and not what it wrote after that",
+    "phantom": "which was never written",
+    "future-read": "before writing that value itself",
+    "partial-append": "which {other} wrote, but without its earlier append of {before}",
+    "G1a": "which {other} wrote, but that transaction aborted",
+    "G1b": "which {other} wrote, but missed that transaction's later write",
 }
 READ_ANOMALY_TEMPLATES = WRITER_TEMPLATES | {
     "duplicate-elements": "with {element} more than once, which was appended once",
-    "incompatible-order": "and {other} as {before}: neither is the beginning of the other",
+    "incompatible-order": "and {other} as {before}: neither is a prefix of the other",
     "internal": "though it had written {before} before",
     "unrepeatable": "and as {before} in another read",
 }
 
 
 class AnomalyExplainer:
-    """Puts one thing that is wrong into words; transactions are T1, T2 and so on as they are
-    mentioned."""
+    """Describes one anomaly, labeling transactions T1, T2 and so on by first mention."""
 
     def __init__(self, txns: TransactionTable) -> None:
         self._txns, self._call = txns, txns.get_call
         self._labels: dict[int, str] = {}
 
     def explain_read(self, anomaly: ReadAnomaly) -> Violation:
-        """A read that is wrong by itself."""
+        """Describe a read that is anomalous regardless of the order of transactions."""
         txns, read, other = self._txns, anomaly.read, anomaly.other
         reader, key = int(txns.txn[read]), int(txns.key[read])
         writer = int(txns.txn[other]) if other >= 0 else reader
@@ -142,10 +143,10 @@ class AnomalyExplainer:
         )
 
     def explain_cycle(self, proof: CycleProof, level: IsolationLevel) -> Violation:
-        """Transactions each of which comes before the next, and the last before the first."""
+        """Describe a dependency cycle that violates `level`."""
         cycle = proof.simplified_cycle()
         first = min(range(len(cycle)), key=lambda i: self._txns.call[cycle[i].source])
-        steps = [*cycle[first:], *cycle[:first]]  # who was called first comes first
+        steps = [*cycle[first:], *cycle[:first]]  # Start with the earliest call.
         shown = steps[:MAX_STEPS_SHOWN]
         for step in shown:
             self._label(step.source)
@@ -163,7 +164,7 @@ class AnomalyExplainer:
         )
 
     def _classify_cycle(self, steps: Sequence[ProofStep]) -> tuple[str, str]:
-        """What a cycle is called; and what it means, where its name does not say it well."""
+        """Return a cycle's anomaly name, and a specific pattern such as "stale-read" (or "")."""
         kinds = [step.kind for step in steps]
         suffix = "-realtime" if "time" in kinds else "-process" if "session" in kinds else ""
         rw_steps = [step for step in steps if step.kind == "rw"]
@@ -187,7 +188,7 @@ class AnomalyExplainer:
         return "G0" + suffix, "lost-write" if is_lost else ""
 
     def _explain_overwrite(self, step: ProofStep) -> str:
-        """Why a value was overwritten by the target of a step, and not the other way round."""
+        """Explain why the target of an rw step wrote the key after the version that was read."""
         label_count = len(self._labels)
         writer, target = self._label(step.writer), self._label(step.target)
         text = f"{writer} wrote {self._format_key(step.key)} before {target}: "
@@ -195,7 +196,7 @@ class AnomalyExplainer:
         return text + self._format_legend(label_count)
 
     def _format_legend(self, skip: int = 0) -> str:
-        """Which transactions the names stand for, but for the first ones, which are known."""
+        """Format the process and time of each labeled transaction, except the first `skip`."""
         entries = []
         for txn, label in list(self._labels.items())[skip:]:
             op = self._call(txn).invoke
@@ -212,8 +213,11 @@ class AnomalyExplainer:
         suspects: Sequence[int],
         pattern: str = "",
     ) -> Violation:
-        """The transactions that were mentioned, and why each comes before which. Of the `suspects`
-        the last is marked: others may only have seen what happened."""
+        """Build a violation from the transactions labeled so far.
+
+        `steps` pairs each edge to plot with its label. Of the `suspects`, the last to complete is
+        highlighted, because the others may only be observers.
+        """
         edges = [
             make_edge(
                 self._call(s.source),
@@ -239,10 +243,10 @@ class AnomalyExplainer:
         return Violation(rule, message, marked, others, edges, kind=anomaly, fields=fields)
 
     def _describe_step(self, step: ProofStep) -> tuple[str, str]:
-        """Why one comes before the other: in a sentence, and beside an arrow."""
+        """Describe a step, as a clause for the message and a label for its arrow in the plot."""
         a, b = self._label(step.source), self._label(step.target)
         if step.kind == "session":
-            return f"{a} was done before {b} by the same process", ""
+            return f"{a} ran before {b} in the same process", ""
         if step.kind == "time":
             gap = self._call(step.target).invoke.time - self._call(step.source).end_time
             when = f"{format_duration(gap)} " if self._txns.history.is_timed else ""
@@ -262,7 +266,7 @@ class AnomalyExplainer:
         return f"{a} read {key} as {value}{detail}", f"{key} was still {value}"
 
     def _describe_write_order(self, step: ProofStep, a: str, b: str) -> str:
-        """Why a wrote a key before b."""
+        """Explain why the transaction labeled `a` wrote a key before the one labeled `b`."""
         if step.rule in ("guess", "refuted"):
             text = f"{a} wrote {self._format_shared_key(step)} before {b}"
             inner = step.refutation.simplified_cycle() if step.refutation else []
@@ -270,7 +274,7 @@ class AnomalyExplainer:
             return f"{text}, as {' and '.join(reasons)}" if reasons else text
         key = self._format_key(step.key)
         if step.rule == "apart":
-            return f"{a} and {b} both wrote {key}, and {a} began before {b} was done"
+            return f"{a} and {b} both wrote {key}, and {a} began before {b} committed"
         if step.rule == "order":
             _, value = self._format_read(step.reader, step.key, step.target)
             reader = self._label(step.reader)
@@ -281,12 +285,23 @@ class AnomalyExplainer:
         text = f"{a} appended {seen} to {key} before {b}"
         if second < 0:
             unread = _format_value(self._written_values(step.target, step.key)[-1])
-            return f"{text} appended {unread}, as {reader} read {seen} and nobody read {unread}"
-        return f"{text} did {_format_value(elements[second])}, as {reader} read {_format_value(elements, first, second)}"
+            return (
+                f"{text} appended {unread}, as {reader} read {seen} and no transaction read "
+                f"{unread}"
+            )
+        return (
+            f"{text} appended {_format_value(elements[second])}, as {reader} read "
+            f"{_format_value(elements, first, second)}"
+        )
 
     def _find_ordering_read(self, step: ProofStep) -> tuple[int, int, int]:
-        """The first read that shows two writers in this order, and where it has each. If no read
-        has the second, the last read with the first, and -1 for the second."""
+        """Find the first list read that shows the write order of a ww step.
+
+        Returns:
+            The read, and the indices of the source's and the target's elements in it. If no read
+                has the target's element, this is the last read with the source's element, and the
+                target's index is -1.
+        """
         txns, key = self._txns, step.key
         a, b = (
             set(map(value_key, self._written_values(txn, key)))
@@ -307,10 +322,13 @@ class AnomalyExplainer:
                     break
         return found
 
-    # what was done to a key
+    # Looking up the reads and writes of a key.
 
     def _format_read(self, reader: int, key: int, writer: int) -> tuple[str, str]:
-        """What a transaction read of a key from this writer: the value, and what that wrote."""
+        """Format the value that `reader` read at `key`, and the element that `writer` wrote.
+
+        For a register, the two are the same.
+        """
         txns = self._txns
         initial = txns.initial_values[key] if txns.initial_values else None
         written = set(
@@ -323,7 +341,10 @@ class AnomalyExplainer:
         raise AssertionError("no such read")
 
     def _last_value(self, read: int) -> Any:
-        """The value that was read of a register. Of a list the last of `_others`, or None."""
+        """Return a register read's value, or a list read's last element from another writer.
+
+        Returns None if the list has no such element.
+        """
         txns = self._txns
         return (
             [None, *self._elements_from_others(read)][-1]
@@ -332,7 +353,7 @@ class AnomalyExplainer:
         )
 
     def _elements_from_others(self, read: int) -> Sequence[Any]:
-        """What is judged of a list, without what its reader had appended itself."""
+        """Return the checked elements of a list read, without the reader's earlier appends."""
         txns = self._txns
         own = set(map(value_key, self._written_values(txns.txn[read], txns.key[read], read)))
         elements = txns.raw_value(read)
@@ -341,13 +362,13 @@ class AnomalyExplainer:
         ]
 
     def _written_values(self, txn: int, key: int, before: float = inf) -> list[Any]:
-        """The values that a transaction wrote to a key, `before` some part."""
+        """Return the values that `txn` wrote to `key` before micro-operation index `before`."""
         txns = self._txns
         writes = [i for i in txns.micro_ops(txn) if txns.is_write[i] and txns.key[i] == key]
         return [txns.raw_value(i) for i in writes if i < before]
 
     def _format_shared_key(self, step: ProofStep) -> str:
-        """A key that both transactions wrote."""
+        """Format a key that both transactions of a step wrote."""
         txns = self._txns
         keys = (int(txns.key[i]) for i in txns.micro_ops(step.source) if txns.is_write[i])
         return self._format_key(min(key for key in keys if self._written_values(step.target, key)))
@@ -360,7 +381,7 @@ class AnomalyExplainer:
 
 
 def _format_value(value: Any, *indices: int) -> str:
-    """A value in words; of a long list only the stretch with these places, or else the end.
+    """Format a value, abbreviating a long list to the part around `indices`, or to its end.
 
     >>> _format_value(None), _format_value([1, 2]), _format_value(list(range(9)))
     ('null', '[1, 2]', '[.. 3, 4, 5, 6, 7, 8]')

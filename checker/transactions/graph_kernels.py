@@ -1,10 +1,12 @@
-"""The inner loops of the transaction checker: sorting, inferring and scheduling events.
+"""The inner loops of the transaction checker: graph traversal, edge inference and scheduling.
 
-An event is a number; so is a chain, a sequence of events each of which precedes the next. Each loop
-is a kernel: it is compiled for long histories (checker/base/jit.py).
+Events and chains are integers. A *chain* is a sequence of events in which each precedes the next.
+Transaction t starts at event `per_txn * t`, and ends at `per_txn * t + per_txn - 1`. Each function
+is a kernel, which is compiled for long histories (see checker/base/jit.py).
 
-Source of the clocks: Mattern 1989, Virtual time and global states of distributed systems; of rule
-ORDER: Biswas and Enea, On the complexity of checking transactional consistency, OOPSLA 2019.
+The vector clocks are from Mattern, "Virtual time and global states of distributed systems", 1989.
+The WRITE_ORDER rule is from Biswas and Enea, "On the complexity of checking transactional
+consistency", OOPSLA 2019.
 """
 
 from __future__ import annotations
@@ -15,15 +17,18 @@ import numpy as np
 
 from weaklink.checker.linearizability.encode.arrays import upper_bound
 
-WRITE_ORDER, ANTI_DEPENDENCY, NO_CONFLICT = range(3)  # the rules of `infer`
-DONE, FULL, CYCLE = range(3)  # how `infer` ended
-NO_POSITION = 1 << 30  # the position of an event that a chain does not have
+WRITE_ORDER, ANTI_DEPENDENCY, NO_CONFLICT = range(3)  # the rules of `infer_edges`
+DONE, FULL, CYCLE = range(3)  # the statuses of `infer_edges`
+NO_POSITION = 1 << 30  # in `first_after`: no event of the chain follows
 
 
 class WriterIndex(NamedTuple):
-    """Who writes each key: rows by key, chain and position. Key x has the groups from
-    `first_group[x]` to before `first_group[x + 1]`; group g is of the chain `chain[g]` and has the
-    rows from `begin[g]` to before `begin[g + 1]`."""
+    """The writers of each key, as rows sorted by key, chain and position.
+
+    A *group* is the rows of one key and one chain. Key x has the groups
+    `first_group[x]:first_group[x + 1]`. Group g belongs to `chain[g]`, and has the rows
+    `begin[g]:begin[g + 1]`.
+    """
 
     txn: Any
     key: Any
@@ -34,10 +39,13 @@ class WriterIndex(NamedTuple):
 
 
 class VersionIndex(NamedTuple):
-    """Who writes and reads each version: transaction t writes the rows from `first_write[t]` to
-    before `first_write[t + 1]`, each a `key`. The version of row w is number `keys` + w, the first
-    one of key x is number x; version v is read by `reader[first_reader[v]:first_reader[v + 1]]`.
-    `read_version` has the version that each read saw."""
+    """The writer and the readers of each version.
+
+    Transaction t has the write rows `first_write[t]:first_write[t + 1]`, each with a `key`. Version
+    x is the initial version of key x, and version `key_count + w` is the one that row w writes. The
+    readers of version v are `reader[first_reader[v]:first_reader[v + 1]]`. `read_version` has the
+    version that each read saw.
+    """
 
     first_write: Any
     key: Any
@@ -47,8 +55,11 @@ class VersionIndex(NamedTuple):
 
 
 class EdgeColumns(NamedTuple):
-    """`source` comes before `target`. `cause` is what an edge of that `kind` rests on: the row of a
-    read, a key, or a refuted guess. Only the first so many are in use."""
+    """The edges of a dependency graph, as arrays with spare capacity at the end.
+
+    Event `source` precedes event `target`. Depending on the `kind`, `cause` is the row of a read, a
+    key, or the index of a refutation.
+    """
 
     source: Any
     target: Any
@@ -63,8 +74,11 @@ def _add_edge(edges: Any, count: int, source: int, target: int, kind: int, cause
 
 
 def build_adjacency(node_count: int, source: Any, value: Any, count: int) -> tuple[Any, Any]:
-    """The values of the edges that leave each node: those of v are `after[first[v]:first[v + 1]]`,
-    in the order of the edges."""
+    """Group the values of the first `count` edges by `source`, in compressed sparse row format.
+
+    Returns:
+        `(offsets, values)`. Node v has `values[offsets[v]:offsets[v + 1]]`, in edge order.
+    """
     offsets = np.zeros(node_count + 1, np.int32)
     for e in range(count):
         offsets[source[e] + 1] += 1
@@ -80,8 +94,12 @@ def build_adjacency(node_count: int, source: Any, value: Any, count: int) -> tup
 
 
 def topological_sort(node_count: int, offsets: Any, succs: Any) -> tuple[Any, int]:
-    """The nodes, each after all that precede it, and how many they are: fewer than all where there
-    is a cycle. (Kahn 1962.)"""
+    """Sort the nodes topologically (Kahn 1962), given their successor lists.
+
+    Returns:
+        `(order, count)`. Only `order[:count]` is valid, and `count < node_count` if there is a
+            cycle.
+    """
     in_degree = np.zeros(node_count, np.int32)
     for e in range(offsets[node_count]):
         in_degree[succs[e]] += 1
@@ -107,8 +125,13 @@ def topological_sort(node_count: int, offsets: Any, succs: Any) -> tuple[Any, in
 def greedy_chain_cover(
     order: Any, txn_count: int, per_txn: int, offsets: Any, preds: Any
 ) -> tuple[Any, Any, int]:
-    """Few chains that have every transaction in them: each goes on the chain whose end it follows.
-    `preds` has the events before each. The chains, the places in them, and how many they are."""
+    """Cover the transactions with few chains, appending each after a direct predecessor.
+
+    `order` is a topological order of the events, and `offsets` and `preds` list their predecessors.
+
+    Returns:
+        Each transaction's chain, its position in that chain, and the number of chains.
+    """
     chain = np.zeros(txn_count, np.int32)
     position = np.zeros(txn_count, np.int32)
     is_end = np.zeros(txn_count, np.bool_)
@@ -145,9 +168,13 @@ def propagate_clocks(
     before_changed: Any,
     after_changed: Any,
 ) -> None:
-    """Bring the clocks up to date: `last[v, c]` is the position in chain c of the last event that
-    is v or precedes it, `next_[v, c]` that of the first that is v or follows it. Only what has
-    changed goes on: `before_changed` marks the events whose `last_before` has, `after_changed` those whose `first_after` has."""
+    """Propagate changed vector clocks along the edges, in place, given a topological `order`.
+
+    `last_before[v, c]` is the position in chain c of the last event that is v or precedes it.
+    `first_after[v, c]` is the position of the first event that is v or follows it. Only clocks
+    flagged in `before_changed` or `after_changed` are propagated, and those that change are flagged
+    too.
+    """
     width = last_before.shape[1]
     for i in range(len(order)):
         v = order[i]
@@ -189,20 +216,35 @@ def infer_edges(
     edges: Any,
     count: int,
 ) -> tuple[int, int]:
-    """Add the edges that one rule forces and that do not follow yet, for writers W1, W2 of a key
-    and a reader R of what W1 wrote:
+    """Add the edges that one inference rule forces, unless they are already implied.
 
-    ORDER  W2 ended before R started: W2 is before W1, or R would have seen it.
-    ANTI   W1 is before W2: R started before W2 ended.
-    APART  W2 started before W1 ended: it ended before W1 started (snapshot isolation). Here
-           `reads` has a row for each write, with W1 as both reader and writer.
+    Let W1 and W2 be writers of a key, and R a reader of W1's value. The rules are:
 
-    An event of a transaction is `halves * t` (its start) or that + `per_txn` - 1 (its end);
-    `end_to_end`: writers are in the order of their ends alone. `clocks` are the clocks that the premises
-    are looked up in, `last_before` and `first_after` those that the edges go into at once (often the same as
-    `clocks`). Only premises at `changed` events are looked at; those whose clocks change are marked in
-    `before_changed` and `after_changed`. Returns the number of edges, and whether it is DONE, there was no room
-    (FULL), or the last edge closes a cycle (CLOSED)."""
+    - WRITE_ORDER: If W2 ended before R started, W2 precedes W1, or R would have seen W2's value.
+    - ANTI_DEPENDENCY: If W1 precedes W2, R started before W2 ended.
+    - NO_CONFLICT (snapshot isolation): If W2 started before W1 ended, it ended before W1 started.
+
+    Args:
+        rule: The rule to apply.
+        per_txn: The number of events for each transaction, 1 or 2.
+        end_to_end: Whether writers are only ordered by their ends.
+        reads: The columns (reader, key, writer). For NO_CONFLICT, there is a row for each write,
+            with W1 as both reader and writer.
+        writers: A `WriterIndex`.
+        position: The columns (chain, position in the chain), by event.
+        clocks: The clocks in which premises are looked up, often `last_before` itself.
+        last_before: The predecessor clocks, updated for each new edge.
+        first_after: The successor clocks, updated for each new edge.
+        changed: Flags the events whose premises are examined.
+        before_changed: Set for the events whose `last_before` is updated.
+        after_changed: Set for the events whose `first_after` is updated.
+        edges: The `EdgeColumns` to append to.
+        count: The current number of edges.
+
+    Returns:
+        The new number of edges, and a status: DONE, FULL if `edges` has no capacity left, or CYCLE
+            if the last edge closes a cycle.
+    """
     reader, key, read_writer = reads
     event_chain, event_position = position
     width = last_before.shape[1]
@@ -215,7 +257,7 @@ def infer_edges(
         for g in range(writers.first_group[x], writers.first_group[x + 1]):
             c = writers.chain[g]
             begin, end = writers.begin[g], writers.begin[g + 1]
-            if rule == ANTI_DEPENDENCY:  # the first writer of the chain that is after W1
+            if rule == ANTI_DEPENDENCY:  # Find the chain's first writer after W1.
                 limit = (
                     first_after[event, c] - 1 - (end_offset if end_to_end else 0) if t1 >= 0 else -1
                 )
@@ -225,7 +267,7 @@ def infer_edges(
                 if j == end or writers.txn[j] == r:
                     continue
                 a, b = per_txn * r, per_txn * writers.txn[j] + end_offset
-            else:  # the last one that had ended, or with APART started
+            else:  # Find the last writer that had ended or, for NO_CONFLICT, started.
                 limit = clocks[event, c] - (end_offset if rule == WRITE_ORDER else 0)
                 j = upper_bound(writers.position, begin, end, limit // per_txn) - 1
                 if j >= begin and writers.txn[j] == r:
@@ -240,7 +282,8 @@ def infer_edges(
                 continue
             if count == len(edges.source):
                 return count, FULL
-            if b < 0:  # R saw the first value: it is before every writer, yet after this one
+            # R saw the initial value, so it precedes every writer, yet it follows this one.
+            if b < 0:
                 return _add_edge(edges, count, per_txn * r, a, ANTI_DEPENDENCY, i), CYCLE
             count = _add_edge(edges, count, a, b, rule, x if rule == NO_CONFLICT else i)
             if last_before[a, event_chain[b]] >= event_position[b]:
@@ -263,24 +306,30 @@ def schedule_events(
     preds: Any,
     versions: Any,
 ) -> tuple[Any, int, int, int]:
-    """Run the transactions in the order `preferred`, each as soon as what it waits for is done, which
-    is done on demand. An event waits for those `preds` it; an end also for the starts of those who
-    still have to read what it overwrites; with `no_conflict` a start for the end of another writer of its
-    keys. The events as they came, how many, and, where one waited for itself, the last two writers
-    on that cycle that stood as they did by chance: the first before the second; else -1, -1."""
+    """Schedule the events in the `preferred` order, first running whatever each one waits for.
+
+    An event waits for its predecessors (`offsets`, `preds`). A transaction's end also waits for the
+    starts of the remaining readers of the versions that it overwrites. With `no_conflict`, its
+    start waits for the end of any running writer of its keys.
+
+    Returns:
+        `(order, count, a, b)`, where `order[:count]` are the scheduled events. On a deadlock, `a`
+            and `b` are the last two writers on the wait cycle whose order (`a` before `b`) was not
+            forced. Otherwise, or if there is no such pair, both are -1.
+    """
     txn_count = len(versions.first_write) - 1
     events, reader = per_txn * txn_count, versions.reader
-    cursor = offsets.copy()  # the next one before each event to look at
-    unread = versions.first_reader.copy()  # the next reader of each version to look at
+    cursor = offsets.copy()  # each event's next predecessor to check
+    unread = versions.first_reader.copy()  # each version's next reader to check
     writer = np.full(key_count, -1, np.int32)
     version = np.arange(key_count)
-    open_writer = np.full(key_count, -1, np.int32)  # who has started to write the key
+    open_writer = np.full(key_count, -1, np.int32)  # the running writer of each key
     is_done = np.zeros(node_count, np.bool_)
     on_stack = np.zeros(node_count, np.bool_)
     order = np.empty(node_count, np.int32)
     count = 0
     stack = np.empty(node_count + 1, np.int32)
-    # who came first by chance, so that the event waits
+    # For each stack entry, the writer whose unforced earlier position makes it wait, or -1.
     unforced = np.empty(node_count + 1, np.int32)
     for i in range(len(preferred)):
         if is_done[preferred[i]]:
@@ -312,13 +361,13 @@ def schedule_events(
                             unread[g] += 1
                         j = unread[g]
                         while j < end and (reader[j] == t or is_done[per_txn * reader[j]]):
-                            j += 1  # its own reads are no reason to wait
+                            j += 1  # A transaction does not wait for its own reads.
                         if j < end:
                             blocker = per_txn * reader[j]
                             other = writer[x]
                             for e in range(offsets[per_txn * t], offsets[per_txn * t + per_txn]):
                                 if preds[e] == per_txn * other + per_txn - 1:
-                                    other = -1  # which came first for certain
+                                    other = -1  # An edge forces this order.
                                     break
                             break
             if blocker < 0:
@@ -354,8 +403,11 @@ def schedule_events(
 def verify_schedule(
     order: Any, per_txn: int, key_count: int, no_conflict: int, versions: Any, reads: Any
 ) -> bool:
-    """Run events on a store: whether each transaction, when it starts, finds what it read, and,
-    with `no_conflict`, nobody else writes its keys until it ends."""
+    """Replay the events in `order` on a store, and return whether that explains every read.
+
+    Each transaction must find the versions that it read when it starts. With `no_conflict`, no two
+    writers of a key may overlap.
+    """
     txn_count = len(versions.first_write) - 1
     store = np.full(key_count, -1, np.int32)
     open_writer = np.full(key_count, -1, np.int32)
@@ -391,19 +443,24 @@ def check_psi_commit_order(
     positions: Any,
     width: int,
 ) -> tuple[int, int, int]:
-    """Commit the transactions in this order, where each sees those before it in the graph and the
-    last writer of each of its keys, and all that these saw (parallel snapshot isolation). Whether
-    each finds what it read as the newest version that it sees: -1, -1, -1, or else the reader, with
-    the two writers whose order, which was chance, should be another one (-1: none was)."""
+    """Check whether committing in `order` explains every read under parallel snapshot isolation.
+
+    A transaction sees its predecessors in the graph, the previous writer of each key that it
+    writes, and everything that those saw. Each read must return the newest visible version.
+
+    Returns:
+        `(-1, -1, -1)` on success. Otherwise `(reader, a, b)`: the transaction with a stale read,
+            and two writers whose unforced order should be swapped (-1 if there is no such pair).
+    """
     txn_count = len(versions.first_write) - 1
     chain, position = positions
     first_read, _, read_writer = reads
     clock = np.full((len(chain), width), -1, np.int32)
     writer = np.full(key_count, -1, np.int32)
-    version = np.arange(key_count)  # the newest of each key
-    # who came after each version
+    version = np.arange(key_count)  # each key's newest version
+    # The writer that overwrote each version.
     next_writer = np.full(key_count + len(versions.key), -1, np.int32)
-    prev_writer = np.full(len(versions.key), -1, np.int32)  # who came before each write
+    prev_writer = np.full(len(versions.key), -1, np.int32)  # the writer that each write overwrote
     for i in range(len(order)):
         t = order[i]
         for e in range(offsets[t], offsets[t + 1]):
@@ -419,7 +476,7 @@ def check_psi_commit_order(
                 t1, t2 = read_writer[j], next_writer[versions.read_version[j]]
                 if t2 < 0 or clock[t, chain[t2]] < position[t2]:
                     continue
-                v = t  # go back to t2 by what must be, until there is only chance
+                v = t  # Walk back toward t2 along edges, until only an unforced order remains.
                 while v != t2:
                     pred = -1
                     for e in range(offsets[v], offsets[v + 1]):
@@ -451,11 +508,16 @@ def infer_direct_visibility(
     edges: Any,
     count: int,
 ) -> tuple[int, int]:
-    """Add an edge from W2 to W1 wherever one read a key from W1 and had seen W2, which wrote it
-    too: by any of its reads or, where asked, since W2 came earlier in its session or had returned
-    before it was called (`is_atomic`: read atomic), or only by a read that it made before
-    (monotonic atomic view). Kinds and causes are those of ORDER. Returns as `infer_edges` does."""
-    chain, position, call, returned = times  # the last by the rows of `writers`
+    """Order writer W2 before W1 wherever a reader saw W2 but read W1's value of a shared key.
+
+    Without `is_atomic` (monotonic atomic view), a transaction has seen the writers behind its
+    earlier reads. With it (read atomic), it has seen those behind all its reads. `by_session` adds
+    the earlier transactions of its session, and `by_time` those that returned before it was called.
+
+    Returns:
+        The new number of edges and a status, as for `infer_edges`.
+    """
+    chain, position, call, returned = times  # `returned` is indexed by the rows of `writers`.
     first_read, read_key, read_writer = reads
     for r in range(len(first_read) - 1):
         for i in range(first_read[r], first_read[r + 1]):
@@ -492,8 +554,11 @@ def infer_direct_visibility(
 def breadth_first_search(
     offsets: Any, out_edges: Any, target: Any, start: int, end: int, limit: int
 ) -> Any:
-    """Go breadth first from one event until another is reached, by the edges before number `limit`.
-    `out_edges` has the numbers of those that leave each event. By which edge each was reached."""
+    """Search from event `start` until `end` is reached, using only edges numbered below `limit`.
+
+    `offsets` and `out_edges` list the edges that leave each event, and `target` has each edge's
+    target. Returns an array with the edge by which each event was reached, or -1.
+    """
     parent_edge = np.full(len(offsets), -1, np.int32)
     queue = [start]
     i = 0

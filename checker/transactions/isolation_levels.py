@@ -1,26 +1,32 @@
-"""The levels of isolation by name, and what each allows.
+"""The isolation levels, their names, and the implications between them.
 
-A transaction has a start and an end, and what it wrote is there at its end. Values are unique, so
-it is known who read whom. *wr*: a writer's end is before its reader's start. *ww*: a writer of a
-key is before the next one. *rw*: a reader starts before what it read is overwritten. A level holds
-if some order of each key's writers leaves no cycle that it forbids, nor one that a weaker level
+A transaction has a start and an end, and its writes become visible at its end. Written values are
+unique, so every read identifies its writer. There are three kinds of dependency:
+
+- *wr*: a writer ends before its reader starts.
+- *ww*: a writer of a key precedes the next writer.
+- *rw*: a reader starts before the version that it read is overwritten.
+
+A level holds if some order of each key's writers creates no cycle that this level or a weaker one
 forbids.
 
-| level | forbids cycles of |
+| Level | Forbidden cycles |
 |---|---|
-| read uncommitted | ww |
-| read committed | ww, wr |
-| monotonic atomic view | who saw one write of a transaction sees the others, or newer ones, then |
-| read atomic | one rw, one wr |
-| causal | one rw, any wr |
+| read uncommitted | ww only |
+| read committed | ww and wr |
+| monotonic atomic view | reading one write of a transaction, and later missing another |
+| read atomic | one rw and one wr |
+| causal | one rw and any number of wr |
 | parallel snapshot isolation | at most one rw |
-| prefix | starts and ends, ww from end to end |
-| snapshot isolation | starts and ends, ww from end to start |
+| prefix | any over starts and ends, with ww from end to end |
+| snapshot isolation | any over starts and ends, with ww from end to start |
 | repeatable read, serializable | any |
 
-*Strong session* levels have the order of each session too, *strong* ones real time as well,
-wherever wr may be. Sources: Adya 1999 (PL-1 to PL-3); Cerone, Bernardi and Gotsman, CONCUR 2015;
-Biswas and Enea, OOPSLA 2019, whose "read committed" is monotonic atomic view here.
+*Strong session* levels also allow session order wherever a cycle may have wr, and *strong* levels
+allow real-time order too.
+
+Sources: Adya 1999 (PL-1 to PL-3); Cerone, Bernardi and Gotsman, CONCUR 2015; Biswas and Enea,
+OOPSLA 2019, whose "read committed" is called monotonic atomic view here.
 """
 
 from __future__ import annotations
@@ -42,7 +48,7 @@ SNAPSHOT = "snapshot isolation"
 REPEATABLE_READ = "repeatable read"
 SERIALIZABLE = "serializable"
 
-# each with the levels right below it: what holds for a level holds for these
+# The levels that each level directly implies.
 WEAKER_LEVELS = {
     READ_UNCOMMITTED: (),
     READ_COMMITTED: (READ_UNCOMMITTED,),
@@ -73,18 +79,24 @@ ORDERS = (NO_ORDER, SESSION_ORDER, REAL_TIME_ORDER)  # each implies those before
 
 
 class IsolationLevel(Struct, frozen=True):
-    """A level, and which order besides the data's counts: PLAIN none, SESSION that of each session,
-    STRONG real time too."""
+    """An isolation level, with the additional order that it must respect.
+
+    Attributes:
+        isolation: The base level, such as SERIALIZABLE.
+        order: NO_ORDER, SESSION_ORDER, or REAL_TIME_ORDER (which includes session order).
+    """
 
     isolation: str
     order: str = NO_ORDER
 
     @property
     def name(self) -> str:
-        """The level as users call it.
+        """The level's display name.
 
-        >>> IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER).name, IsolationLevel(CAUSAL, SESSION_ORDER).name
-        ('strict serializable', 'strong session causal')
+        >>> IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER).name
+        'strict serializable'
+        >>> IsolationLevel(CAUSAL, SESSION_ORDER).name
+        'strong session causal'
         """
         return (
             "strict serializable"
@@ -94,13 +106,13 @@ class IsolationLevel(Struct, frozen=True):
 
 
 def _normalize_name(name: str) -> str:
-    """A name without capitals, hyphens and underscores."""
+    """Convert a name to lower case, with single spaces in place of hyphens and underscores."""
     return " ".join(name.lower().replace("_", " ").replace("-", " ").split())
 
 
 LEVELS = tuple(IsolationLevel(name, order) for order in ORDERS for name in WEAKER_LEVELS)
 STRICT_SERIALIZABLE = IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER)
-# This is none of LEVELS: it neither follows from serializable nor implies it.
+# Not in LEVELS, because it neither implies serializability nor follows from it.
 LINEARIZABLE_KEYS = IsolationLevel("linearizable for each key")
 
 _LEVELS_BY_NAME = {
@@ -115,10 +127,12 @@ _LEVELS_BY_NAME |= dict.fromkeys(("linearizable keys", LINEARIZABLE_KEYS.name), 
 
 
 def parse_level(name: str) -> IsolationLevel:
-    """The level of this name, or of this alias in the words of SQL, Elle or Adya. Raises ValueError
-    for any other.
+    """Look up a level by its name, or by an alias from SQL, Elle or Adya.
 
-    >>> parse_level("strict-serializable") == parse_level("strong PL-3") == IsolationLevel(SERIALIZABLE, REAL_TIME_ORDER)
+    Raises:
+        ValueError: If the name is unknown.
+
+    >>> parse_level("strict-serializable") == parse_level("strong PL-3") == STRICT_SERIALIZABLE
     True
     >>> parse_level("strong-session-snapshot-isolation").name, parse_level("REPEATABLE READ").name
     ('strong session snapshot isolation', 'repeatable read')
@@ -131,7 +145,7 @@ def parse_level(name: str) -> IsolationLevel:
 
 @cache
 def implied_levels(level: IsolationLevel) -> tuple[IsolationLevel, ...]:
-    """The levels that hold where this one does, itself first.
+    """Return the levels that `level` implies, starting with itself.
 
     >>> [each.name for each in implied_levels(IsolationLevel(READ_ATOMIC))]
     ['read atomic', 'monotonic atomic view', 'read committed', 'read uncommitted']

@@ -1,8 +1,8 @@
-"""Reads the transactions of a history into columns, and says which line is malformed.
+"""Parse and validate the transactions of a history, and store them as columns.
 
-A transaction is an operation `txn` with value `[["r", key, null], ["append", key, element], ...]`
-where keys hold lists, and `["w", key, value]` for `append` where they are registers. Its answer has
-what was read in place of the nulls.
+A transaction is a `txn` operation whose value is a list of micro-operations. For lists, these are
+`["r", key, null]` and `["append", key, element]`. Registers use `["w", key, value]` instead of
+`append`. In the completion, the values that were read replace the nulls.
 """
 
 from __future__ import annotations
@@ -29,26 +29,43 @@ READ, APPEND, WRITE = "r", "append", "w"
 
 Column = np.ndarray[Any, np.dtype[Any]]
 
-EXPECTED_FORMAT = '[["r", key, null], ["append", key, element], ...], or with w for append'
+EXPECTED_FORMAT = '[["r", key, null], ["append", key, element], ...] (or "w" instead of "append")'
 
-_LIST_READ_TYPES = frozenset({list, tuple, type(None)})  # of a list
+_LIST_READ_TYPES = frozenset({list, tuple, type(None)})  # valid types for the result of a list read
 _SIMPLE_TYPES = frozenset({int, str, type(None)})
 
 
 class TransactionTable(Struct, frozen=True):
-    """The transactions of a history by number, as columns, and their parts one after the other.
+    """The transactions of a history and their micro-operations, as columns.
 
-    Of each transaction: `invoke_index` and `completion_index`, the places of its lines in the history's ops (`completion_index` -1
-    where there is none), its `process`, its `outcome` as a place in TYPES, and when it was: a was
-    over before b in real time exactly if ret[a] < call[b]. What may yet happen returns FOREVER.
+    The micro-operations are stored consecutively, in transaction order. They come from the
+    completion if the transaction is ok, and otherwise from the invocation. Keys and values are
+    integer IDs, and value 0 is null.
 
-    Of each part, as answered where the transaction came out ok, else as asked: its `position` in that
-    line, whether it is a read that is judged (`is_read`), its transaction (`txn`), the number of
-    its key (one of `key_names`), whether it is a write, and the number of its value, below `value_count`, 0
-    being null. Where keys hold lists (`is_list_append`) a read has the place of its first element among
-    all `elements`, which are such numbers, and how many it has (`size`). `initial_values` has what each key
-    holds at first, where that is not null: then number 0 stands for it. Where some elements are not
-    judged, `element_indices` has the place of each of `elements` in its list as that was read.
+    Attributes:
+        history: The source history.
+        invoke_index: By transaction, the index of its invocation in `history.ops`.
+        completion_index: By transaction, the index of its completion, or -1.
+        process: By transaction, its process.
+        outcome: By transaction, an index into OP_TYPES.
+        call: By transaction, the rank of its call.
+        ret: By transaction, the rank of its return, or FOREVER if it is indeterminate. Transaction
+            a precedes b in real time if and only if `ret[a] < call[b]`.
+        position: By micro-operation, its index within its transaction.
+        is_read: By micro-operation, whether it is a read that is checked.
+        txn: By micro-operation, its transaction.
+        key: By micro-operation, an index into `key_names`.
+        is_write: By micro-operation, whether it is a write or an append.
+        value: By micro-operation, its value ID or, for a list read, its offset in `elements`.
+        size: By micro-operation, the length of the list that it read.
+        elements: The value IDs of all lists that were read, concatenated.
+        value_count: An exclusive upper bound on value IDs.
+        key_names: The original keys.
+        is_list_append: Whether the keys hold lists instead of registers.
+        initial_values: By key, its initial value, which value 0 then stands for. Empty if all are
+            null.
+        element_indices: The index of each entry of `elements` in the original list. None unless
+            some elements were dropped.
     """
 
     history: History
@@ -76,22 +93,22 @@ class TransactionTable(Struct, frozen=True):
         return len(self.invoke_index)
 
     def micro_ops(self, txn: int) -> range:
-        """The places of a transaction's parts."""
+        """Return the indices of a transaction's micro-operations."""
         return range(*np.searchsorted(self.txn, [txn, txn + 1]).tolist())
 
     def get_call(self, txn: int) -> Call:
-        """A transaction as it stands in the history."""
+        """Return a transaction's invocation and completion from the history."""
         ops, completion = self.history.ops, int(self.completion_index[txn])
         return Call(ops[int(self.invoke_index[txn])], ops[completion] if completion >= 0 else None)
 
     def raw_value(self, micro_op: int) -> Any:
-        """The value of a part as it stands in the history."""
+        """Return a micro-operation's value as recorded in the history."""
         txn = self.txn[micro_op]
         indices = self.completion_index if OP_TYPES[self.outcome[txn]] == OK else self.invoke_index
         return self.history.ops[int(indices[txn])].value[self.position[micro_op]][2]
 
     def checked_indices(self, read: int) -> Sequence[int]:
-        """The places of the elements that are judged, in a list as it was read."""
+        """Return the indices of the checked elements within the list that `read` returned."""
         size = self.size[read]
         return (
             range(size)
@@ -100,15 +117,19 @@ class TransactionTable(Struct, frozen=True):
         )
 
     def without_reads(self, reads: Sequence[int]) -> TransactionTable:
-        """The same, but these reads are not judged."""
+        """Return a copy in which the given reads are not checked."""
         is_read = self.is_read.copy()
         is_read[list(reads)] = False
         return replace(self, is_read=is_read)
 
 
 def parse_transactions(history: History) -> TransactionTable:
-    """The transactions of a history, in the order of their lines. Raises Unfit for an operation
-    that is none, or an answer to something else than was asked."""
+    """Parse the transactions of a history, in invocation order.
+
+    Raises:
+        MalformedHistoryError: If an operation is not a valid transaction, or a completion does not
+            match its invocation.
+    """
     columns = history.columns
     if columns is None:
         invokes, partner = (
@@ -120,13 +141,13 @@ def parse_transactions(history: History) -> TransactionTable:
         invokes, partner = columns.invocation_indices(), columns.partner
         process = columns.process[invokes]
     completions = partner[invokes]
-    ranks = np.empty(len(partner), np.int64)  # calls before returns of the same time
+    ranks = np.empty(len(partner), np.int64)  # At equal times, calls precede returns.
     order = np.lexsort((history.type_column != OP_TYPES.index(INVOKE), history.time_column))
     ranks[order] = np.arange(len(order))
     outcome = np.where(completions >= 0, history.type_column[completions], OP_TYPES.index(INFO))
     ret = np.where(outcome != OP_TYPES.index(INFO), ranks[completions], FOREVER)
     is_ok = outcome == OP_TYPES.index(OK)
-    sources = np.where(is_ok, completions, invokes)  # the line that says most
+    sources = np.where(is_ok, completions, invokes)  # Only an ok completion has the results.
     with gc_paused():
         micro_op_columns = (columns and _parse_columns(columns, invokes, sources)) or _parse_ops(
             history, invokes, sources
@@ -148,8 +169,11 @@ def parse_transactions(history: History) -> TransactionTable:
 
 
 def split_by_key(txns: TransactionTable) -> TransactionTable:
-    """What each transaction did to one key, as a transaction by itself. These are strict
-    serializable exactly if each key is linearizable (Herlihy and Wing 1990, locality)."""
+    """Split each transaction into one transaction for each key that it accesses.
+
+    The result is strict serializable if and only if each key is linearizable (locality; Herlihy and
+    Wing 1990).
+    """
     key_count = len(txns.key_names)
     order = np.lexsort((txns.key, txns.txn))
     pairs, txn = np.unique((txns.txn * key_count + txns.key)[order], return_inverse=True)
@@ -162,7 +186,7 @@ def split_by_key(txns: TransactionTable) -> TransactionTable:
     return replace(
         txns,
         txn=txn,
-        process=process,  # one for each key: the parts of a transaction have no order
+        process=process,  # one for each key, so that the pieces have no session order
         **{name: getattr(txns, name)[pairs // key_count] for name in txn_fields},
         **{name: getattr(txns, name)[order] for name in micro_op_fields},
     )
@@ -171,10 +195,14 @@ def split_by_key(txns: TransactionTable) -> TransactionTable:
 def apply_initial_values(
     txns: TransactionTable, initial: Any
 ) -> tuple[TransactionTable, dict[int, int]]:
-    """The parts where registers hold `initial` at first, or what this map has for their key.
+    """Renumber the values so that value 0 stands for each register's initial value.
 
-    Also the reads of a first value that another transaction wrote again. Each is taken to be of
-    that write, unless it was over before that was called; the map has its other possible value.
+    `initial` is one value for all registers, or a mapping by key. A read of the initial value is
+    ambiguous if another transaction wrote the same value. It is attributed to that write, unless it
+    returned before the write was called.
+
+    Returns:
+        The new table, and a mapping from each ambiguous read to its alternative value ID.
     """
     initial_values = [
         initial.get(name, initial.get(str(name))) if isinstance(initial, Mapping) else initial
@@ -182,10 +210,11 @@ def apply_initial_values(
     ]
     initial_keys = list(map(value_key, initial_values))
     txn, key = txns.txn.tolist(), txns.key.tolist()
-    # null is a value like any other
+    # Null becomes an ordinary value.
     value = np.where(txns.value == 0, txns.value_count, txns.value)
     matching = [i for i in range(len(key)) if value_key(txns.raw_value(i)) == initial_keys[key[i]]]
-    writers: dict[int, dict[int, int]] = {}  # by key: the first such write of each transaction
+    # by key and transaction, the first write of the initial value
+    writers: dict[int, dict[int, int]] = {}
     for i in matching:
         if txns.is_write[i] and OP_TYPES[txns.outcome[txn[i]]] != FAIL:
             writers.setdefault(key[i], {}).setdefault(txn[i], i)
@@ -205,15 +234,18 @@ def apply_initial_values(
 
 
 def positions_in_group(group: Column) -> Column:
-    """The place of each row in its group. Groups are sorted."""
+    """Return the index of each row within its group. `group` must be sorted."""
     return np.arange(len(group)) - np.searchsorted(group, group)
 
 
 def _parse_columns(
     columns: HistoryColumns, invokes: Column, sources: Column
 ) -> tuple[Any, ...] | None:
-    """The last columns of Parts, from lines that were read as columns; None where there is more to
-    it, or something is wrong."""
+    """Parse the micro-operations of a columnar history, as a fast path for `_parse_ops`.
+
+    Returns the `TransactionTable` fields from `txn` to `is_list_append`, or None if the history is
+    malformed or needs the general parser.
+    """
     micro_ops = columns.micro_ops
     if (
         micro_ops is None
@@ -257,7 +289,13 @@ def _parse_columns(
 
 
 def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any, ...]:
-    """The last columns of Parts. Raises Unfit."""
+    """Parse the micro-operations into the `TransactionTable` fields from `txn` to `is_list_append`.
+
+    `sources` has the index of the history entry to parse for each transaction.
+
+    Raises:
+        MalformedHistoryError: If a transaction is malformed.
+    """
     _validate(history, "")
     txn_values = [history.ops[i].value for i in sources.tolist()]
     rows = list(chain.from_iterable(txn_values))
@@ -270,7 +308,7 @@ def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any,
     if is_list_append:
         lists = [cell if f == READ else None for f, cell in zip(fs, cells, strict=True)]
         if not _LIST_READ_TYPES.issuperset(map(type, lists)):
-            _validate(history, APPEND)  # it is a read before the first append
+            _validate(history, APPEND)  # The malformed read precedes the first append.
         lists = [cell or () for cell in lists]
         size[:] = list(map(len, lists))
         cells = tuple(cell if f != READ else None for f, cell in zip(fs, cells, strict=True))
@@ -285,25 +323,29 @@ def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any,
 
 
 def _intern_values(values: Sequence[Any]) -> Column:
-    """A number for each value, from 0 as they come. Equal values have the same; true is not 1."""
+    """Return an ID for each value, numbered from 0 by first appearance. True and 1 are distinct."""
     keys = values if _SIMPLE_TYPES.issuperset(map(type, values)) else list(map(value_key, values))
     ids = dict(zip(dict.fromkeys(keys), count(), strict=False))
     return np.fromiter(map(ids.__getitem__, keys), np.int64, len(keys))
 
 
 def _validate(history: History, write_f: str) -> None:
-    """Raises Unfit for the first line that is wrong. `write_f` is the one kind of write that there is,
-    once that is known."""
+    """Raise MalformedHistoryError for the first malformed transaction in the history.
+
+    `write_f` is the history's write function (APPEND or WRITE), or "" to infer it from the first
+    write.
+    """
     for index in history.invocation_indices:
         op, completion = history.ops[index], history.partner[index]
         if op.f != TXN:
             raise MalformedHistoryError(
-                f"{op.f} is no transaction: the operation is called {TXN}", index
+                f"{op.f} is not a transaction: the operation must be named {TXN}", index
             )
         if op.key is not UNSET:
             key_text = f"key {formatting.format_value(op.key)}"
             raise MalformedHistoryError(
-                f"{key_text}: a transaction names its keys in its value", index
+                f"unexpected {key_text}: a transaction lists its keys in its micro-operations",
+                index,
             )
         lines = [(index, op.value)]
         if completion >= 0 and history.ops[completion].type == OK:
@@ -311,7 +353,8 @@ def _validate(history: History, write_f: str) -> None:
         for line, value in lines:
             if not isinstance(value, (list, tuple)):
                 raise MalformedHistoryError(
-                    f"a transaction is {EXPECTED_FORMAT}, not {formatting.format_value(value)}",
+                    f"a transaction must be {EXPECTED_FORMAT}, not "
+                    f"{formatting.format_value(value)}",
                     line,
                 )
             for micro_op in value:
@@ -323,25 +366,32 @@ def _validate(history: History, write_f: str) -> None:
 
 
 def _micro_op_error(micro_op: Any, write_f: str) -> str:
-    """Why something is no part of a transaction here, or nothing."""
+    """Return an error message if `micro_op` is malformed, and otherwise an empty string."""
     if not isinstance(micro_op, (list, tuple)) or len(micro_op) != 3:
-        return (
-            f"a part of a transaction is [f, key, value], not {formatting.format_value(micro_op)}"
-        )
+        return f"a micro-operation must be [f, key, value], not {formatting.format_value(micro_op)}"
     if micro_op[0] not in (READ, write_f or APPEND, write_f or WRITE):
         expected = f"r and {write_f}" if write_f else "r and append, or r and w"
-        return f"a transaction has {expected} here, not {formatting.format_value(micro_op[0])}"
+        return (
+            f"the micro-operations in this history must be {expected}, not "
+            f"{formatting.format_value(micro_op[0])}"
+        )
     return ""
 
 
 def _completion_error(invoked: Sequence[Any], completed: Sequence[Any], write_f: str) -> str:
-    """Why an answer is none to what was asked, or nothing."""
+    """Return an error message if a completion does not match its invocation, or else ""."""
     if len(invoked) != len(completed):
-        return f"{len(completed)} parts in the answer to {len(invoked)} that were asked"
+        return (
+            f"the completion has {len(completed)} micro-operations, but the invocation has "
+            f"{len(invoked)}"
+        )
     for micro_op, reply in zip(invoked, completed, strict=True):
         is_same = micro_op[0] == reply[0] and micro_op[1] == reply[1]
         if not is_same or (micro_op[0] != READ and micro_op[2] != reply[2]):
-            return f"the answer has {formatting.format_value(reply)} for {formatting.format_value(micro_op)}"
+            return (
+                f"the completion has {formatting.format_value(reply)} where the invocation has "
+                f"{formatting.format_value(micro_op)}"
+            )
         if micro_op[0] == READ and write_f == APPEND and type(reply[2]) not in _LIST_READ_TYPES:
-            return f"a read gives a list, not {formatting.format_value(reply[2])}"
+            return f"a read must return a list, not {formatting.format_value(reply[2])}"
     return ""

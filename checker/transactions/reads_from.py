@@ -1,12 +1,13 @@
-"""Finds out which transaction read from which, and which reads are wrong by themselves.
+"""Compute the reads-from relation, and detect the anomalies that need no cycle.
 
-A register's value names its writer, since no value is written twice. So does a list's last element.
-The longest list that was read of a key also tells in which order its writers came: every other read
-must be the beginning of it, and what it lacks was appended later (Kingsbury and Alvaro, Elle, VLDB
-2020, section 4).
+A register's value identifies its writer, because no value is written twice. So does a list's last
+element. The longest list read from a key also gives the order of that key's writers: every other
+read must be a prefix of it, and any missing element was appended later (Kingsbury and Alvaro, Elle,
+VLDB 2020, section 4).
 
-A transaction of unknown outcome counts if somebody read what it wrote; then it never returned, and
-what it read is not known. Otherwise it is left out, which never hurts: without it no read changes.
+An indeterminate transaction counts as committed if one of its writes was read. It then never
+returns, and its reads are unknown. Otherwise it is omitted, which is safe because no read depends
+on it.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history import formatting
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
-INITIAL_WRITER = -1  # who wrote the first value of each key
+INITIAL_WRITER = -1  # the writer of each key's initial value
 
-# What may be wrong with a read by itself, and the weakest level that this breaks.
+# The single-read anomalies, and the weakest level that each violates.
 WEAKEST_VIOLATED_LEVEL = {
     "phantom": READ_UNCOMMITTED,
     "duplicate-elements": READ_UNCOMMITTED,
@@ -47,14 +48,19 @@ WEAKEST_VIOLATED_LEVEL = {
     "internal": MONOTONIC_ATOMIC_VIEW,
     "unrepeatable": READ_ATOMIC,
 }
-# elements that do not belong in a list
+# Anomalies in which a list contains an element that it should not.
 STRAY_ELEMENT_ANOMALIES = frozenset({"phantom", "G1a", "future-read"})
 
 
 class ReadAnomaly(Struct, frozen=True):
-    """A read that is wrong: `name` is one of BREAKS, `read` the place of the read among all parts.
-    In a list the element that is wrong is the one `element_index` this place (-1: the last). `other` is the
-    write or the read that it does not agree with (-1: none)."""
+    """A read that is anomalous regardless of the order of transactions.
+
+    Attributes:
+        name: A key of WEAKEST_VIOLATED_LEVEL.
+        read: The index of the read among all micro-operations.
+        element_index: For a list, the index of the offending element, or -1 for the last one.
+        other: The micro-operation that the read conflicts with, or -1.
+    """
 
     name: str
     read: int
@@ -63,11 +69,22 @@ class ReadAnomaly(Struct, frozen=True):
 
 
 class ReadsFrom(Struct, frozen=True, dict=True):
-    """Transactions by number: the `txn_id` of each in the whole history, their processes, and when
-    they were called and returned. Those that `committed` have rows: for each read of others, in the
-    order of its transaction, reader, key and writer (or NOBODY); for each write, writer and key,
-    once. `version_order` has key and writer where lists tell in which order they came; whoever else wrote
-    such a key came after them."""
+    """The reads and writes of the committed transactions, with the writer behind each read.
+
+    Attributes:
+        txn_id: By transaction, its number in the whole history.
+        committed: By transaction, whether it is known to have committed.
+        process: By transaction, its process.
+        call: By transaction, the rank of its call.
+        ret: By transaction, the rank of its return.
+        reads: The columns (reader, key, writer) of the external reads, in transaction order. The
+            writer may be INITIAL_WRITER.
+        writes: The columns (writer, key), with one row for each pair.
+        version_order: The columns (key, writer), in the order that list reads reveal. Any other
+            writers of such a key come later.
+        key_count: The number of keys.
+        anomalies: The single-read anomalies.
+    """
 
     txn_id: Column
     committed: Column
@@ -81,8 +98,10 @@ class ReadsFrom(Struct, frozen=True, dict=True):
     anomalies: Sequence[ReadAnomaly] = ()
 
     def restrict_to(self, txns: list[int]) -> ReadsFrom:
-        """What is known of these transactions alone, renumbered as they stand here. What some other
-        one wrote is not read, so that whatever holds still does."""
+        """Return the relation among only `txns`, renumbered by their index in that list.
+
+        Reads from other transactions are dropped, so every level that held before still holds.
+        """
         new_id = np.full(len(self.committed) + 1, INITIAL_WRITER - 1)
         new_id[txns], new_id[INITIAL_WRITER] = np.arange(len(txns)), INITIAL_WRITER
 
@@ -95,18 +114,18 @@ class ReadsFrom(Struct, frozen=True, dict=True):
         return ReadsFrom(
             self.txn_id[txns], self.committed[txns], self.process[txns], self.call[txns],
             self.ret[txns], filter_rows(new_id[reader], key, new_id[writer]),
-            filter_rows(new_id[self.writes[0]], self.writes[1]), filter_rows(self.version_order[0], new_id[self.version_order[1]]),
-            self.key_count,
+            filter_rows(new_id[self.writes[0]], self.writes[1]),
+            filter_rows(self.version_order[0], new_id[self.version_order[1]]), self.key_count,
         )  # fmt: skip
 
     @cached_property
     def first_read(self) -> Column:
-        """Where the reads of each transaction begin."""
+        """The offset of each transaction's first row in `reads`, followed by the number of rows."""
         return np.searchsorted(self.reads[0], np.arange(len(self.committed) + 1))
 
     @cached_property
     def versions(self) -> VersionIndex:
-        """Who writes and reads each version."""
+        """The writer and the readers of each version."""
         order = np.lexsort(self.writes[::-1])
         txn, key = (column[order] for column in self.writes)
         reader, read_key, writer = self.reads
@@ -119,8 +138,11 @@ class ReadsFrom(Struct, frozen=True, dict=True):
 
 
 def build_reads_from(txns: TransactionTable) -> ReadsFrom:
-    """What came of transactions. Raises Unfit where it is not known whom one read, since two may
-    have written the value."""
+    """Find the writer behind each read, and the single-read anomalies.
+
+    Raises:
+        MalformedHistoryError: If a value that was read has several possible writers.
+    """
     with gc_paused():
         return _ReadsFromBuilder(txns).build()
 
@@ -128,8 +150,16 @@ def build_reads_from(txns: TransactionTable) -> ReadsFrom:
 def drop_allowed_elements(
     txns: TransactionTable, allowed: Collection[str]
 ) -> tuple[TransactionTable, Counter[str]]:
-    """Leave the allowed STRAY elements out of all lists, and count the reads that had each kind. An
-    element stays if its list has it twice, which is another anomaly. Raises Unfit."""
+    """Remove the elements behind `allowed` STRAY_ELEMENT_ANOMALIES from all list reads.
+
+    An element that occurs twice in its list is kept, because that is a separate anomaly.
+
+    Returns:
+        The new table, and the number of affected reads for each anomaly name.
+
+    Raises:
+        MalformedHistoryError: If an element has several possible writers.
+    """
     if not txns.is_list_append or STRAY_ELEMENT_ANOMALIES.isdisjoint(allowed):
         return txns, Counter()
     builder = _ReadsFromBuilder(txns)
@@ -159,8 +189,10 @@ def drop_allowed_elements(
 
 
 class _ReadsFromBuilder:
-    """Looks up who wrote what was read. Reads and writes are places among all parts. A version is a
-    number, made of a key and a value."""
+    """Matches reads with writes, both identified by micro-operation index.
+
+    A *version* is an integer that encodes a key and a value.
+    """
 
     def __init__(self, txns: TransactionTable) -> None:
         self.txns = txns
@@ -169,7 +201,8 @@ class _ReadsFromBuilder:
         self.version_order = (np.empty(0, np.int64),) * 2
         self.txn_key = txns.txn * len(txns.key_names) + txns.key
         order = np.argsort(self.txn_key, kind="stable")
-        # the writes of a part's own transaction to its key that come right before and after it
+        # For each micro-operation, its transaction's previous and next write to the same key, or
+        # -1.
         self.prev_write = previous_marked_row(order, self.txn_key, txns.is_write)
         self.next_write = previous_marked_row(order[::-1], self.txn_key, txns.is_write)
         writes = np.flatnonzero(txns.is_write)
@@ -178,12 +211,11 @@ class _ReadsFromBuilder:
         self.failed_writes = VectorizedIntMap(versions[is_failed], writes[is_failed])
         self.possible_writes = possible = VectorizedIntMap(versions[~is_failed], writes[~is_failed])
         is_duplicate = np.diff(possible.keys) == 0
-        if not txns.is_list_append:  # where one may write a value twice
+        if not txns.is_list_append:  # One transaction may write the same value to a register twice.
             is_duplicate &= np.diff(txns.txn[possible.values]) != 0
         self.ambiguous = possible.keys[1:][is_duplicate]
 
     def build(self) -> ReadsFrom:
-        """Find out who read what from whom, and which reads are wrong by themselves."""
         txns = self.txns
         external_reads = (
             self._external_list_reads if txns.is_list_append else self._external_register_reads
@@ -197,7 +229,10 @@ class _ReadsFromBuilder:
         )  # fmt: skip
 
     def _reads_from_rows(self, reads: Column, values: Column) -> tuple[Column, Column, Column]:
-        """Reader, key and writer of those reads whose values are of others, or the first ones."""
+        """Return the (reader, key, writer) columns for reads of initial or external values.
+
+        Also records anomalies, and marks the writers as committed.
+        """
         txn = self.txns.txn
         writes = self.find_writes(reads, values, report=values != 0)
         is_own = (writes >= 0) & (txn[writes] == txn[reads])
@@ -220,8 +255,14 @@ class _ReadsFromBuilder:
     def find_writes(
         self, reads: Column, values: Column, index: Any = -1, report: Any = True
     ) -> Column:
-        """The writes of values that were read, unless they failed; else -1. That is a flaw where it
-        `report`. Raises Unfit where it may have been one of several writes."""
+        """Return the write behind each value that was read, or -1 if it failed or does not exist.
+
+        Where the mask `report` is true, -1 is also recorded as a G1a or phantom anomaly at list
+        index `index`.
+
+        Raises:
+            MalformedHistoryError: If a value has several possible writers.
+        """
         txns = self.txns
         versions = txns.key[reads] * txns.value_count + values
         writes = self.possible_writes[versions]
@@ -238,40 +279,47 @@ class _ReadsFromBuilder:
         txns = self.txns
         value = formatting.format_value(txns.raw_value(read))
         if txns.is_list_append and None in (txns.raw_value(read) or ()):
-            reason = f"{value}, but null cannot be an element"
+            reason = f"{value}, but null cannot be a list element"
         elif txns.is_list_append:
-            reason = f"{value}, with an element that was appended twice: elements are unique"
+            reason = f"{value}, with an element that was appended twice; elements must be unique"
         elif txns.value[read]:
-            reason = f"{value}, which several transactions wrote"
+            reason = f"{value}, which several transactions wrote; written values must be unique"
         else:
-            reason = "null: the first value, or one that was written"
+            reason = "null, which could be either the initial value or a written null"
         return MalformedHistoryError(
-            f"this one read {reason}", int(txns.completion_index[txns.txn[read]])
+            f"this transaction read {reason}", int(txns.completion_index[txns.txn[read]])
         )
 
     def add_anomalies(
         self, name: Any, mask: Column, read: Column, other: Column, index: Any = -1
     ) -> None:
-        """Add the flaws of some rows."""
+        """Record a `ReadAnomaly` for each row in `mask`. Scalar arguments are broadcast."""
         columns = np.broadcast_arrays(name, read, index, other)
         self.anomalies += map(ReadAnomaly, *(column[mask].tolist() for column in columns))
 
     def _earlier_writes(self, micro_op: int) -> list[int]:
-        """The values that a part's transaction had written to its key before, in order."""
+        """Return the earlier values that a micro-operation's transaction wrote to its key."""
         values = []
         while (micro_op := self.prev_write[micro_op]) >= 0:
             values.append(int(self.txns.value[micro_op]))
         return values[::-1]
 
     def _external_register_reads(self, reads: Column) -> tuple[Column, Column]:
-        """The reads and their values, but for reads of the transaction's own last write."""
+        """Return `(reads, values)` without the reads that saw their transaction's latest write.
+
+        A read that missed such a write is recorded as an internal anomaly.
+        """
         own, value = self.prev_write[reads], self.txns.value
         is_other = (own < 0) | (value[own] != value[reads])
         self.add_anomalies("internal", is_other & (own >= 0), reads, own)
         return reads[is_other], value[reads[is_other]]
 
     def _external_list_reads(self, reads: Column) -> tuple[Column, Column]:
-        """The reads that show what others had appended, and the last such element of each."""
+        """Check the list reads, and return them with the last external element of each.
+
+        That element is 0 if there is none. Reads that mix their own and others' appends are
+        dropped.
+        """
         txns, size = self.txns, self.txns.size.copy()
         for read in reads[(self.prev_write[reads] >= 0) | (self.next_write[reads] >= 0)].tolist():
             size[read] = self._count_external_elements(read)
@@ -287,13 +335,18 @@ class _ReadsFromBuilder:
             )
             full_reads |= self._compare_lists({read: elements[i : i + n] for read, i, n in rows})
         self._check_full_lists(full_reads, size)
-        self.find_writes(*self.expand_elements(mixed, txns.size))  # they may still show a phantom
+        # They may still contain a phantom.
+        self.find_writes(*self.expand_elements(mixed, txns.size))
         size, last = size[reads], np.zeros(len(reads), np.int64)
         last[size > 0] = txns.elements[(txns.value[reads] + size - 1)[size > 0]]
         return reads, last
 
     def _count_external_elements(self, read: int) -> int:
-        """How many elements of a list others had appended; -1 if some follow the reader's own."""
+        """Return the number of elements in a list read that other transactions appended.
+
+        Returns -1 if they are mixed with the reader's appends. Records any anomalies that involve
+        those.
+        """
         txns, own = self.txns, self._earlier_writes(read)
         seen = txns.elements[txns.value[read] :][: txns.size[read]].tolist()
         others = seen[: max(len(seen) - len(own), 0)]
@@ -315,8 +368,12 @@ class _ReadsFromBuilder:
         return len(others)
 
     def _compare_lists(self, lists: Mapping[int, Sequence[int]]) -> dict[int, bool]:
-        """Compare the lists of one key, which come shortest first. Returns the reads that tell more
-        than their last element, and whether each tells the order of the key's writers."""
+        """Check that one key's list reads, given shortest first, are prefixes of the longest.
+
+        Returns:
+            The reads whose elements must all be checked, each mapped to whether it gives the key's
+                version order.
+        """
         longest = next(
             (read for read in reversed([*lists]) if _first_duplicate_index(lists[read]) < 0), None
         )
@@ -333,15 +390,15 @@ class _ReadsFromBuilder:
         return dict.fromkeys(divergent, False) | ({} if longest is None else {longest: is_ordered})
 
     def _check_full_lists(self, is_ordered: Mapping[int, bool], size: Column) -> None:
-        """Look at all elements of these reads, and keep the order of writers that they tell."""
+        """Check all elements of the reads in `is_ordered`, and store their version order."""
         txn = self.txns.txn
         reads, values, index = self.expand_elements(np.array(sorted(is_ordered), np.int64), size)
-        # `_rows` tells of the last element, but takes null for an empty list
+        # `_reads_from_rows` reports the last element, but treats null as an empty list.
         writes = self.find_writes(reads, values, index, (index < size[reads] - 1) | (values == 0))
         reads, writes, index = reads[writes >= 0], writes[writes >= 0], index[writes >= 0]
         self.committed[txn[writes]] = True
-        # What a transaction appended to a key is there in order, and none without those before it.
-        # Where another's append follows, all of it is there.
+        # A transaction's appends to a key must appear in order, each after all its earlier ones. If
+        # another transaction's append follows, all of them must be present.
         position = VectorizedIntMap(reads * len(txn) + writes, index)
         previous, following = self.prev_write[writes], self.next_write[writes]
         earlier, later = (position[reads * len(txn) + other] for other in (previous, following))
@@ -354,21 +411,21 @@ class _ReadsFromBuilder:
         self.version_order = self.txns.key[reads[rows]], txn[writes[rows]]
 
     def expand_elements(self, reads: Column, size: Column) -> tuple[Column, Column, Column]:
-        """A row for each element of these lists: the read, the element, and its place."""
+        """Return the columns (read, element, index) for each read's first `size` elements."""
         reads = np.repeat(reads, size[reads])
         index = positions_in_group(reads)
         return reads, self.txns.elements[self.txns.value[reads] + index], index
 
 
 class VectorizedIntMap:
-    """A map of whole numbers, in which a column of keys is looked up at once."""
+    """A map from integers to integers that looks up a whole array of keys in one call."""
 
     def __init__(self, keys: Column, values: Column) -> None:
         order = np.argsort(keys, kind="stable")
         self.keys, self.values = keys[order], values[order]
 
     def __getitem__(self, keys: Column) -> Column:
-        """The value of each key, the last one if there are several; -1 for none."""
+        """Return each key's value (the last one, for a duplicate key), or -1 if missing."""
         if not len(self.keys):
             return np.full(len(keys), -1)
         index = np.searchsorted(self.keys, keys, side="right") - 1
@@ -376,8 +433,10 @@ class VectorizedIntMap:
 
 
 def previous_marked_row(order: Column, group: Column, is_marked: Column) -> Column:
-    """For each row the last marked row of its group that comes before it in `order`, or -1. The
-    rows of a group stand together there."""
+    """Return, for each row, the last marked row of its group that precedes it in `order`, or -1.
+
+    The rows of each group must be contiguous in `order`.
+    """
     last = np.maximum.accumulate(np.where(is_marked[order], np.arange(len(order)), -1))[:-1]
     is_found = (last >= 0) & (group[order[last]] == group[order[1:]])
     column = np.full(len(group), -1)
@@ -386,7 +445,7 @@ def previous_marked_row(order: Column, group: Column, is_marked: Column) -> Colu
 
 
 def _first_duplicate_index(elements: Sequence[int]) -> int:
-    """The first place at which an element comes again, or -1."""
+    """Return the index of the first element that repeats an earlier one, or -1."""
     if len(set(elements)) == len(elements):
         return -1
     return next(i for i, element in enumerate(elements) if element in elements[:i])

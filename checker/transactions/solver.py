@@ -1,11 +1,16 @@
-"""Decides a level of isolation: finds an order that explains every read, or a cycle.
+"""Decide an isolation level, by finding either an order that explains every read or a cycle.
 
-The steps, the cheapest first: a schedule guided by the times of return; stronger levels, whose
-order serves too; the order of writers that is forced; schedules again, two writers swapped where
-one waits for itself; then one order of such a pair is tried, and the other is a fact if that leads
-to a cycle. Each try settles a pair, so it ends, or the budget does. Levels up to causal need no
-search: one round of inference decides them (Biswas and Enea, OOPSLA 2019). To find any order for
-the others is NP-complete.
+The solver tries these steps, cheapest first:
+
+1. Schedule the transactions by their estimated commit times.
+2. Check stronger levels, whose order also works for this one.
+3. Infer all forced write orders.
+4. Schedule again, swapping two writers at each deadlock.
+5. Guess the order of such a pair. If the guess leads to a cycle, the opposite order is forced.
+
+Each guess settles one pair, so the search terminates unless the budget runs out first. Levels up to
+causal consistency need no search, because one round of inference decides them (Biswas and Enea,
+OOPSLA 2019). The others are NP-complete.
 """
 
 from __future__ import annotations
@@ -49,21 +54,29 @@ from weaklink.checker.transactions.reads_from import WEAKEST_VIOLATED_LEVEL, Rea
 from weaklink.harness.contracts.checker import CheckBudget, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 
-MAX_INITIAL_SWAPS = 5  # swaps of two writers before anything is inferred
-MAX_SWAPS = 300  # of two writers, before an order of two is tried for good
-# orders tried for a level with more order, where a weaker one is asked for
+MAX_INITIAL_SWAPS = 5  # writer swaps to try before any inference
+MAX_SWAPS = 300  # writer swaps to try before each guess
+# Guesses to spend on a session or real-time variant of the requested level.
 MAX_STRONGER_ORDER_GUESSES = 10
-# the same for snapshot isolation, where parallel snapshot isolation is asked for
+# Guesses to spend on snapshot isolation when parallel snapshot isolation is requested.
 MAX_SNAPSHOT_GUESSES = 200
 
-# the ones that mostly hold first
+# Strongest first, because a level that holds settles the weaker ones.
 EXPENSIVE_LEVELS = (SERIALIZABLE, SNAPSHOT, PREFIX, PARALLEL_SNAPSHOT, CAUSAL)
 
 
 class LevelResult(Struct, frozen=True):
-    """What is known of one level. Where it holds, `order` has the starts (2t) and ends (2t + 1) of
-    all transactions t that happened; the starts only matter to prefix and snapshot isolation. Where
-    it does not, there is the `anomaly` of one read, or a `proof`. `cause` says why it is unknown."""
+    """The result of checking one isolation level.
+
+    Attributes:
+        verdict: Whether the level holds.
+        order: If valid, an array with the start (2t) and end (2t + 1) of each committed transaction
+            t, in an order that explains the reads. Starts only matter for prefix and snapshot
+            isolation.
+        anomaly: If invalid because of a single read, that anomaly.
+        proof: If invalid because of a cycle, its proof.
+        cause: If unknown, the reason.
+    """
 
     verdict: Verdict
     order: Any = None
@@ -73,8 +86,10 @@ class LevelResult(Struct, frozen=True):
 
 
 def check_level(reads_from: ReadsFrom, level: IsolationLevel, budget: CheckBudget) -> LevelResult:
-    """Whether the transactions keep a level. The budget is asked between steps, each of which takes
-    time linear in the history or so."""
+    """Check whether the transactions satisfy one isolation level.
+
+    The budget is polled between steps, each of which takes roughly linear time.
+    """
     for anomaly in reads_from.anomalies:
         if IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name]) in implied_levels(level):
             return LevelResult(Verdict.INVALID, anomaly=anomaly)
@@ -91,9 +106,12 @@ def check_all_levels(
     budget: CheckBudget,
     required: Sequence[IsolationLevel] = (STRICT_SERIALIZABLE,),
 ) -> dict[IsolationLevel, LevelResult]:
-    """The verdict on every level. Each is asked only where those on others do not settle it: then
-    the order is that of a stronger level, the flaw or proof that of a weaker one. Those that the
-    budget does not reach are unknown, but those in `required` are judged in any case."""
+    """Check every isolation level, skipping those that other results imply.
+
+    An implied result reuses the order from a stronger level, or the anomaly or proof from a weaker
+    one. Once the budget is exhausted, the remaining levels are unknown, but those in `required` are
+    always attempted.
+    """
     if not reads_from.anomalies and (
         valid := _WriteOrderSearch(reads_from, STRICT_SERIALIZABLE, budget).try_schedule(
             MAX_INITIAL_SWAPS
@@ -110,7 +128,7 @@ def check_all_levels(
             results[level] = LevelResult(Verdict.UNKNOWN, cause=stop_reason)
         elif not _implied_result(level, results):
             results[level] = check_level(reads_from, level, budget)
-    for order in ORDERS:  # all reads are by key: then these two allow the same
+    for order in ORDERS:  # Without predicate reads, repeatable read equals serializable.
         if same := results.get(IsolationLevel(SERIALIZABLE, order)):
             results.setdefault(IsolationLevel(REPEATABLE_READ, order), same)
     return {level: _implied_result(level, results) or results[level] for level in LEVELS}
@@ -119,7 +137,7 @@ def check_all_levels(
 def _implied_result(
     level: IsolationLevel, results: Mapping[IsolationLevel, LevelResult]
 ) -> LevelResult | None:
-    """The verdict that follows from those that are known."""
+    """Return a result from `results` that implies the verdict for `level`, or None."""
     for other, result in results.items():
         if result.verdict == Verdict.INVALID and other in implied_levels(level):
             return result
@@ -129,8 +147,8 @@ def _implied_result(
 
 
 def _check_by_inference(reads_from: ReadsFrom, level: IsolationLevel) -> LevelResult:
-    """The verdict on a level that one round of inference decides."""
-    # the clocks of sessions are smaller, and their order mostly holds
+    """Check a level up to causal consistency, which one round of inference decides."""
+    # Try the session variant first: its clocks are smaller, and it usually holds.
     if level == IsolationLevel(CAUSAL):
         result = _check_by_inference(reads_from, IsolationLevel(CAUSAL, SESSION_ORDER))
         if _applies_to_level(result, IsolationLevel(CAUSAL, SESSION_ORDER), level):
@@ -149,7 +167,7 @@ def _check_by_inference(reads_from: ReadsFrom, level: IsolationLevel) -> LevelRe
 
 
 def _valid_result(graph: DependencyGraph, order: Any) -> LevelResult:
-    """The verdict, with an order of events as starts and ends."""
+    """Build a valid result, converting an order of graph nodes to committed starts and ends."""
     order = order[order < graph.events_per_txn * graph.txn_count]
     order = order[graph.reads_from.committed[order // graph.events_per_txn]]
     return LevelResult(
@@ -160,7 +178,7 @@ def _valid_result(graph: DependencyGraph, order: Any) -> LevelResult:
 def _check_by_search(
     reads_from: ReadsFrom, level: IsolationLevel, budget: CheckBudget
 ) -> LevelResult:
-    """The verdict on a level that needs a search."""
+    """Check a level above causal consistency, which needs a search over write orders."""
     search = _WriteOrderSearch(reads_from, level, budget)
     if valid := search.try_schedule(MAX_INITIAL_SWAPS):
         return valid
@@ -177,8 +195,11 @@ def _check_by_search(
 
 
 def _stronger_levels(level: IsolationLevel) -> list[IsolationLevel]:
-    """Stronger levels, whose order serves as well. What a database promises less than strictly it
-    mostly keeps strictly, and the more is known to precede, the sooner there is an order."""
+    """Return the stronger levels to try before `level`, strongest first.
+
+    Databases usually provide more than they guarantee, and more constraints make an order easier to
+    find.
+    """
     stronger_orders = ORDERS[ORDERS.index(level.order) + 1 :][::-1]
     if level.isolation != PARALLEL_SNAPSHOT:
         return [IsolationLevel(level.isolation, order) for order in stronger_orders]
@@ -191,7 +212,7 @@ def _stronger_levels(level: IsolationLevel) -> list[IsolationLevel]:
 
 
 def _applies_to_level(result: LevelResult, stronger: IsolationLevel, level: IsolationLevel) -> bool:
-    """Whether the verdict on a stronger level is that on this level, too."""
+    """Return whether `result`, obtained for the level `stronger`, also decides `level`."""
     if result.proof is None:
         return result.verdict == Verdict.VALID
     excluded_kinds = {
@@ -204,9 +225,12 @@ def _applies_to_level(result: LevelResult, stronger: IsolationLevel, level: Isol
 
 
 def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
-    """When each transaction may have taken effect, as far as times say: by its return and those of
-    its readers, and not while another version of a key that it wrote was there for certain, from
-    the first of its returns to the last of its calls (Gibbons and Korach 1997, zones)."""
+    """Estimate each transaction's commit time, in doubled ranks, to guide the scheduler.
+
+    A transaction commits by its return and by those of its readers. It cannot commit inside the
+    forward zone of another version of a key that it wrote, which runs from that version's first
+    return to its last call (Gibbons and Korach 1997).
+    """
     index = reads_from.versions
     key_count, version_count = reads_from.key_count, reads_from.key_count + len(index.key)
     txn = np.repeat(np.arange(len(reads_from.committed)), np.diff(index.first_write))
@@ -215,7 +239,7 @@ def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
         np.arange(key_count, version_count), np.repeat(np.arange(version_count), readers)
     )
     accessor = np.append(txn, index.reader)
-    ret = np.minimum(reads_from.ret, FOREVER // 4)  # twice of which is a number, too
+    ret = np.minimum(reads_from.ret, FOREVER // 4)  # avoids overflow when doubled
     first, last = np.full(version_count, FOREVER // 4), np.full(version_count, -1)
     np.minimum.at(first, version, ret[accessor])
     np.maximum.at(last, version, reads_from.call[accessor])
@@ -226,7 +250,7 @@ def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
         order = np.lexsort((first, index.key))
         position = np.empty_like(order)
         position[order] = np.cumsum(np.isin(order, zones)) - np.isin(order, zones) - 1
-        zone = zones[position]  # the last one that began before, if there is one
+        zone = zones[position]  # the last zone that started earlier, if any
         is_in_zone = (position >= 0) & (index.key[zone] == index.key) & (first < last[zone])
         first = np.where(is_in_zone, first[zone] - 1, first)
     times = 2 * ret
@@ -235,7 +259,7 @@ def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
 
 
 class _WriteOrderSearch:
-    """Looks for an order of one history."""
+    """A search for an order of each key's writers that satisfies one isolation level."""
 
     def __init__(self, reads_from: ReadsFrom, level: IsolationLevel, budget: CheckBudget) -> None:
         self._is_psi = level.isolation == PARALLEL_SNAPSHOT
@@ -252,10 +276,15 @@ class _WriteOrderSearch:
         self._guess_count = 0
 
     def solve(self, max_guesses: int | None = None) -> LevelResult:
-        """Go through all steps, but try at most so many orders of two writers."""
+        """Decide the level by inference, scheduling and guessing write orders.
+
+        The result is unknown if the budget runs out, or after `max_guesses` guesses (None for no
+        limit).
+        """
         graph, txn_id = self._graph, self._graph.reads_from.txn_id
         refutations: list[CycleProof] = []
-        tried: list[tuple[int, int, int]] = []  # how many edges there were, and the two writers
+        # (edge count before the guess, first writer, second)
+        tried: list[tuple[int, int, int]] = []
         try:
             is_acyclic = graph.saturate()
         except ClocksTooLargeError:
@@ -281,7 +310,9 @@ class _WriteOrderSearch:
                 return self.unknown_result(stop_reason)
             if self._guess_count == max_guesses:
                 return self.unknown_result(
-                    FindingCode.SEARCH_LIMIT.finding("too hard", limit=max_guesses)
+                    FindingCode.SEARCH_LIMIT.finding(
+                        "the search reached its limit", limit=max_guesses
+                    )
                 )
             a, b = pair
             self._guess_count += 1
@@ -290,14 +321,19 @@ class _WriteOrderSearch:
             is_acyclic = graph.saturate(reset=False)
 
     def try_schedule(self, swaps: int) -> LevelResult | None:
-        """Valid if a schedule by times succeeds with so many swaps, else None. (Parallel snapshot
-        isolation has to know first who sees whom.)"""
+        """Return a valid result if scheduling succeeds within `swaps` swaps, or else None.
+
+        Always returns None for parallel snapshot isolation, which needs the vector clocks first.
+        """
         outcome = None if self._is_psi else self._schedule_with_swaps(swaps)
         return outcome if isinstance(outcome, LevelResult) else None
 
     def _schedule_with_swaps(self, max_swaps: int) -> LevelResult | tuple[int, int]:
-        """Schedule, and swap two writers wherever one waits for itself. Valid once that succeeds,
-        else the first pair that stood in the way."""
+        """Schedule repeatedly, swapping the two writers behind each failure.
+
+        Returns a valid result on success, and otherwise the first conflicting pair of writers. The
+        swaps are undone in either case.
+        """
         graph = self._graph
         count = graph.edge_count
         first = outcome = self._schedule_once()
@@ -315,10 +351,10 @@ class _WriteOrderSearch:
         return outcome if isinstance(outcome, LevelResult) else first
 
     def _schedule_once(self) -> LevelResult | tuple[int, int]:
-        """Schedule all: valid, or the two writers that stood in the way."""
+        """Schedule all events, and return a valid result or the conflicting pair of writers."""
         graph = self._graph
         reads_from, versions = graph.reads_from, graph.reads_from.versions
-        if self._is_psi:  # as if nobody wrote anything: any order that keeps the edges will do
+        if self._is_psi:  # Ignore the writes: any topological order is a candidate.
             versions = versions._replace(first_write=np.zeros_like(versions.first_write))
         predecessors = graph.predecessors()
         order, count, a, b = graph.select_kernel(graph_kernels.schedule_events)(
@@ -339,7 +375,7 @@ class _WriteOrderSearch:
         return _valid_result(graph, order)
 
     def _verify_order(self, order: Any) -> bool:
-        """Run the order on a store, and compare it with all that is known."""
+        """Return whether `order` respects every edge and, when replayed, explains every read."""
         graph = self._graph
         position = np.empty(graph.node_count, np.int32)
         position[order] = np.arange(len(order))
@@ -355,6 +391,8 @@ class _WriteOrderSearch:
         )
 
     def unknown_result(self, stop_reason: Finding) -> LevelResult:
-        """The verdict where the search may not go on."""
-        cause = f"{stop_reason}: {self._guess_count} orders of two writers tried, none explains all reads"
+        """Build the unknown result for a search that had to stop because of `stop_reason`."""
+        cause = (
+            f"{stop_reason}: tried {self._guess_count} write orders, and none explains all reads"
+        )
         return LevelResult(Verdict.UNKNOWN, cause=replace(stop_reason, message=cause))

@@ -1,1 +1,1 @@
-"""Algorithms that decide a key without a search, and name what contradicts what."""
+"""Specialized monitors, which decide linearizability for a key without a general search."""

@@ -1,23 +1,24 @@
-"""Keys that only grow: lists with unique elements, and counters that count by one.
+"""A monitor for append-only keys: lists of unique elements, and counters that increment by one.
 
-Every state comes once, and a read says which: the elements of the longest list that was read are
-the order of their appends, and the answer of an increment is its place. So there is one chain of
-states, and no search. `place` 0 is the initial state, and each change leads from place p - 1 to p.
+No state occurs twice, and each read identifies the state that it saw. The longest list that was
+read gives the order of the appends, and the result of an increment gives its position. The states
+therefore form a single chain, and no search is needed. Position 0 is the initial state, and each
+update leads from position p - 1 to p.
 
-1 Told     what was read fits together: of two lists one is the beginning of the other, no element
-           or number comes twice, each element was appended by somebody.
-2 Filled   the places up to the highest that was seen need a change each. For a list these are the
-           appends of the elements. For a counter they are the increments with that answer, and for
-           the rest increments without an answer: these are all alike, so the one that was called
-           first takes the lowest free place. (Proof: what is below a place must not be called after
-           something above it returned; the bound only rises with the place, so if any assignment
-           is legal, the sorted one is.)
-3 Last     appends that were acknowledged and are in no list that was read come after all that was
-           read, in the order of their returns; those without an answer, and increments that no
-           place needs, may not have happened.
-4 Ordered  nothing above a place returned before something below it was called.
+1. Consistency. Of any two lists that were read, one is a prefix of the other. No element or counter
+   value occurs twice, and every element was appended by some operation.
+2. Gaps. Each position up to the highest one observed needs an update. For a list, these are the
+   appends of its elements. For a counter, they are the increments with that result, and
+   indeterminate increments for the remaining positions. Indeterminate increments are
+   interchangeable, so the earliest call takes the lowest free position. (Proof: an operation must
+   not be called after one at a higher position has returned. This bound only rises with the
+   position, so if any assignment is legal, the sorted one is.)
+3. Tail. Acknowledged appends that no read saw come after everything that was read, in return order.
+   Indeterminate appends that no read saw, and increments that no position needs, may not have
+   happened.
+4. Real-time order. No operation returned before one at a lower position was called.
 
-This is exact: 1 to 3 are forced, and where 4 holds the places are an order that real time allows.
+The check is exact: steps 1 to 3 are forced, and if step 4 holds, the chain is a linearization.
 """
 
 from __future__ import annotations
@@ -38,33 +39,38 @@ from weaklink.checker.models.base import UNKNOWN, Model, strict_key
 from weaklink.checker.models.collections import AppendListModel
 from weaklink.checker.models.counter import CounterModel
 
-PHANTOM = "phantom"  # the task saw a value that nobody can have made
+PHANTOM = "phantom"  # ops: the operation that saw a value that no operation can have produced
 DIVERGENT_READS = "lists that part"  # two reads
-# two tasks that made one value, or a read that has it twice and its append
+# ops: two operations that produced the same value, or a read that contains it twice and its append
 DUPLICATE = "done twice"
-# The first task comes after the second in the chain, but returned before that was called. If both
-# are reads, a third is the change between them.
+# The first operation follows the second in the chain, but returned before the second was called. If
+# both are reads, a third operation is the update between them.
 OUT_OF_ORDER = "out of order"
 
 
 class StateChain(Struct):
-    """For each place, the task that led to it and those that saw it. The start is at `start`."""
+    """The successive states of a key, numbered by position.
+
+    Attributes:
+        writers: The operation that produced each position.
+        readers: The operations that observed each position.
+        start: The position of the initial state.
+    """
 
     writers: dict[int, Operation]
     readers: dict[int, list[Operation]]
     start: int = 0
 
     def max_position(self) -> int:
-        """The highest place."""
         return max([self.start, *self.writers, *self.readers])
 
     def highest_op(self) -> Operation:
-        """An operation at the highest place."""
+        """Return an operation that wrote or read the highest position."""
         max_position = self.max_position()
         return self.writers.get(max_position) or self.readers[max_position][0]
 
     def deadlines(self) -> dict[int, int]:
-        """For each place above the first, the rank by which it had been reached at the latest."""
+        """Map each position after `start` to the rank by which it must have been reached."""
         deadlines, deadline = {}, FOREVER
         for position in range(self.max_position(), self.start, -1):
             write_ret = self.writers[position].ret if position in self.writers else FOREVER
@@ -74,10 +80,10 @@ class StateChain(Struct):
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Whether these tasks are of a key that only grows, as this file means it."""
+    """Return whether the key is a list of unique elements or a counter that increments by one."""
     if type(model) is AppendListModel:
         result_types = {type(op.result) for op in ops if op.f == "read" and op.is_certain}
-        are_lists = result_types <= {tuple, type(None)}  # (a map is a tuple of another type)
+        are_lists = result_types <= {tuple, type(None)}  # Maps are a subclass of tuple.
         return are_lists and has_unique_values(ops, "append")
     if type(model) is not CounterModel:
         return False
@@ -92,16 +98,22 @@ def _has_numeric_result(op: Operation) -> bool:
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation], slack: int = 0) -> PrefixSearch:
-    """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
-    every look at a prefix. With `slack` a read may be so many changes behind."""
+    """Find the return that ends the shortest non-linearizable prefix.
+
+    The generator yields after each prefix, and returns the rank of that return, or None if the key
+    is linearizable. A read may be up to `slack` updates stale.
+    """
     return find_first_bad_return(lambda end: explain_violation(model, ops, end, slack), ops)
 
 
 def explain_violation(
     model: Model, ops: Sequence[Operation], end: int, slack: int = 0
 ) -> Contradiction | None:
-    """Why the prefix up to rank `end` has no order, or None. What returned later may not have
-    happened, and if it did, then with the same answer."""
+    """Return why the prefix up to rank `end` is not linearizable, or None if it is.
+
+    An operation that returned after `end` may not have happened. If it did, it has its recorded
+    result. A read may be up to `slack` updates stale.
+    """
     chain = build_chain(model, ops, end)
     return check_real_time_order(chain, slack) if isinstance(chain, StateChain) else chain
 
@@ -109,7 +121,7 @@ def explain_violation(
 def build_chain(
     model: Model, ops: Sequence[Operation], end: int = WHOLE_HISTORY
 ) -> StateChain | Contradiction:
-    """The places of a key that only grows, or why there are none."""
+    """Build the chain of states up to rank `end`, or return the contradiction that prevents it."""
     invoked = [op for op in ops if op.call <= end]
     return (
         _build_list_chain(invoked, end)
@@ -164,8 +176,11 @@ def _build_counter_chain(invoked: Sequence[Operation], end: int) -> StateChain |
 
 
 def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
-    """Give each free place one of the increments that had not returned; false if they are too few.
-    One that will be answered later can have no other place than that answer."""
+    """Assign a pending increment to each position without a writer.
+
+    An increment that returns after the prefix can only take the position of its result. Returns
+    False if there are too few increments.
+    """
     if chain.max_position() > len(chain.writers) + len(pending):
         return False
     by_result = {op.result: op for op in reversed(pending)}
@@ -181,10 +196,13 @@ def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
 
 
 def check_real_time_order(chain: StateChain, slack: int = 0) -> Contradiction | None:
-    """Part 4: go up, with the latest call so far. With `slack` a read's call bounds only what comes
-    so many places later, since it may have seen less than there was."""
-    last_called: Operation | None = None  # of all that lies below, the one that was called last
-    next_write: Operation | None = None  # the one that came after it, if it is a read
+    """Find an operation that returned before an earlier one in the chain was called (step 4).
+
+    A read may be up to `slack` updates stale, so its call only constrains the positions that are at
+    least `slack` higher than the one it saw.
+    """
+    last_called: Operation | None = None  # the latest call among the lower positions
+    next_write: Operation | None = None  # the update that follows `last_called`, if that is a read
     for position in range(chain.start, chain.max_position() + 1):
         writer = [chain.writers[position]] if position in chain.writers else []
         readers = chain.readers.get(position, [])

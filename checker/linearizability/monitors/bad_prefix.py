@@ -1,4 +1,4 @@
-"""What an exact algorithm finds: the shortest prefix of a key that has no order, and why."""
+"""Shared by all monitors: the search for the shortest non-linearizable prefix of a key."""
 
 from __future__ import annotations
 
@@ -11,15 +11,18 @@ from msgspec import Struct
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation
 from weaklink.checker.models.base import strict_key
 
-UNDECIDED = -1  # said by an exact algorithm of what needs a search after all
+UNDECIDED = -1  # A monitor cannot decide the key, so a search is needed.
 WHOLE_HISTORY = FOREVER - 1  # a rank after all events
 
-# yields now and then; returns a rank, None or UNDECIDED
+# Yields periodically so that it can be interrupted. Returns a rank, None or UNDECIDED.
 PrefixSearch = Generator[None, None, int | None]
 
 
 class Contradiction(Struct, frozen=True):
-    """Why a prefix has no order. Beside each `kind` stands what its `ops` and `value` are."""
+    """The reason why a prefix is not linearizable.
+
+    Each monitor defines its `kind` constants, and documents what `ops` and `value` mean for each.
+    """
 
     kind: str
     ops: tuple[Operation, ...]
@@ -29,20 +32,25 @@ class Contradiction(Struct, frozen=True):
 def find_shortest_bad_prefix(
     check_prefix: Callable[[int], int | range | PrefixSearch | None], ends: Sequence[int]
 ) -> PrefixSearch:
-    """The first of the ascending `ends` up to which there is no order, None, or UNDECIDED.
+    """Find the first rank in `ends` at which the history stops being linearizable.
 
-    `check_prefix` judges the prefix up to a rank. It says None if that has an order, or UNDECIDED, or a
-    rank up to which there is none: the one that it was asked about, or an earlier one. A range
-    says that there is none, and guesses the places in `ends` where the first one is. If judging
-    takes long, `check_prefix` may be a generator that returns its answer.
+    Linearizability is prefix-closed, so this is a binary search. If `check_prefix` reports an
+    earlier rank than requested, the answer is probably near it, so the search gallops backward from
+    there in doubling steps. After overshooting, it restarts with a step of one. Yields after each
+    prefix.
 
-    Cutting a history short never makes it invalid, so the prefixes are searched by halving. Where
-    `check_prefix` names an earlier rank, that is about where the first one is: the search goes back
-    from there, by steps that double. Once it has gone too far, they begin again at one. Yields
-    after every look.
+    Args:
+        check_prefix: Checks the prefix up to a rank. It returns None if the prefix is linearizable,
+            UNDECIDED, or a rank (the given one or an earlier one) up to which it is not. A range
+            also means not linearizable, and estimates the answer's index in `ends`. A slow check
+            may be a generator that returns one of these.
+        ends: The candidate ranks, in ascending order.
+
+    Returns:
+        The rank, None if the whole history is linearizable, or UNDECIDED.
     """
     low, middle, high = 0, 0, len(ends) - 1
-    probe, step, hint = WHOLE_HISTORY, 0, range(0)  # no step: halve
+    probe, step, hint = WHOLE_HISTORY, 0, range(0)  # A step of 0 means bisect.
     while True:
         outcome = check_prefix(probe)
         outcome = (yield from outcome) if isinstance(outcome, Generator) else outcome
@@ -67,18 +75,18 @@ def find_shortest_bad_prefix(
 def find_first_bad_return(
     find_violation: Callable[[int], object], ops: Iterable[Operation]
 ) -> PrefixSearch:
-    """The first return of these tasks at which something is `find_violation`, as `find_shortest_bad_prefix` finds it."""
+    """Find the first return rank of `ops` for which `find_violation(rank)` is not None."""
     return find_shortest_bad_prefix(
         lambda end: None if find_violation(end) is None else end, return_ranks(ops)
     )
 
 
 def return_ranks(ops: Iterable[Operation]) -> list[int]:
-    """The ranks of the returns, in order."""
+    """Return the sorted ranks of the returns, skipping operations that never return."""
     return sorted([op.ret for op in ops if op.ret != FOREVER])
 
 
 def has_unique_values(ops: Iterable[Operation], f: str) -> bool:
-    """Whether no two operations of this name have the same value."""
+    """Return whether all operations named `f` have distinct values."""
     values = [strict_key(op.value) for op in ops if op.f == f]
     return len(set(values)) == len(values)

@@ -1,4 +1,4 @@
-"""The judge of queues, stacks and priority queues: which prefix is the first with a violation."""
+"""The monitor for queues, stacks and priority queues in which no value is inserted twice."""
 
 from __future__ import annotations
 
@@ -32,35 +32,39 @@ from weaklink.checker.linearizability.search.common import run_to_completion
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.collections import CollectionModel
 
-PHANTOM = "never put in"  # the take, and the put if that was called too late
-TAKEN_TWICE = "taken twice"  # the take that returned second, the first one, and the put
+PHANTOM = "never put in"  # ops: the take, and the put if it was called too late
+TAKEN_TWICE = "taken twice"  # ops: the take that returned second, the first take, and the put
 
-MAX_ASSIGNMENTS = 2_000  # at ways to give wild takes, for one prefix
-MAX_INTERVALS_TO_MINIMIZE = 60  # lives of a clash, of which it is worth trying to do without some
+MAX_ASSIGNMENTS = 2_000  # assignments of indeterminate takes to try for one prefix
+MAX_INTERVALS_TO_MINIMIZE = 60  # Larger conflicts are not minimized.
 
 INCONCLUSIVE = IntervalConflict("unsure", [])
 
-# of lives and empty answers
+# Takes the presence intervals and the takes that found the collection empty.
 ConflictFinder = Callable[
     [Sequence[PresenceInterval], Sequence[Operation]], IntervalConflict | None
 ]
-# by value, the rank before which its wild take must be called
+# For each element, the rank before which its indeterminate take must be called.
 TakeDeadlines = dict[ElementOps, int]
 
 
 class PutTakePair(NamedTuple):
-    """The operations of one value: its put, and its take, None where there was none."""
+    """The put of one value, and its take (None if it was not taken)."""
 
     put: Operation
     take: Operation | None
 
 
 class CollectionViolation(Contradiction, frozen=True, kw_only=True):
-    """A clash of `pairs`, as a contradiction of tasks, which are by call.
+    """A conflict between the values in `pairs`. `ops` is sorted by call.
 
-    Of EMPTY, `offending_op` found nothing, though at each moment one of the values was inside. Of ORDER,
-    `offending_op` is the take of the first value, which came out of its turn. `indeterminate_takes` takes may have taken
-    some of the values. If there are any, the remaining tasks show why that does not help.
+    Attributes:
+        offending_op: For NOT_EMPTY, the take that found the collection empty although some value
+            was present throughout. For OUT_OF_ORDER, the take of the first pair, which returned its
+            value out of turn.
+        pairs: The put and take of each value involved.
+        indeterminate_takes: The takes that may have removed some of these values. If there are any,
+            the other operations in `ops` show why that does not resolve the conflict.
     """
 
     offending_op: Operation | None
@@ -69,21 +73,22 @@ class CollectionViolation(Contradiction, frozen=True, kw_only=True):
 
 
 class CollectionMonitor:
-    """An exact algorithm (see checker/linearizability/monitors/registry.py) for one model, given
-    its rules."""
+    """A `LinearizabilityMonitor` for one collection model, with the rules in `find_conflict`."""
 
     def __init__(self, model: type[CollectionModel], find_conflict: ConflictFinder) -> None:
         self._model = model
         self._find_conflict = find_conflict
 
     def is_applicable(self, model: Model, ops: Sequence[Operation]) -> bool:
-        """Whether no value is put in twice."""
+        """Return whether the model matches and no value is inserted twice."""
         return type(model) is self._model and has_unique_values(ops, self._model.put_op)
 
     def find_first_violation(self, model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-        """The rank of the return that ends the shortest prefix with a violation, or None, or
-        UNDECIDED where there were too many ways in which takes without an answer may have taken
-        something. Yields after every look at a prefix."""
+        """Find the return that ends the shortest non-linearizable prefix.
+
+        The generator yields after each prefix. It returns the rank of that return, None if the key
+        is linearizable, or UNDECIDED if there are too many ways to assign the indeterminate takes.
+        """
         grouped = element_intervals.group_by_element(model, ops)
         excess_rank = min(map(_excess_take_rank, grouped.elements), default=FOREVER)
         ends = [rank for rank in return_ranks(ops) if rank < excess_rank]
@@ -101,7 +106,7 @@ class CollectionMonitor:
     def explain_violation(
         self, model: Model, ops: Sequence[Operation], end: int
     ) -> Contradiction | None:
-        """Why the prefix up to rank `end` has no order, or None."""
+        """Return why the prefix up to rank `end` is not linearizable, or None."""
         grouped = element_intervals.group_by_element(model, ops)
         element = min(grouped.elements, key=_excess_take_rank, default=None)
         if element is None or _excess_take_rank(element) > end:
@@ -122,26 +127,31 @@ class CollectionMonitor:
 
 
 def _excess_take_rank(element: ElementOps) -> int:
-    """The rank by which a value has been taken more often than it was put in, or FOREVER."""
+    """Return the rank by which a value was taken more often than inserted, or FOREVER."""
     return element.take.ret if element.take.ret < element.put.call else element.second_take.ret
 
 
 class _CollectionPrefix:
-    """The tasks up to rank `end`, where no value is miscounted, and what their wild takes did.
+    """The prefix up to rank `end`, with a search for what its indeterminate takes removed.
 
-    A *wild* take has no answer, so it may have taken any one value that nobody is known to have
-    taken. If it was called at c, that value's life is leaving from c on, not only in the drain. The
-    life gains by that, whichever rules hold, and the more the earlier c is. No other life loses. So
-    there is an order exactly if wild takes can be given to values, one each, so that the lives have
-    one. (A wild take that is given to none did not happen. A value whose own take had not returned
-    by the end may be given one as well: then its own take did not happen.)
+    No value in the prefix may be taken more often than it was inserted.
 
-    First, all values that may be given one are left out: a clash without them is one whatever the
-    wild takes did. Then there is a search for the values that are *due*: each needs a wild take
-    that was called before some rank. All can have theirs exactly if, in the order of these ranks,
-    each can have the first that is left. A clash stays as long as none of its lives gains, so one
-    of them must be due earlier than it is now. Each is tried: first those that end the clash, as
-    late as can be. If only one can gain, it has to end the clash. If none can, there is no order.
+    An indeterminate take may have removed any one value that is not known to be taken. If the take
+    was called at rank c, that value's `take_call` moves from the final drain to c. This *relaxes*
+    its interval under the rules of every collection, the more so the earlier c is, and tightens no
+    other interval. The prefix is therefore linearizable if and only if the indeterminate takes can
+    be assigned to values, one each, so that the intervals have no conflict. (An unassigned take did
+    not happen. A value whose take is still pending at `end` may be assigned one too; then the
+    pending take did not happen.)
+
+    The check first omits all values that could be assigned a take, because a conflict among the
+    others holds under every assignment. It then searches over *deadlines*: a value with a deadline
+    needs an indeterminate take that was called before that rank. A set of deadlines can be met if
+    and only if assigning the earliest remaining take, in deadline order, meets them all. A conflict
+    persists until one of its intervals is relaxed, so one of its values needs an earlier deadline.
+    The search tries each, starting with those that resolve the conflict, and with the latest
+    deadline that does so. If only one interval can be relaxed, it must resolve the conflict. If
+    none can, the prefix is not linearizable.
     """
 
     def __init__(self, find_conflict: ConflictFinder, grouped: CollectionOps, end: int) -> None:
@@ -150,12 +160,14 @@ class _CollectionPrefix:
         self.indeterminate_takes = [
             as_of_rank(op, end) for op in grouped.indeterminate_takes if op.call <= end
         ]
-        # what was wrong with each way to give the wild takes
+        # The conflict found under each assignment that was tried.
         self._conflicts: list[IntervalConflict] = []
 
     def check(self) -> Generator[None, None, IntervalConflict | None]:
-        """A clash, if there is one however wild takes are given; UNSURE where there were too many
-        ways to try. Yields after every look."""
+        """Return a conflict if every assignment of indeterminate takes has one, and otherwise None.
+
+        Returns INCONCLUSIVE if there are too many assignments to try. Yields after each one.
+        """
         if not self.indeterminate_takes:
             return self._check_assignment({})
         if conflict := self._check_assignment(None):
@@ -184,8 +196,10 @@ class _CollectionPrefix:
         )
 
     def _minimize(self, conflict: IntervalConflict) -> IntervalConflict:
-        """Drop the lives that a clash does not need. (All operations of one value may be dropped:
-        what has no order without them has none with them.)"""
+        """Drop the intervals that a conflict does not need.
+
+        This is sound because removing all operations on one value keeps a history linearizable.
+        """
         if len(conflict.intervals) > MAX_INTERVALS_TO_MINIMIZE:
             return conflict
         intervals = minimize_subset(
@@ -197,7 +211,10 @@ class _CollectionPrefix:
         ) or conflict
 
     def _assign_takes(self, deadlines: TakeDeadlines) -> dict[ElementOps, int] | None:
-        """The call of a wild take for each value that is due, None where there are too few."""
+        """Map each value with a deadline to the call rank of an indeterminate take that meets it.
+
+        Returns None if the deadlines cannot all be met.
+        """
         order = sorted(deadlines, key=deadlines.__getitem__)
         assignment = {
             element: take.call
@@ -210,7 +227,7 @@ class _CollectionPrefix:
         )
 
     def _untaken_intervals(self, conflict: IntervalConflict) -> list[PresenceInterval]:
-        """The lives that may be given a wild take."""
+        """Return the conflict's intervals that can be assigned an indeterminate take."""
         return [
             interval for interval in conflict.intervals if interval.element.take.ret > self._end
         ]
@@ -218,7 +235,7 @@ class _CollectionPrefix:
     def _candidate_deadlines(
         self, conflict: IntervalConflict, deadlines: TakeDeadlines
     ) -> Iterator[TakeDeadlines]:
-        """Who of a clash may be due by when, the likeliest first."""
+        """Yield `deadlines` tightened for one conflicting value at a time, best first."""
         intervals = self._untaken_intervals(conflict)
         resolving = [
             (interval.element, rank)
@@ -238,8 +255,10 @@ class _CollectionPrefix:
             yield {**deadlines, element: deadline}
 
     def _resolving_deadline(self, conflict: IntervalConflict, interval: PresenceInterval) -> int:
-        """The last rank before which this life must be leaving so that the clash ends; -1 where no
-        wild take is called early enough."""
+        """Return the latest deadline for taking this interval's value that resolves the conflict.
+
+        Returns -1 if no indeterminate take is called early enough.
+        """
 
         def is_too_late(take: Operation) -> bool:
             relaxed = replace(interval, take_call=max(take.call, interval.put_call))
@@ -255,8 +274,11 @@ class _CollectionPrefix:
         return self.indeterminate_takes[resolving_count - 1].call + 1 if resolving_count else -1
 
     def last_return(self, conflict: IntervalConflict) -> int:
-        """The last return of a clash's operations. Its lives gain nothing in the prefix that ends
-        there, so that has no order either, unless there are wild takes."""
+        """Return the rank of the last return among a conflict's operations.
+
+        Cutting the history there relaxes none of the conflict's intervals, so that prefix is not
+        linearizable either, unless there are indeterminate takes.
+        """
         ranks = [
             rank
             for interval in conflict.intervals
@@ -266,7 +288,7 @@ class _CollectionPrefix:
         return max(ranks + [empty.ret for empty in conflict.empty_takes])
 
     def to_violation(self, conflict: IntervalConflict) -> CollectionViolation:
-        """The clash that `judge` found, with all that it takes to see it."""
+        """Convert a conflict from `check` to a violation with all its supporting operations."""
         conflict = conflict if self._conflicts else self._minimize(conflict)
         indeterminate = (
             self.indeterminate_takes
@@ -291,7 +313,7 @@ class _CollectionPrefix:
         )
 
     def _put_and_take(self, interval: PresenceInterval) -> PutTakePair:
-        """The put and the take of a value, as they were known at the end."""
+        """Return the put and take of a value, as known at the end of the prefix."""
         put, take, end = interval.element.put, interval.element.take, self._end
         return PutTakePair(
             as_of_rank(put, end), as_of_rank(take, end) if take.call <= end else None

@@ -1,21 +1,26 @@
-"""Lives: since when each value of a queue or stack must have been inside, and until when.
+"""Presence intervals: when each value must have been in a queue, stack or priority queue.
 
-A value is put in once. Its *life* is four ranks: `put`, from where on it may have been put in (the
-call); `inside`, from where on it must have been (the return); `leaving`, from where on it may have
-been taken (the call); `out`, from where on it must be gone (the return). As it is put in before it
-is taken, `inside` is at most `out`, and `leaving` at least `put`. Strictly between `inside` and
-`leaving` it is *surely inside*; where `inside` is not before `leaving`, never.
+Each value is inserted once. Its *interval* consists of four ranks:
 
-Every value has a life that ends, in the order that is looked for and here:
+- `put_call`: from here on, it may have been inserted.
+- `put_ret`: from here on, it must have been inserted.
+- `take_call`: from here on, it may have been removed.
+- `take_ret`: from here on, it must have been removed.
 
-- A value that is never taken is taken at the very end, after all events: from rank END on, with the
-  others that are left. (What is left by an order of the history can be taken out after it; and an
-  order of the drained history, cut at the moment END, is one of the history.)
-- A take without an answer that nevertheless is known to be of this value (it returned later than
-  the prefix that is looked at) is taken from its call on: either then or in the drain.
-- A put without an answer is part of the history exactly if an answered take returned its value:
-  dropping all operations of one value never makes an order illegal.
-- An empty answer without a return may not have happened and changed nothing: it is dropped.
+A value is inserted before it is removed, so the ranks are clamped to `put_ret <= take_ret` and
+`take_call >= put_call`. The value is *definitely present* strictly between `put_ret` and
+`take_call`, which may be never.
+
+The history is completed so that every interval ends:
+
+- A value that is never taken is removed in a final *drain*, which starts at DRAIN_RANK, after all
+  events. (Whatever a linearization leaves in the collection can be removed afterwards. Conversely,
+  a linearization of the drained history, cut at DRAIN_RANK, linearizes the original.)
+- If a take is pending in the prefix but is known to return this value later, the value may be
+  removed at any time after that call: by the take or in the drain.
+- An indeterminate put is included if and only if a completed take returned its value. Removing all
+  operations on one value never makes a linearization illegal.
+- A pending take that later finds the collection empty has no effect, and is dropped.
 """
 
 from __future__ import annotations
@@ -30,16 +35,22 @@ from weaklink.checker.linearizability.encode.operations import FOREVER, Operatio
 from weaklink.checker.models.base import UNKNOWN, strict_key
 
 DRAIN_RANK = FOREVER - 2  # after all events
-NO_OP = Operation("", None, None, FOREVER, FOREVER, -1)  # stands for an operation that there is not
+NO_OP = Operation("", None, None, FOREVER, FOREVER, -1)  # placeholder for a missing operation
 
 OUT_OF_ORDER = "out of order"
 NOT_EMPTY = "not empty"
 
 
 class ElementOps(Struct, eq=False, gc=False):
-    """The operations of one value, which is the `index`-th to appear: its `put`, the `take` of it
-    that returned first, and the one that returned second (`second_take`). `first_take_call` is the first call of
-    all its takes."""
+    """The operations on one value. Missing operations are NO_OP.
+
+    Attributes:
+        index: The value's number, in order of first appearance.
+        put: The operation that inserted it.
+        take: The take of this value that returned first.
+        second_take: The take of this value that returned second.
+        first_take_call: The earliest call among all its takes.
+    """
 
     index: int
     put: Operation = NO_OP
@@ -49,7 +60,7 @@ class ElementOps(Struct, eq=False, gc=False):
 
 
 class PresenceInterval(Struct, frozen=True, gc=False):
-    """One value's life in ranks, as above."""
+    """The four ranks that bound when a value is in the collection; see the module docstring."""
 
     element: ElementOps
     put_call: int
@@ -59,8 +70,11 @@ class PresenceInterval(Struct, frozen=True, gc=False):
 
 
 class IntervalConflict(NamedTuple):
-    """Lives that have no order: by themselves (ORDER), or beside the take that found nothing which
-    is in `empty_takes` (EMPTY)."""
+    """Intervals that cannot be linearized together.
+
+    If `kind` is OUT_OF_ORDER, they conflict with each other. If it is NOT_EMPTY, they conflict with
+    the take in `empty_takes`, which found the collection empty.
+    """
 
     kind: str
     intervals: list[PresenceInterval]
@@ -68,8 +82,13 @@ class IntervalConflict(NamedTuple):
 
 
 class CollectionOps(NamedTuple):
-    """The tasks of one object, by call: those of each value, the takes that found nothing, and the
-    `indeterminate_takes` takes, of which nobody knows the value."""
+    """The operations on one collection, in call order.
+
+    Attributes:
+        elements: The operations on each value.
+        empty_takes: The takes that found the collection empty.
+        indeterminate_takes: The takes whose result is unknown.
+    """
 
     elements: list[ElementOps]
     empty_takes: list[Operation]
@@ -77,7 +96,7 @@ class CollectionOps(NamedTuple):
 
 
 def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
-    """Sort tasks of which no value is put in twice."""
+    """Group a collection's operations by value. No value may be inserted twice."""
     elements: dict[Hashable, ElementOps] = {}
     empty_takes, indeterminate_takes = [], []
     for op in ops:
@@ -100,9 +119,12 @@ def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
 def presence_intervals(
     elements: Sequence[ElementOps], end: int, assignment: dict[ElementOps, int] | None
 ) -> list[PresenceInterval]:
-    """The lives in the prefix up to rank `end`, in which nothing was taken that had not been put
-    in, and nothing twice. `assignment` has the calls of wild takes by the values they took; None leaves
-    out all values that are not certainly taken."""
+    """Compute the interval of each value in the prefix up to rank `end`.
+
+    No value in the prefix may be taken twice, or without being inserted. `assignment` maps values
+    to the call ranks of the indeterminate takes that removed them. If it is None, values that are
+    not definitely taken are omitted.
+    """
     intervals = []
     for element in elements:
         put_call, put_ret, take_call, take_ret = (
@@ -126,14 +148,14 @@ def presence_intervals(
 
 
 class IntervalUnion:
-    """The stretches of time in which some value is surely inside."""
+    """A union of open rank intervals: the times at which some value is definitely present."""
 
     def __init__(self) -> None:
         self._lows: list[int] = []
         self._highs: list[int] = []
 
     def add(self, low: int, high: int) -> None:
-        """Note that a value is surely inside between two ranks, if there is time between them."""
+        """Add the open interval from `low` to `high`, unless it is empty."""
         if low < high:
             first, last = bisect_right(self._highs, low), bisect_left(self._lows, high)
             if first < last:
@@ -141,19 +163,19 @@ class IntervalUnion:
             self._lows[first:last], self._highs[first:last] = [low], [high]
 
     def span_containing(self, rank: int) -> tuple[int, int]:
-        """The stretch that a rank is in; from itself to itself if it is in none."""
+        """Return the bounds of the interval that contains `rank`, or else `(rank, rank)`."""
         i = bisect_left(self._lows, rank) - 1
         return (self._lows[i], self._highs[i]) if i >= 0 and rank < self._highs[i] else (rank, rank)
 
     def first_covered(self, empty_takes: Sequence[Operation]) -> Operation | None:
-        """The first of these empty answers during which something was inside all the time."""
+        """Return the first of `empty_takes` that falls entirely within the union, or None."""
         return next((op for op in empty_takes if self.span_containing(op.call)[1] > op.ret), None)
 
 
 def check_empty_takes(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """An empty answer that has no moment at which no value is surely inside, or None."""
+    """Find a take that found the collection empty although some value was present throughout."""
     occupied = IntervalUnion()
     for interval in intervals if empty_takes else ():
         occupied.add(interval.put_ret, interval.take_call)
@@ -168,9 +190,11 @@ def check_empty_takes(
 def minimal_cover(
     intervals: Sequence[PresenceInterval], low: int, high: int
 ) -> list[PresenceInterval]:
-    """As few lives as can be of which at every moment from rank `low` to `high`, both included, one
-    is surely inside. There must be such lives. Each is surely inside before the one before it is
-    leaving."""
+    """Return the fewest intervals that keep a value definitely present from `low` to `high`.
+
+    Both bounds are inclusive, and such a cover must exist. In the result, each interval's `put_ret`
+    precedes the previous interval's `take_call`.
+    """
     overlapping = [
         i
         for i, interval in enumerate(intervals)

@@ -1,61 +1,69 @@
-"""Refused compare-and-sets that do not say what they saw, among unique values: a search in time.
+"""Place failed compare-and-sets that do not report the value they saw, in a unique-value register.
 
-Such a refusal says only that at one moment between its call and its return the value was not `old`.
-All else is as in checker/linearizability/monitors/register_zones.py: blocks of values, and each
-value is an *epoch* of its block. An epoch starts when its value is written, at the latest at
-`latest` (the least return of its operations), and ends when the next one starts, at the earliest at
-`earliest` (their greatest call). A refusal of `old` called at c and returned at r fails only if the
-epoch of `old` starts before c and ends after r.
+Such a *failure* only says that the value was not `old` at some point between its call and its
+return. Values form blocks as in register_zones.py, and each value is an *epoch* of its block. An
+epoch starts when its value is written, no later than `min_ret` (the earliest return of its
+operations). It ends when the next epoch starts, no earlier than `max_call` (their latest call). A
+failure on `old` with call c and return r is illegal only if the epoch of `old` starts before c and
+ends after r.
 
-The search goes through the returns in time. A configuration is the epoch that is there now, since
-when (`since`), since when its block is there (`begun`), and which other blocks have been there
-(`spent`; only those that could still come count). A block that nobody has to see needs no room: it
-may be *hidden*, all of it at the moment `begun`, just before the block that begins there, if all of
-its operations had been called by then. So a configuration changes only where it has to, and as late
-as it can, at a return at T:
+The search sweeps over the returns in time order. A configuration consists of the current epoch,
+when it started (`epoch_start`), when its block started (`block_start`), and which other blocks have
+been *consumed* (only those that could still start are tracked). A block need not occupy any time:
+it can be *hidden* at the instant `block_start`, just before the block that starts there, if all its
+operations had been called by then. A configuration therefore changes only when forced, and as late
+as possible. At a return at time T, there are two cases:
 
-- an epoch that must have started by T: of the block that is there, it starts now. Of a block that
-  has not been there, the block comes now; or it stays hidden at `begun`, if it can.
-- a refusal of the value that is there, called after it came: another value comes now: the next of
-  the chain; or, where the chain ends, a compare-and-set of unknown outcome from this value, or any
-  block not spent whose first write was called. What is of unknown outcome and seen by nobody may
-  come or not.
+- An epoch must have started by T. If it belongs to the current block, it starts now. If it belongs
+  to an unconsumed block, either that block starts now, or it is hidden at `block_start` if
+  possible.
+- A failure on the current value was called after that value was written. Another value must be
+  written now. This is the next value of the chain or, at the end of the chain, either an
+  indeterminate compare-and-set from this value or any unconsumed block whose first write has been
+  called. Indeterminate operations that were never observed are optional.
 
-A block is left only when all that must happen in it was called; where that is not so the
-configuration ends. No configuration left: there is no order.
+A block can only be left once all its required operations have been called; otherwise the
+configuration is discarded. If no configuration remains, the history is not linearizable.
 
-Why nothing is missed. Take an order, with a moment for each operation. At each moment T some
-configuration *follows* it: its spent blocks, and its own, have come in the order; and either (a)
-both are in the same block, the configuration not further in its chain, `begun` not earlier, and
-`since` not earlier if in the same epoch; or (b) the order has left the configuration's block, and
-the order's own block can still come, and is not spent. It stays so. The order moves by itself: from
-(a) or (b) to (b), since the block it moves to comes only now. An epoch must have started by T, of
-another block than the configuration's: the order has had that block. If it is the order's own: take
-the branch where it comes now, which gives (a). Else the order has left it; if it cannot be hidden,
-one of its calls came after `begun`, so in case (a) it would have come after the order's block
-began, which it did not; so this is (b), and the branch gives (b) again, or (a). A refusal of the
-configuration's value, called after it came: in case (a) at the same place of the chain the order,
-which came there no later, leaves it by T, so either it is further in the chain (go one step along
-it), or this is (b). In (b), if the chain is at its end, the order's block comes now: (a). In (b)
-all of the configuration's block has been called, since the order has left it; so it may be left.
+Completeness. Take a linearization L, with a linearization point for each operation. The invariant
+is that at every time T, some configuration C *simulates* L. This means that C's current and
+consumed blocks have all started in L, and one of the following holds:
 
-Which configurations are superfluous (`_dominates`): those that another one follows in the sense of (a)
-or (b), or of (c): its value is refused by nobody any more and its chain is at its end, its spent
-blocks are spent in the other one too, and it began no earlier. For (c): it changes only for a block
-that cannot be hidden, and then that one could not hide it either.
+- (a) Both are in the same block, C is no further along the chain, its `block_start` is no earlier
+  than in L, and neither is its `epoch_start` if both are in the same epoch.
+- (b) L has left C's block, and L's current block is unconsumed in C and can still start.
 
-Two more rules save work. A write of unknown outcome, called before now, is *plain* if no refusal of
-its value is called from now on, and no compare-and-set names it. Plain writes are alike: each may
-come at any moment, none has to, and none of them is ever refused, so in any order two of them can
-change places. One stands for all, and only how many are spent counts.
+Each kind of event preserves the invariant:
 
-Most of a long history need not be gone through. A *cut* is the first return at t of a block that is
-still there after it, where of all blocks that have to come no other was called before t and starts
-after it. Whatever came before, every configuration is in this block at t, and what comes later
-depends on the past only by the writes of unknown outcome that are spent. Between two cuts where no
-refusal matters, all that has to come has an order, and nothing there asks when the block of the
-second one came: it may have come at t itself, which is best for what is refused later. So the
-search *leaps* from the cut after some refusals to the last one before others.
+- L moves to another block. Then (a) or (b) becomes (b), because that block only starts now.
+- An epoch outside C's block must have started by T, so L has entered that block. If it is L's
+  current block, the branch in which it starts now gives (a). Otherwise L has left it. If it cannot
+  be hidden, one of its calls came after `block_start`. In case (a) it would then have come after
+  L's current block started, which it did not. So this is case (b), and the branch gives (b) or (a).
+- A failure on C's value was called after that value was written. In case (a) at the same chain
+  position, L reached that position no later, and leaves it by T. So either L is further along the
+  chain (C advances one step), or this is case (b). In case (b) at the end of the chain, L's block
+  starts now, which gives (a). C may leave its block in case (b), because L has left it, so all its
+  operations have been called.
+
+Dominance (`_dominates`). A configuration is redundant if another one simulates it in the sense of
+(a) or (b), or of (c): no more failures concern the other's value, the other is at the end of its
+chain, its consumed blocks are a subset, and its block started no earlier. In case (c), the other
+only changes for a block that it cannot hide, and the redundant configuration could not hide that
+block either.
+
+Two optimizations save work. First, an indeterminate write that has been called is *plain* if no
+failure on its value is called from now on, and no compare-and-set expects its value. Plain writes
+are interchangeable: each may take effect at any time, none has to, and no failure concerns them.
+One therefore represents all, and only the number consumed matters.
+
+Second, most of a long history can be skipped. A *cut* is the first return t of a block that is
+still current after t, such that no other required block was called before t and starts after it.
+Every configuration is in this block at t, and the future depends on the past only through the
+indeterminate writes that were consumed. Between two cuts with no relevant failure, the required
+blocks can be linearized, and nothing constrains when the second cut's block started. It may start
+at t itself, which is best for later failures. The search therefore jumps from the cut after one
+group of failures to the last cut before the next.
 """
 
 from __future__ import annotations
@@ -81,16 +89,22 @@ from weaklink.checker.linearizability.monitors.register_zones import (
     count_called_by,
 )
 
-MAX_CONFIGS = 2000  # configurations at a time
-MAX_COMPARISONS = 20_000_000  # comparisons of configurations in all: about a second of machine code
+MAX_CONFIGS = 2000  # limit on the size of the frontier
+MAX_COMPARISONS = 20_000_000  # total dominance checks: about one second of compiled code
 PLACED, GAVE_UP = -1, -2
-# a configuration stays, goes along its chain, or to another block
+# The moves of a configuration: stay, advance along its chain, or switch to another block.
 STAY, ADVANCE, SWITCH_BLOCK = range(3)
 
 
 class ValueBlock(NamedTuple):
-    """A block: its `head` value, when it starts at the latest and ends at the earliest, and the
-    rank after which it is a `plain_after` write (FOREVER: never)."""
+    """A write and the chain of compare-and-sets that follows it.
+
+    Attributes:
+        head: The block's first value.
+        start: The latest rank at which it can start.
+        end: The earliest rank at which it can end.
+        plain_after: The rank after which it is a plain write, or FOREVER if it never is.
+    """
 
     head: int
     start: int
@@ -99,7 +113,7 @@ class ValueBlock(NamedTuple):
 
 
 class ValueEpoch(NamedTuple):
-    """A value with its block, its writer's `call`, and what Blocks and Events say of it."""
+    """A value with its block, its writer's `call`, and its `BlockTable` and `SweepEvents` data."""
 
     value: int
     block: ValueBlock
@@ -115,8 +129,11 @@ class ValueEpoch(NamedTuple):
 
 
 class SweepConfig(NamedTuple):
-    """A state of the search. `plain_used` counts the plain writes that are spent. The other spent blocks
-    are in a list that all share, `spent`, from place `low` to before `high`."""
+    """A configuration of the search.
+
+    `plain_used` counts the consumed plain writes. The other consumed blocks are
+    `consumed[low:high]`, in a list that all configurations share.
+    """
 
     epoch: ValueEpoch
     epoch_start: int
@@ -126,15 +143,23 @@ class SweepConfig(NamedTuple):
     high: int
 
 
-SweepFrontier = list[SweepConfig]  # all that there are at one time
-Moves = list[tuple[ValueEpoch, int]]  # in which a configuration goes on: where to, and how
+SweepFrontier = list[SweepConfig]  # all configurations at one time
+Moves = list[tuple[ValueEpoch, int]]  # (target epoch, kind of move)
 
 
 class SweepEvents(NamedTuple):
-    """By rank: the `op` at whose return an epoch must have started, or which is a refusal that
-    matters. By rank + 1: how `max_block_end` the blocks that have started by then end, at the earliest. By
-    value: the last return and the last call of its refusals, the first compare-and-set of unknown
-    outcome that may follow it (`first_cas`), and the `next_cas` that may follow the same. -1 is none."""
+    """The precomputed events of a sweep. -1 means none.
+
+    Attributes:
+        op: By rank, the operation that returns there, if it forces an epoch to have started or is a
+            relevant failure.
+        max_block_end: By rank + 1, the greatest `end` of the blocks that must have started by then.
+        last_fail_ret: By value, the last return of a failure on it.
+        last_fail_call: By value, the last call of a failure on it.
+        first_cas: By value, the first indeterminate compare-and-set that may follow it, identified
+            by the value that it writes.
+        next_cas: By written value, the next such compare-and-set with the same expected value.
+    """
 
     op: IntColumn
     max_block_end: IntColumn
@@ -145,8 +170,11 @@ class SweepEvents(NamedTuple):
 
 
 def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
-    """Place the refusals up to rank `end` among blocks that are fine, as `sweep` does. Nobody knows
-    before how long that takes. So Python gets more time bit by bit, until machine code pays."""
+    """Place the failed compare-and-sets up to rank `end` among blocks that passed the zone check.
+
+    Returns the result of `sweep`. The cost is unpredictable, so the sweep runs in Python with a
+    growing budget until it reaches the JIT threshold.
+    """
     rank_count, value_count = len(blocks.zone), len(blocks.state)
     budget = rank_count
     while True:
@@ -166,7 +194,12 @@ def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
 def sweep(
     ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents, budget: int
 ) -> int:
-    """PLACED, the rank at which no configuration is left, or GAVE_UP after `budget` comparisons."""
+    """Search for a legal placement of the failed compare-and-sets up to rank `end`.
+
+    Returns:
+        PLACED if there is one, the rank at which no configuration remains if there is none, or
+            GAVE_UP after `budget` comparisons or MAX_CONFIGS configurations.
+    """
     spans = _prepare_events(ops, end, blocks, events)
     epoch = _make_epoch(INITIAL_VALUE_ID, INITIAL_VALUE_ID, ops, blocks, events)
     frontier, consumed = [SweepConfig(epoch, -1, -1, 0, 0, 0)], [epoch.block]
@@ -211,7 +244,7 @@ def sweep(
             if len(new_front) == 0:
                 return now
             frontier, new_front = new_front, frontier
-            if stale > 32:  # forget what earlier fronts had spent; to do so each time is slow
+            if stale > 32:  # Drop the entries of earlier frontiers. Doing so at every step is slow.
                 del consumed[:stale]
                 for k, (current, epoch_start, block_start, plain_used, low, high) in enumerate(
                     frontier
@@ -225,8 +258,8 @@ def sweep(
 def _make_epoch(
     value: int, head: int, ops: RegisterColumns, blocks: BlockTable, events: SweepEvents
 ) -> ValueEpoch:
-    """The epoch of a value, in the block that begins with `head`."""
-    call = ops.call[blocks.writer[value]]  # which nobody asks of the initial value
+    """Build the epoch of `value` within the block whose first value is `head`."""
+    call = ops.call[blocks.writer[value]]  # meaningless, but unused, for the initial value
     return ValueEpoch(
         value,
         _make_block(head, blocks, events),
@@ -250,20 +283,22 @@ def _make_block(head: int, blocks: BlockTable, events: SweepEvents) -> ValueBloc
     )
 
 
-# Before the search: what happens when, and which stretches of time matter.
+# Preprocessing: find the events, and the spans of time that must be searched.
 
 
 def _prepare_events(
     ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents
 ) -> list[tuple[int, int]]:
-    """Fill in the events. Returns the stretches in which refusals matter, each from a cut (-1: from
-    the beginning) to a cut or the end."""
+    """Fill in `events`, and return the spans of ranks that contain relevant failures.
+
+    Each span runs from a cut (-1 for the start of the history) to a cut or to `end`.
+    """
     call, ret, kind, old, new = ops
     _init_events(blocks, events)
     spans = [(-1, -1)]
-    cut = start = -1  # the last cut, and the last start of the blocks that were called
-    last_block = INITIAL_VALUE_ID  # the block that starts there
-    last_fail_ret = -1  # the last return of a refusal that matters
+    cut = start = -1  # the last cut, and the latest start of the blocks called so far
+    last_block = INITIAL_VALUE_ID  # the block with that start
+    last_fail_ret = -1  # the last return of a relevant failure
     for i in range(count_called_by(call, end)):
         if call[i] > start > cut and blocks.end[last_block] > start:
             _add_span(spans, cut, start, last_fail_ret)
@@ -284,7 +319,7 @@ def _prepare_events(
         elif new[i] >= 0 and blocks.state[value] == OPTIONAL:
             _add_optional_block(value, call[i], blocks)
             if kind[i] == CAS:
-                blocks.position[value] = FOREVER  # it comes in the block of its old value
+                blocks.position[value] = FOREVER  # It belongs to the block of its expected value.
                 events.next_cas[value], events.first_cas[old[i]] = events.first_cas[old[i]], value
         elif kind[i] != NO_OP:
             if ret[i] == blocks.min_ret[value] < FOREVER:
@@ -296,7 +331,7 @@ def _prepare_events(
 
 
 def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
-    """Fill in `late`, and -1 for all other events."""
+    """Compute `events.max_block_end`, and initialize the other columns to -1."""
     op, max_end = events.op, events.max_block_end
     for value in range(len(events.first_cas)):
         events.last_fail_ret[value] = events.last_fail_call[value] = events.first_cas[value] = -1
@@ -311,15 +346,17 @@ def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
 
 
 def _add_span(spans: list[tuple[int, int]], cut: int, last: int, last_fail_ret: int) -> None:
-    """Note the stretch after a cut, if a refusal that was called before its end returns in it or
-    later."""
+    """Add the span from `cut` to `last` if a relevant failure returns after `cut`.
+
+    Adjacent spans are merged.
+    """
     if last_fail_ret > cut:
         start = spans.pop()[0] if spans[-1][1] == cut else cut
         spans.append((start, last))
 
 
 def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
-    """Make a block of a value that may have been written, by what was called then."""
+    """Create a single-value block for an unobserved indeterminate write called at rank `call`."""
     blocks.block[value], blocks.position[value], blocks.prior_call[value] = value, 0, -1
     blocks.start[value] = FOREVER
     blocks.max_call[value] = blocks.end[value] = call
@@ -328,12 +365,15 @@ def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
 def _can_conflict(
     value: int, call: int, ret: int, blocks: BlockTable, max_block_end: IntColumn
 ) -> bool:
-    """Whether some order of the blocks may forbid a refusal of a value written by its call.
+    """Return whether some order of the blocks could make a failure on `value` illegal.
 
-    None does if another value is there at some moment of the refusal. That is so if the next one of
-    the chain has to come by then, or a block that comes after this one; or if another block is seen
-    before and after such a moment. As no two are there at once, it is enough to ask for the last
-    one that starts before some rank. (With `or` in place of `|`, machine code counts references.)
+    The value's writer must have been called before the failure. No order can do so if another value
+    must be current at some point between `call` and `ret`. That is the case if the next value of
+    the chain, or a later block, must start by `ret`, or if another block is observed both before
+    and after such a point. Blocks never overlap, so it suffices to check the last one that starts
+    before a given rank.
+
+    The code uses `|` because `or` makes Numba emit reference counting.
     """
     successor, block = blocks.successor[value], blocks.block[value]
     f, s = blocks.start[block], blocks.end[block]
@@ -343,14 +383,17 @@ def _can_conflict(
     return not is_followed | (blocks.zone[(f if f < s else ret) + 1] > call)
 
 
-# The ways in which a configuration goes on.
+# The moves of a configuration.
 
 
 def _must_move(
     frontier: SweepFrontier, consumed: list[ValueBlock], epoch: ValueEpoch, fail_call: int
 ) -> bool:
-    """Whether any configuration has to change where an epoch must have started, or is refused by
-    what was called at rank `fail_call`."""
+    """Return whether an event on `epoch` forces any configuration in the frontier to change.
+
+    The event is a failed compare-and-set called at rank `fail_call` or, if that is -1, a return by
+    which the epoch must have started.
+    """
     for config in frontier:
         if fail_call >= 0:
             must_move = config.epoch.value == epoch.value and config.epoch_start <= fail_call
@@ -368,7 +411,7 @@ def _must_move(
 def _add_start_moves(
     moves: Moves, config: SweepConfig, consumed: list[ValueBlock], epoch: ValueEpoch, now: int
 ) -> None:
-    """An epoch must have started by now."""
+    """Append to `moves` the ways in which `config` can ensure that `epoch` has started by `now`."""
     can_start = epoch.call < now and epoch.prior_call < now
     if epoch.block.head == config.epoch.block.head:
         if epoch.position <= config.epoch.position:
@@ -392,8 +435,11 @@ def _add_chain_moves(
     blocks: BlockTable,
     events: SweepEvents,
 ) -> None:
-    """The epoch that is here must end by now, and a compare-and-set may follow it: the next of the
-    chain, else one of unknown outcome. Of those that are plain, one will do."""
+    """Append to `moves` the compare-and-sets that can end the `current` epoch by `now`.
+
+    This is the next one in the chain if there is one, and otherwise any indeterminate one. Only one
+    plain compare-and-set is added, because they are interchangeable.
+    """
     value, has_plain = (
         current.successor if current.successor >= 0 else events.first_cas[current.value],
         False,
@@ -414,7 +460,7 @@ def _candidate_blocks(
     plain: list[ValueBlock],
     now: int,
 ) -> list[int]:
-    """The blocks that may come where the epoch that is here must end by now."""
+    """Return the first values of the blocks that can replace the current epoch by `now`."""
     current, is_last = config.epoch.block, config.epoch.successor < 0
     heads = [
         b.head
@@ -438,8 +484,10 @@ def _update_ready_blocks(
     blocks: BlockTable,
     events: SweepEvents,
 ) -> int:
-    """Bring up to now the lists of blocks that can come: the `plain` writes, and the others that
-    are `ready`. Returns how many tasks have been called; `call_count` had been the last time."""
+    """Update the lists of blocks that can start at `now`: `plain` writes, and other `ready` blocks.
+
+    Returns the number of operations called before `now`. Pass it as `call_count` next time.
+    """
     while call_count < len(ops.call) and ops.call[call_count] < now:
         if ops.kind[call_count] == WRITE and blocks.start[ops.new[call_count]] > now:
             ready.append(_make_block(ops.new[call_count], blocks, events))
@@ -459,7 +507,7 @@ def _is_consumed(block: ValueBlock, config: SweepConfig, consumed: list[ValueBlo
 def _apply_move(
     config: SweepConfig, target: ValueEpoch, move: int, consumed: list[ValueBlock], now: int
 ) -> SweepConfig:
-    """What a configuration becomes on one of its ways. It forgets what cannot come any more."""
+    """Return the configuration after a move, forgetting blocks that can no longer start."""
     used, low = config.plain_used, len(consumed)
     for k in range(config.low, config.high + (move == SWITCH_BLOCK)):
         block = consumed[k] if k < config.high else config.epoch.block
@@ -474,13 +522,13 @@ def _apply_move(
     return SweepConfig(target, epoch_start, block_start, used, low, len(consumed))
 
 
-# Which configurations are superfluous.
+# Dominance pruning.
 
 
 def _insert_config(
     new: SweepConfig, frontier: SweepFrontier, consumed: list[ValueBlock], now: int
 ) -> None:
-    """Add a configuration unless it is superfluous, and drop those that it makes so."""
+    """Add `new` to the frontier unless it is dominated, and drop those that it dominates."""
     for config in frontier:
         if _dominates(config, new, consumed, now):
             return
@@ -494,7 +542,7 @@ def _insert_config(
 
 
 def _dominates(a: SweepConfig, b: SweepConfig, consumed: list[ValueBlock], now: int) -> bool:
-    """Whether b is superfluous beside a."""
+    """Return whether configuration `a` makes `b` redundant."""
     block_a, block_b = a.epoch.block, b.epoch.block
     used_a, used_b = (
         a.plain_used + (block_a.plain_after < now),

@@ -1,30 +1,32 @@
-"""Priority queues into which no value is put twice, without a search.
+"""The monitor for priority queues in which no value is inserted twice.
 
-Lives are those of lifetimes.py. A value may be taken only while no value that comes before it (of
-less priority number) is inside; what comes after it does not matter. So go through the values from
-the first to come out to the last, those of equal priority together. A *gap* is a moment at which
-none of the values so far is surely inside. A value x has to be taken in a gap between `leaving` and
-`out`. If there is none, there is no order. Else x is *narrowed*: `leaving` to the first gap from
-there on, `out` to the last gap up to there, `inside` to at most that; and with its narrowed life it
-counts for the values that come after it. An empty answer needs a gap of all values.
+Intervals are defined in element_intervals.py. A value can only be taken while no more urgent value
+(one with a lower priority number) is present. Less urgent values are irrelevant. The algorithm
+therefore visits the values from most to least urgent, with equal priorities together.
 
-Necessary: whatever is so narrowed is forced, and a value that is surely inside (by its narrowed
-life) is inside.
+A *gap* is a time at which none of the values visited so far is definitely present. A value x must
+be taken in a gap between its `take_call` and `take_ret`. If there is none, the history is not
+linearizable. Otherwise x's interval is *narrowed*: `take_call` moves forward to the first gap,
+`take_ret` moves back to the last gap, and `put_ret` is clamped to `take_ret`. The narrowed interval
+then applies to the less urgent values. A take that found the queue empty needs a gap of all values.
 
-Sufficient, by induction: for any finite set G of gaps of the values so far, these have an order,
-each operation at a moment of its time, such that no value is inside at any moment of G. Nothing is
-to be shown for no values. For values X of the next priority, and a set G of gaps also of their
-narrowed lives, give each x of X a moment to be taken at that is a gap of the values before, and
-between two neighbours in G: let g be the last of G up to x.inside (or none), h the next after it.
-Then x.leaving is at most h, since else x would be surely inside at h. If x.leaving is after g, take
-x at x.leaving; else at g itself, which is up to x.inside and so to x.out; it is after x's put call,
-since `leaving` is. Put x in between g and that moment, at the earliest when it is called: that is
-at most x.inside and at most the moment it is taken at, by both. Now let the values before have
-their order by induction, for G with all these moments added. In it nothing of them is inside when
-an x is taken, and values of equal priority do not matter to one another. As for G, no x is inside
-at any of it. An empty answer is placed at a gap of all, put into G.
+Necessity: every narrowing is forced, so a value is present throughout its narrowed interval.
 
-Source: Bouajjani, Enea and Wang 2017 have the bad patterns; the narrowing is ours.
+Sufficiency, by induction. The claim is that for any finite set G of gaps of the values so far,
+these values have a linearization in which no value is present at any time in G. This is trivial for
+no values. Let X be the values of the next priority, and let G be a set of gaps of their narrowed
+intervals too. For each x in X, choose a removal time that is a gap of the earlier values and is
+between two neighbors in G, as follows. Let g be the last time in G up to x.put_ret (if any), and h
+the next one. Then x.take_call <= h, or x would be definitely present at h. If x.take_call > g, take
+x at x.take_call. Otherwise take it at g, which is at most x.put_ret and hence at most x.take_ret,
+and which follows x.put_call because x.take_call does. Insert x between g and its removal time, and
+no earlier than x.put_call; both lower bounds are at most x.put_ret and at most the removal time.
+Now apply the induction hypothesis to the earlier values, with all these removal times added to G.
+None of the earlier values is present when an x is taken, and values of equal priority do not
+constrain each other. No x is present at any time in G. Finally, place each empty take at a gap of
+all values, and add that gap to G.
+
+The bad patterns are from Bouajjani, Enea and Wang 2017. The narrowing is specific to Weaklink.
 """
 
 from __future__ import annotations
@@ -45,14 +47,14 @@ from weaklink.checker.linearizability.monitors.element_intervals import (
 )
 from weaklink.checker.models.collections import priority_key
 
-# a life before it was narrowed, and how many come before it
+# For each value, its interval before narrowing and the number of more urgent values.
 OriginalIntervals = dict[ElementOps, tuple[PresenceInterval, int]]
 
 
 def find_conflict(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """What contradicts what, or None."""
+    """Return a violation of priority order, or None if the intervals are linearizable."""
     narrowed: list[PresenceInterval] = []
     originals: OriginalIntervals = {}
     occupied = IntervalUnion()
@@ -94,8 +96,11 @@ def find_conflict(
 def _covering_intervals(
     narrowed: Sequence[PresenceInterval], originals: OriginalIntervals, low: int, high: int
 ) -> list[PresenceInterval]:
-    """Lives that by themselves leave no gap from rank `low` to `high`, both included: a chain of
-    narrowed ones, and for each what it was narrowed by."""
+    """Return original intervals that leave no gap from rank `low` to `high`, inclusive.
+
+    These are a minimal cover by narrowed intervals and, recursively, the intervals that narrowed
+    them.
+    """
     covering: dict[ElementOps, PresenceInterval] = {}
     todo = [(len(narrowed), low, high)]
     while todo:

@@ -1,35 +1,39 @@
-"""FIFO queues into which no value is put twice, in O(n log n).
+"""The O(n log n) monitor for FIFO queues in which no value is inserted twice.
 
-Lives are those of lifetimes.py. There is an order exactly if
+Intervals are defined in element_intervals.py. A history is linearizable if and only if:
 
-1 no two values a, b are such that a must be put in before b (a.inside < b.put) and b must be taken
-  before a (b.out < a.leaving);
-2 for each empty answer there is a moment between its call and return at which no value is surely
-  inside.
+1. There are no values a and b such that a must be inserted before b (a.put_ret < b.put_call) and b
+   must be taken before a (b.take_ret < a.take_call).
+2. Each take that found the queue empty spans a time at which no value is definitely present.
 
-Necessary: in 1 the queue would have let b overtake a; in 2 something is in it all the time.
+Necessity: if 1 fails, b overtakes a. If 2 fails, the queue is never empty during the take.
 
-Sufficient. Say that a goes before b if a.inside < b.put or a.out < b.leaving. This has no cycle.
-Both parts are interval orders: of x < y and u < w, x < w or u < y holds as well. Take a shortest
-cycle: it is longer than 2 by 1; two steps of one kind in a row are one step; so the kinds
-alternate, a < b by puts, b < c by takes, c < d by puts. Then a < d by puts, a shorter cycle, or c <
-b by puts, which with b < c by takes is a cycle of two. So let the values be in an order that has
-all of these, and put them in, and take them, in that order. Is that possible in real time? A
-shortest cycle of these two rows and of real time has a step from a take to a put, which is real
-time: b.out < a.put, and a step from a put to a take, of c and d, with a up to c in the row, and d
-up to b. It is the same value, c = d, so that a is up to b in the row; but b.inside <= b.out < a.put
-says that b goes before a, and b is not a, as a life is not empty. Or it is real time, c.inside <
-d.leaving: then by b.out < a.put either b.out < d.leaving, so b goes before d, or c.inside < a.put,
-so c goes before a; neither can be. So there is an order of what is no empty answer. An empty answer
-with a moment g as in 2 parts the values: those with inside < g, which are leaving before g, and
-those with inside after g. No operation of the second part returns before one of the first part is
-called: its return is at least `inside`, after g, and the other's call is at most `leaving`, before
-g. So all of the first part, then the empty answer, then the second part is in real time; each part
-has an order by the above; and each ends with an empty queue. In the same way for several empty
-answers, by their moments.
+Sufficiency. Say that a *precedes* b if a.put_ret < b.put_call or a.take_ret < b.take_call. This
+relation is acyclic. Both of its parts are interval orders: x < y and u < w imply x < w or u < y.
+Take a shortest cycle. By condition 1, it is longer than 2. Two consecutive steps of one kind
+collapse into one, so the kinds alternate: a < b by puts, b < c by takes, c < d by puts. Then either
+a < d by puts, which gives a shorter cycle, or c < b by puts, which forms a cycle of length 2 with b
+< c by takes.
 
-Sources: Henzinger, Sezgin and Vafeiadis 2013 (the four bad patterns), Emmi, Enea and Hamza 2015;
-the proof with ranks, unknown outcomes and the drain is ours.
+Extend the relation to a total order, and both insert and take the values in that order. It remains
+to show that these two sequences agree with real time. A shortest cycle in their union with real
+time has a step from a take to a put, which must be real time: b.take_ret < a.put_call. It also has
+a step from the put of c to the take of d, where a <= c and d <= b in the total order. If c = d,
+then a <= b. But b.put_ret <= b.take_ret < a.put_call means that b precedes a, and b is not a,
+because intervals are not empty. Otherwise the step is real time: c.put_ret < d.take_call. With
+b.take_ret < a.put_call, either b.take_ret < d.take_call, so b precedes d, or c.put_ret <
+a.put_call, so c precedes a. Both are contradictions. The history without its empty takes is
+therefore linearizable.
+
+An empty take with a time g as in condition 2 splits the values into those with put_ret < g, which
+also have take_call < g, and the rest. No operation of the second group returns before one of the
+first group is called: its return is at least put_ret, which is after g, and the other's call is at
+most take_call, which is before g. So real time allows the first group, then the empty take, then
+the second group. Each group is linearizable by the argument above, and leaves the queue empty.
+Several empty takes are handled in the same way, in time order.
+
+Sources: Henzinger, Sezgin and Vafeiadis 2013 (the four bad patterns); Emmi, Enea and Hamza 2015.
+The proof with ranks, indeterminate operations and the drain is specific to Weaklink.
 """
 
 from __future__ import annotations
@@ -51,10 +55,10 @@ from weaklink.checker.linearizability.monitors.element_intervals import (
 def find_conflict(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """What contradicts what, or None."""
+    """Return a conflict with FIFO semantics, or None if the intervals are linearizable."""
     by_put = sorted(intervals, key=attrgetter("put_call"))
     put_calls = [interval.put_call for interval in by_put]
-    # by place: when the first must be out of those that are put in from there on
+    # min_take_ret[i] is the earliest take_ret in by_put[i:].
     min_take_ret = [
         *accumulate([interval.take_ret for interval in reversed(by_put)], min, initial=FOREVER)
     ][::-1]

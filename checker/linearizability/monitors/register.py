@@ -1,7 +1,8 @@
-"""Registers in which no value is written twice: whether there is an order, and why not.
+"""The monitor for registers in which no value is written twice.
 
-The rules are in blocks.py, and for refusals that do not say what they saw in refused_cas.py. This
-file asks them about prefixes, and finds the operations that contradict one another.
+The checks are in register_zones.py and, for failed compare-and-sets that do not report the value
+they saw, in failed_cas.py. This module applies them to prefixes, and extracts a minimal
+counterexample.
 """
 
 from __future__ import annotations
@@ -56,20 +57,30 @@ ORDER_WITHIN_BLOCK = "order inside a block"
 ORDER_BETWEEN_BLOCKS = "order between blocks"
 SPURIOUS_CAS_FAILURE = "refused though its value was there"
 
-PYTHON_US_PER_OP = 2  # microseconds that Python takes to judge a task
-# ranks within which the operations that are under way have mostly returned
+PYTHON_US_PER_OP = 2  # approximate cost of the uncompiled zone check, in microseconds
+# Most open operations return within this many ranks.
 RETURN_WINDOW_RANKS = 63
-MAX_FAILED_CAS_SCANNED = 50  # refusals for which all other blocks are looked at
+MAX_FAILED_CAS_SCANNED = 50  # failures for which all other blocks are scanned
 
 
 class RegisterConflict(Struct, frozen=True):
-    """A contradiction whose `ops` are places in the tasks of its `values`.
+    """A contradiction in a register's history. Operations are indices into `values.ops`.
 
-    `first_edge` and `second_edge` are pairs in real time: one task returned before the other was called. For
-    BETWEEN and INSIDE, the values that they belong to force the opposite order. For KEPT, `first_edge`
-    is a task that needs the value, and the refusal. `second_edge` is the refusal, and a task that comes
-    no later than the value's end; it is empty where nothing else could come before the refusal
-    returned. The `witnesses` saw what tasks without an answer did, so these took effect.
+    An edge is a pair of operations in which the first returned before the second was called. Index
+    -1 stands for the initial value.
+
+    Attributes:
+        kind: One of the constants of this module.
+        ops: The conflicting operations.
+        first_edge: For ORDER_BETWEEN_BLOCKS and ORDER_WITHIN_BLOCK, an edge whose values force the
+            opposite order. For SPURIOUS_CAS_FAILURE, the edge to the failed compare-and-set from an
+            operation that requires its expected value.
+        second_edge: For ORDER_BETWEEN_BLOCKS, the edge in the other direction. For
+            SPURIOUS_CAS_FAILURE, the edge from the failure to an operation that takes effect no
+            later than the value is replaced; it is empty if nothing could replace the value before
+            the failure returned.
+        witnesses: Operations that observed indeterminate ones, and so prove that those took effect.
+        values: The encoded register, a `UniqueValueRegister`.
     """
 
     kind: str
@@ -81,32 +92,39 @@ class RegisterConflict(Struct, frozen=True):
 
     @property
     def indices(self) -> list[int]:
-        """The tasks and the proof, by call."""
+        """The conflicting operations and the witnesses, in call order."""
         return sorted({*self.ops, *self.witnesses})
 
     @property
     def is_forced(self) -> bool:
-        """Whether it is a cycle of edges that the operations at their ends force, whatever else
-        there is. Then what contradicts itself alone does so among all."""
+        """Whether the conflict is a cycle that its operations force regardless of all others.
+
+        If so, a conflict among a subset of the operations also holds in the full history.
+        """
         return bool(self.second_edge) or self.kind in (DOUBLE_CAS, CAS_CYCLE, ORDER_WITHIN_BLOCK)
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Whether it is a register. Whether its values are unique only shows once they are numbered."""
+    """Return whether the model is a register. Uniqueness is checked later, during encoding."""
     return type(model) in (RegisterModel, CasRegisterModel)
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """The rank of the return that ends the shortest prefix with a violation, or None. UNDECIDED
-    where a value is written twice, or what was refused can be placed in too many ways."""
+    """Find the return that ends the shortest non-linearizable prefix.
+
+    The generator returns its rank, or None if the key is linearizable. It returns UNDECIDED if a
+    value is written twice, or if the failed compare-and-sets have too many possible placements.
+    """
     if (values := encode_unique_register(model, ops)) is None:
         return UNDECIDED
     return (yield from find_shortest_bad_prefix(partial(_check_prefix, values), values.ranks))
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> RegisterConflict | None:
-    """Why the prefix up to rank `end` has no order, with few operations. None where it has one, or
-    where only a search can say that it has none."""
+    """Return a minimized conflict in the prefix up to rank `end`.
+
+    Returns None if the prefix is linearizable, or if only a search can show that it is not.
+    """
     values = encode_unique_register(model, ops)
     conflict = _RegisterPrefix(values, end).find_conflict() if values else None
     return conflict and _minimize(conflict, end)
@@ -115,7 +133,12 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Regis
 def _run_zone_check(
     values: UniqueValueRegister, end: int
 ) -> tuple[RegisterColumns, int, BlockTable, ZoneViolation]:
-    """Judge a prefix: the tasks, the end in their ranks, the blocks, and what is wrong."""
+    """Run the zone check on the prefix up to rank `end`.
+
+    Returns:
+        The operation columns, `end` as a dense rank of those columns, the block table, and the
+            check's result.
+    """
     speed = KernelBackend(register_zones.check_zones, PYTHON_US_PER_OP * len(values.ops))
     ops = RegisterColumns(
         *map(speed.convert, (values.call, values.ret, values.kind, values.old, values.new))
@@ -128,7 +151,7 @@ def _run_zone_check(
 
 
 def _check_prefix(values: UniqueValueRegister, end: int) -> int | range | None:
-    """Judge a prefix for `find_shortest_bad_prefix`."""
+    """Check one prefix, with the result that `find_shortest_bad_prefix` expects."""
     ops, last, blocks, (kind, rank, _, _) = _run_zone_check(values, end)
     if kind != register_zones.NO_VIOLATION:
         return values.ranks[rank] if rank < last else end
@@ -137,14 +160,17 @@ def _check_prefix(values: UniqueValueRegister, end: int) -> int | range | None:
         if values.has_failed_cas
         else failed_cas.PLACED
     )
-    if stuck >= 0:  # a little early, since the sweep knows of later answers
+    if stuck >= 0:  # The rank may be slightly early, because the sweep uses later responses.
         return range(stuck, stuck + RETURN_WINDOW_RANKS)
     return None if stuck == failed_cas.PLACED else UNDECIDED
 
 
 class _RegisterPrefix:
-    """A prefix that was judged, and the operations behind what is wrong with it. Tasks are places
-    in Values.tasks, -1 for none, and `_rets` has FOREVER for what had not returned."""
+    """A checked prefix, from which the operations behind a violation are extracted.
+
+    Operations are indices into `values.ops`, with -1 for none. Ranks are dense, and `_rets` is
+    FOREVER for operations that are pending at the end of the prefix.
+    """
 
     def __init__(self, values: UniqueValueRegister, end: int) -> None:
         ops, last, blocks, self._violation = _run_zone_check(values, end)
@@ -157,7 +183,7 @@ class _RegisterPrefix:
         self._values, self._writer = values, self._blocks.writer
 
     def find_conflict(self) -> RegisterConflict | None:
-        """What is wrong, unless only the search of refused_cas.py can say that."""
+        """Return the prefix's conflict, or None if none is found without the failed-CAS sweep."""
         conflict = self._zone_conflict() or (
             self._values.has_failed_cas and self._find_spurious_failure()
         )
@@ -188,21 +214,21 @@ class _RegisterPrefix:
         return self._rets.index(rank) if rank >= 0 else -1
 
     def _op_value(self, i: int) -> int:
-        """The value that a task belongs to: what it read, or what it wrote."""
+        """Return the value that operation `i` wrote, or else the value that it read."""
         return self._new[i] if self._new[i] >= 0 else self._old[i]
 
     def _value_writer(self, i: int) -> int:
-        """The writer of the value that a task belongs to."""
+        """Return the operation that wrote the value of operation `i`, or -1."""
         return self._writer[self._op_value(i)] if i >= 0 else -1
 
     def _iter_chain(self, value: int) -> Iterator[int]:
-        """A value and those that follow it."""
+        """Yield `value` and its successors in the compare-and-set chain."""
         while value >= 0:
             yield value
             value = self._blocks.successor[value]
 
     def _cas_path(self, value: int, last: int) -> list[int]:
-        """The compare-and-sets that lead from one value to another of its chain, if any do."""
+        """Return the compare-and-sets that lead from `value` to `last`, or [] if none do."""
         writers = []
         for later in self._iter_chain(value):
             writers.append(self._writer[later])
@@ -211,7 +237,10 @@ class _RegisterPrefix:
         return []
 
     def _find_witnesses(self, *indices: int) -> tuple[int, ...]:
-        """Why tasks took effect that may have no answer: who saw that, and who saw that one."""
+        """Return the operations that prove that the pending ones among `indices` took effect.
+
+        A witness that is itself pending is followed by its witness, and so on.
+        """
         witnesses: dict[int, None] = {}
         for i in indices:
             while self._rets[i] == FOREVER:
@@ -223,8 +252,10 @@ class _RegisterPrefix:
         return self._find_witnesses(*[i for i in involved if self._rets[i] == FOREVER])
 
     def _within_block_conflict(self, value: int) -> RegisterConflict:
-        """The writer or a reader of a value returned before something earlier in its chain was
-        called."""
+        """Build the conflict for an operation on `value` that returned too early.
+
+        Its writer or a reader returned before an earlier operation in the chain was called.
+        """
         later, call = self._writer[value], self._blocks.prior_call[value]
         if self._rets[later] > call:
             call = max(call, self._calls[later])
@@ -241,7 +272,7 @@ class _RegisterPrefix:
         )
 
     def _cas_cycle_conflict(self) -> RegisterConflict:
-        """A compare-and-set that is in no block follows from itself."""
+        """Build the conflict for compare-and-sets that form a cycle, and so belong to no block."""
         state, block = self._blocks.state, self._blocks.block
         value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
         i, path = self._writer[value], []
@@ -259,7 +290,10 @@ class _RegisterPrefix:
         )
 
     def _between_blocks_conflict(self, late_a: int, late_b: int) -> RegisterConflict:
-        """Two blocks, each before the other in real time. These tasks are their last calls."""
+        """Build the conflict for two blocks that each precede the other in real time.
+
+        `late_a` and `late_b` are the last operations called in each block.
+        """
         early_a, early_b = (
             self._op_returning_at(self._blocks.start[self._blocks.block[self._op_value(late)]])
             for late in (late_a, late_b)
@@ -278,8 +312,10 @@ class _RegisterPrefix:
         )
 
     def _simplest_edge(self, early: int, late: int) -> tuple[int, int]:
-        """A pair in real time from one block to another: the writers themselves if that is one,
-        since a reader would be one operation more to explain."""
+        """Simplify the real-time edge from `early` to `late` by using their values' writers.
+
+        An edge between writers keeps readers out of the explanation.
+        """
         for a in (self._value_writer(early), early):
             for b in (self._value_writer(late), late):
                 if a >= 0 and b >= 0 and self._rets[a] < self._calls[b]:
@@ -287,13 +323,14 @@ class _RegisterPrefix:
         return early, late
 
     def _find_spurious_failure(self) -> RegisterConflict | None:
-        """A refusal whose value was certainly there all the time, where nothing else is wrong.
+        """Find a failed compare-and-set whose expected value was current throughout.
 
-        The value had to be there before the refusal was called, since an operation of it, or of a
-        later value of its chain, had returned by then. And it was still there when the refusal
-        returned: an operation of it or of an earlier value, or the next of the chain, was called
-        only after that; or nothing at all could come in between. Where neither holds, refusals
-        exclude one another, which only the search of refused_cas.py can say.
+        The zone check must have passed. The value was written before the failure was called if an
+        operation on it, or on a later value of its chain, had returned by then. It was still
+        current when the failure returned if an operation on it or on an earlier value, or the next
+        compare-and-set of the chain, was only called afterwards; or if nothing could have replaced
+        it. In other cases several failures conflict with each other, which only the sweep in
+        failed_cas.py can detect.
         """
         calls, rets, old = self._calls, self._rets, self._old
         failed = [
@@ -314,7 +351,7 @@ class _RegisterPrefix:
         return None
 
     def _written_by_ranks(self) -> dict[int, int]:
-        """By when each needed value has come, for certain."""
+        """Map each needed value to the rank by which it must have been written."""
         written_by, heads = {}, self._blocks.heads
         for head in heads[: heads.index(-1)]:
             rank = FOREVER
@@ -323,14 +360,16 @@ class _RegisterPrefix:
         return written_by
 
     def _present_until(self, value: int) -> int:
-        """Until when a needed value stays, for certain."""
+        """Return the rank before which a needed value cannot have been replaced."""
         blocks, successor = self._blocks, self._blocks.successor[value]
         replaced = self._calls[self._writer[successor]] if successor >= 0 else -1
         return max(blocks.prior_call[value], blocks.max_call[value], replaced)
 
     def _is_last_value(self, value: int, ret: int) -> bool:
-        """Whether nothing could come after a value and before rank `ret`: each other block comes
-        before its own in real time, or was called later."""
+        """Return whether nothing can have replaced `value` before rank `ret`.
+
+        This holds if every other block precedes the value's block in real time, or is called later.
+        """
         blocks, own_block = self._blocks, self._blocks.block[value]
         for i in range(bisect_left(self._calls, ret)):
             new = self._new[i]
@@ -346,11 +385,15 @@ class _RegisterPrefix:
     def _spurious_failure_conflict(
         self, failed: int, written_by: int, late: int | None
     ) -> RegisterConflict:
-        """A refusal whose value had come by that rank, and stayed until the call of `late`."""
+        """Build the conflict for the failed compare-and-set `failed`.
+
+        Its expected value was written by rank `written_by`, and stayed until operation `late` was
+        called. `late` is None if nothing could have replaced the value.
+        """
         old, early = self._old[failed], self._op_returning_at(written_by)
         writer = self._writer[old]
         if writer >= 0 and self._rets[writer] < self._calls[failed]:
-            early = writer  # the plainest reason
+            early = writer  # the simplest explanation
         ops: list[int] = []
         for i in (early, late):
             if i is not None and i >= 0:
@@ -372,20 +415,25 @@ class _RegisterPrefix:
         )
 
 
-# The fewest operations that contradict one another, and how to judge them alone.
+# Minimizing a conflict, and checking its operations in isolation.
 
-# operations of a core that is cut off from its chain, and made smaller all the same
+# A conflict is grounded if it includes the writes that its compare-and-set chains start from. An
+# ungrounded conflict is only minimized up to this size.
 MAX_UNGROUNDED_OPS = 16
-MAX_GROUNDED_OPS = 400  # operations of a core with its chains
+MAX_GROUNDED_OPS = 400  # limit on the size of a conflict with its chains
 
 
 def standalone_ops(
     conflict: RegisterConflict, end: int, indices: Sequence[int] | None = None
 ) -> list[Operation]:
-    """The operations of a conflict (or those at `indices`), by call, such that they can be judged
-    by themselves: their chain may have begun before, so a compare-and-set whose value nothing of
-    them wrote is taken as a write, or, where it matters that the chain began with the initial
-    value, as one of that. What contradicts itself then, does so with the comparison."""
+    """Return a conflict's operations (or those at `indices`) as a self-contained history.
+
+    A chain may start before these operations. A compare-and-set whose expected value none of them
+    wrote therefore becomes a write. If the conflict depends on the chain starting at the initial
+    value, it becomes a compare-and-set from that value instead. Any contradiction in the result
+    also holds with the original comparisons. The operations are in call order, and cut off at rank
+    `end`.
+    """
     values, indices = conflict.values, conflict.indices if indices is None else indices
     writer = {values.new[i]: i for i in indices if values.new[i] >= 0}
     initial_cas = _find_initial_cas(conflict, writer)
@@ -402,8 +450,10 @@ def standalone_ops(
 
 
 def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int:
-    """The compare-and-set with which the initial block's chain begins among the operations, where
-    the conflict rests on that block's being first; else -1."""
+    """Return the conflict's first compare-and-set in the initial value's block.
+
+    Returns -1 if there is none, or if the conflict does not depend on that block being first.
+    """
     values, last = conflict.values, -1
     if conflict.second_edge and min(conflict.first_edge[0], conflict.second_edge[0]) < 0:
         i = (conflict.second_edge if conflict.first_edge[0] < 0 else conflict.first_edge)[1]
@@ -415,7 +465,7 @@ def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int
 
 
 def _minimize(conflict: RegisterConflict, end: int) -> RegisterConflict:
-    """A conflict of the same kind among as few of its operations as can be, if it is forced."""
+    """Shrink a forced conflict to a minimal one of the same kind."""
     if not conflict.is_forced and conflict.kind != SPURIOUS_CAS_FAILURE:
         return conflict
     grounded = _add_source_writes(conflict)
@@ -434,9 +484,11 @@ def _minimize(conflict: RegisterConflict, end: int) -> RegisterConflict:
 
 
 def _add_source_writes(conflict: RegisterConflict) -> RegisterConflict | None:
-    """Add the writes that the conflict's compare-and-sets follow from, back to a plain write or to
-    the initial value: without them a compare-and-set would seem to be what is wrong. None where the
-    chains are too long for that."""
+    """Extend each compare-and-set in the conflict back to a plain write or the initial value.
+
+    Without these writes, the compare-and-set would appear to be the anomaly. Returns None if the
+    result would exceed MAX_GROUNDED_OPS.
+    """
     values, involved = conflict.values, set(conflict.indices)
     writer = {new: i for i, new in enumerate(values.new) if new >= 0}
     for i in conflict.indices:
@@ -448,7 +500,7 @@ def _add_source_writes(conflict: RegisterConflict) -> RegisterConflict | None:
 
 
 def _drop_unwritten(values: UniqueValueRegister, indices: list[int]) -> list[int]:
-    """Leave out the tasks that saw a value which none of the tasks left has written."""
+    """Repeatedly drop the operations that saw a value that no remaining operation wrote."""
     while True:
         written = {INITIAL_VALUE_ID, *(values.new[i] for i in indices)}
         remaining = [
@@ -462,7 +514,7 @@ def _drop_unwritten(values: UniqueValueRegister, indices: list[int]) -> list[int
 def _recheck_subset(
     conflict: RegisterConflict, indices: Sequence[int], end: int
 ) -> RegisterConflict | None:
-    """The conflict among some of the tasks alone, if it is of the same kind and forced."""
+    """Return the conflict among only `indices`, if it is forced and of the same kind."""
     values = encode_unique_register(conflict.values.model, standalone_ops(conflict, end, indices))
     result = _RegisterPrefix(values, WHOLE_HISTORY).find_conflict() if values else None
     if result is None or result.kind != conflict.kind or not result.is_forced:

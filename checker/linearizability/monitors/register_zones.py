@@ -1,24 +1,29 @@
-"""The rules for registers in which no value is written twice, as a kernel that takes linear time.
+"""A linear-time kernel that checks registers in which no value is written twice.
 
-Each value has one writer, so every read says which write it saw. A plain write, and the
-compare-and-sets that followed it one from the other, form a *block*: a compare-and-set comes right
-after the value it compared with, so nothing comes between the operations of a block, and blocks can
-be put in order as a whole. Source: Gibbons and Korach 1997 (reads and writes, zones); the chains of
-compare-and-sets and unknown outcomes are ours.
+Each value has one writer, so every read identifies the write that it saw. A plain write and the
+chain of compare-and-sets that follows it form a *block*. A compare-and-set directly follows its
+expected value, so nothing can come between the operations of a block, and blocks can be ordered as
+units.
 
-1 Needed   are the operations that took effect, and the writers of every value that was read or
-           compared with. No writer: *phantom*. Other unknown operations may be left out.
-2 Chains   two needed compare-and-sets of one old value: *double cas*. One in no block: *cas cycle*.
-3 Inside   along a block's chain, no operation may have returned before one that comes earlier in
-           the chain was called: *order inside a block*.
-4 Between  f is a block's least return, s its greatest call. Block A comes before block B in real
-           time exactly if f(A) < s(B). A cycle of blocks exists exactly if two blocks are each
-           before the other: the block with the least f on a cycle is before every other on it, also
-           before its predecessor. With f < s a block is a forward zone [f, s], else a backward zone
-           [s, f]: two blocks are each before the other exactly if two forward zones overlap, or a
-           backward zone lies inside a forward one. If none do, order the blocks by real time.
+1. Mark as *needed* the operations that definitely took effect, and the writer of every value that
+   they read or expected. A value without a writer is a PHANTOM. Other indeterminate operations can
+   be omitted.
+2. Link the chains. Two needed compare-and-sets with the same expected value are a DOUBLE_CAS. One
+   that belongs to no block indicates a CAS_CYCLE.
+3. Check within blocks. No operation may return before an earlier one in its chain is called
+   (ORDER_WITHIN_BLOCK).
+4. Check between blocks (ORDER_BETWEEN_BLOCKS). Let f be a block's earliest return, and s its latest
+   call. Block A precedes block B in real time if and only if f(A) < s(B). The blocks have a cycle
+   if and only if two blocks each precede the other, because the block with the least f on a cycle
+   precedes all others on it, including its predecessor. A block is a forward zone [f, s] if f < s,
+   and otherwise a backward zone [s, f]. Two blocks each precede the other if and only if two
+   forward zones overlap, or a backward zone lies inside a forward one. If neither happens, real
+   time orders the blocks.
 
-Ranks are small numbers and all different, so zones are not sorted but put at the place of their f.
+Ranks are small, distinct integers, so zones are indexed by f instead of being sorted.
+
+Zones for reads and writes are from Gibbons and Korach 1997. The extension to compare-and-set chains
+and indeterminate operations is specific to Weaklink.
 """
 
 from __future__ import annotations
@@ -39,30 +44,38 @@ from weaklink.checker.linearizability.encode.register_values import (
     RegisterColumns,
 )
 
-UNWRITTEN, NEEDED, OPTIONAL = range(3)  # a value; UNNEEDED: it may have been written, or not
+# states of a value; OPTIONAL may or may not have been written
+UNWRITTEN, NEEDED, OPTIONAL = range(3)
 
-# What is wrong: its kind; a rank up to which there is no order either, since all that contradicts
-# itself was answered by then; and two numbers, of which the comment on each kind tells.
+# (kind, rank, a, b). All conflicting operations have returned by `rank`, so that prefix is not
+# linearizable either. The meaning of `a` and `b` depends on the kind.
 ZoneViolation = tuple[int, int, int, int]
 NO_VIOLATION = 0
-IMPOSSIBLE_CAS_FAILURE = 1  # the refusal that saw what it compared with
-PHANTOM = 2  # the task that needs a value without a writer
-DOUBLE_CAS = 3  # both compare-and-sets
-ORDER_WITHIN_BLOCK = 4  # the value of which an operation returned too early
+IMPOSSIBLE_CAS_FAILURE = 1  # a: a failed compare-and-set that reported its expected value
+PHANTOM = 2  # a: the operation that needs a value without a writer
+DOUBLE_CAS = 3  # a, b: the two compare-and-sets
+ORDER_WITHIN_BLOCK = 4  # a: the value with an operation that returned too early
 CAS_CYCLE = 5
-ORDER_BETWEEN_BLOCKS = 6  # the s of both blocks
+ORDER_BETWEEN_BLOCKS = 6  # a, b: the latest call (s) of each block
 
 
 class BlockTable(NamedTuple):
-    """What `check_zones` finds out. A block is called by its first value.
+    """The output of `check_zones`. A block is identified by its first value, and -1 means none.
 
-    By value: its `state`, its `writer`, and the task `witness` which an unanswered writer is needed. Its
-    `block`, its `position` in the chain, and the value `successor` it. The least return of its operations
-    (it has come by then at the `min_ret`), their greatest call (it goes then at the `max_call`), and
-    the greatest call of the chain `prior_call` it. What is not there is -1.
-
-    By block: `start` is its f and `end` its s. `heads` lists the blocks by call and ends with -1.
-    By rank + 1: `zone` is the s of the last forward zone that starts before that rank.
+    Attributes:
+        state: By value: UNWRITTEN, NEEDED or OPTIONAL.
+        writer: By value, the operation that wrote it.
+        witness: By value, the operation that makes its indeterminate writer needed.
+        block: By value, its block.
+        position: By value, its index in the block's chain.
+        successor: By value, the next value in the chain.
+        min_ret: By value, the earliest return of its operations. It is written by then.
+        max_call: By value, the latest call of its operations. It is not replaced before then.
+        prior_call: By value, the latest call among the earlier values in the chain.
+        start: By block, its earliest return (f).
+        end: By block, its latest call (s).
+        heads: The blocks in call order, terminated by -1.
+        zone: By rank + 1, the s of the last forward zone that starts before that rank.
     """
 
     state: IntColumn
@@ -81,13 +94,16 @@ class BlockTable(NamedTuple):
 
 
 def block_table_sizes(value_count: int, rank_count: int) -> list[int]:
-    """How long the members of Blocks are."""
+    """Return the length of each column of a `BlockTable`, in field order."""
     return [*11 * [value_count], value_count + 1, rank_count + 2]
 
 
 def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """The first thing that is wrong with the prefix up to rank `end`, apart from refusals that do
-    not say what they saw. What returned later may not have happened."""
+    """Fill in `blocks` for the prefix up to rank `end`, and return the first violation found.
+
+    Operations that return after `end` are indeterminate. Failed compare-and-sets that do not report
+    the value they saw are ignored. If all checks pass, the kind is NO_VIOLATION.
+    """
     state, writer, successor, block = blocks.state, blocks.writer, blocks.successor, blocks.block
     min_ret, max_call, new = blocks.min_ret, blocks.max_call, ops.new
     for value in range(len(state)):
@@ -109,14 +125,17 @@ def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViola
 
 
 def count_called_by(calls: IntColumn, rank: int) -> int:
-    """How many tasks were called by this rank."""
+    """Return the number of operations called at or before `rank`."""
     return upper_bound(calls, 0, len(calls), rank)
 
 
 def _mark_needed(
     ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
 ) -> ZoneViolation:
-    """Part 1. A compare-and-set that is needed needs the writer of its old value too."""
+    """Mark the values that must have been written, and detect phantoms (step 1).
+
+    A needed compare-and-set makes the writer of its expected value needed too.
+    """
     call, ret, kind, old, new = ops
     state, min_ret, max_call = blocks.state, blocks.min_ret, blocks.max_call
     for i in range(call_count):
@@ -144,7 +163,7 @@ def _mark_needed(
 def _link_chains(
     ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
 ) -> ZoneViolation:
-    """Part 2: link the chains, and list the blocks."""
+    """Link the compare-and-set chains, and list the blocks (step 2)."""
     call, _, kind, old, new = ops
     state, successor, max_call, heads = (
         blocks.state,
@@ -173,7 +192,10 @@ def _link_chains(
 
 
 def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Part 3: go along each block. What is needed and is not reached so is on a cycle."""
+    """Check real-time order along each block's chain (step 3).
+
+    A needed value that no chain reaches lies on a cycle.
+    """
     min_ret, max_call = blocks.min_ret, blocks.max_call
     for head in blocks.heads:
         if head < 0:
@@ -200,7 +222,7 @@ def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> 
 
 
 def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Part 4: first the forward zones among themselves, then the backward ones."""
+    """Check for overlapping forward zones, then for backward zones inside forward ones (step 4)."""
     zone, f, s = blocks.zone, blocks.start, blocks.end
     for i in range(len(zone)):
         zone[i] = -1
@@ -228,5 +250,5 @@ def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) ->
 
 
 def _return_rank(ops: RegisterColumns, call: int, end: int) -> int:
-    """When the task that was called at this rank returned; `end` if it had not by then."""
+    """Return the return rank of the operation called at rank `call`, capped at `end`."""
     return min(ops.ret[count_called_by(ops.call, call) - 1], end)

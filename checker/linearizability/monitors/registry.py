@@ -1,4 +1,4 @@
-"""Exact algorithms: those that decide a key without a search, each for the keys that it fits."""
+"""The registry of specialized monitors, and the selection of one for a key."""
 
 from __future__ import annotations
 
@@ -23,23 +23,29 @@ from weaklink.checker.models.collections import FifoQueueModel, PriorityQueueMod
 
 
 class LinearizabilityMonitor(Protocol):
-    """The contract, which a module fulfils."""
+    """An algorithm that decides certain keys without a search. A module can implement it."""
 
     def is_applicable(self, model: Model, ops: Sequence[Operation]) -> bool:
-        """Whether it can decide these tasks; false at once for a model that it is not for."""
+        """Return whether this monitor can check `ops`. Must be fast if the model does not match."""
         ...
 
     def find_first_violation(self, model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-        """The rank of the return that ends the shortest prefix with a violation, or None where the
-        key is linearizable; UNDECIDED where it needs a search after all. Yields now and then."""
+        """Find the return that ends the shortest non-linearizable prefix.
+
+        The generator yields periodically. It returns the rank of that return, None if the key is
+        linearizable, or UNDECIDED if a search is needed.
+        """
         ...
 
     def explain_violation(self, model: Model, ops: Sequence[Operation], end: int) -> Any:
-        """Why the prefix up to rank `end` has no order, or None. Mostly a Contradiction."""
+        """Return why the prefix up to rank `end` is not linearizable, or None.
+
+        The result is usually a `Contradiction`.
+        """
         ...
 
 
-MONITORS: dict[str, LinearizabilityMonitor] = {  # by the names that results have
+MONITORS: dict[str, LinearizabilityMonitor] = {  # keyed by the algorithm name used in results
     "unique values": register,
     "growing": append_only,
     "queue monitor": CollectionMonitor(FifoQueueModel, queue.find_conflict),
@@ -52,7 +58,7 @@ MONITORS: dict[str, LinearizabilityMonitor] = {  # by the names that results hav
 
 
 def select_monitor(model: Model, ops: Sequence[Operation]) -> str | None:
-    """The name of the exact algorithm for these tasks, or None where they need a search."""
+    """Return the name of the first applicable monitor, or None if the key needs a search."""
     return next(
         (name for name, monitor in MONITORS.items() if monitor.is_applicable(model, ops)), None
     )

@@ -1,8 +1,8 @@
-"""Sets to which no element is added twice: which prefix is the first with a violation.
+"""The monitor for sets in which no element is added twice.
 
-Where elements are removed, each is judged by itself (`check_element`), which is exact as long as no read
-of the whole set ties them together; where none is removed, reads of the whole set are judged, too
-(`GrowOnlySetLevels`). Both at once need a search.
+If elements are removed, each element is checked separately (`check_element`). This is exact as long
+as no read of the whole set links them. If no element is removed, reads of the whole set are checked
+too (`GrowOnlySetLevels`). A history with both removes and whole-set reads needs a search.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
 from weaklink.checker.models.base import Model, strict_key
 from weaklink.checker.models.collections import SetModel, element_keys
 
-PHANTOM = "never added"  # who saw the element, and its add if that was called too late
-DUPLICATE = "twice in a read"  # the read
-DIVERGENT_READS = "reads that part"  # both reads
-# the first task returned before the last was called, which comes before it
+PHANTOM = "never added"  # ops: the observer, and the add if it was called too late
+DUPLICATE = "twice in a read"  # ops: the read
+DIVERGENT_READS = "reads that part"  # ops: both reads
+# The first operation must follow the last, but returned before the last was called.
 OUT_OF_ORDER = "out of order"
-# operations on one element of a set from which some are removed
+# ops: operations on one element, in a set with removes
 WRONG_MEMBERSHIP = "absent or there"
 
 OpsByElement = dict[Any, list[Operation]]
@@ -41,15 +41,18 @@ _CALL, _RET = attrgetter("call"), attrgetter("ret")
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Whether these tasks are of a set as this file means it."""
+    """Return whether the key is a set with unique adds, and no removes or no whole-set reads."""
     if type(model) is not SetModel or not has_unique_values(ops, "add"):
         return False
     return _is_grow_only(ops) or not any(op.f == "read" and op.is_certain for op in ops)
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """The rank of the return that ends the shortest prefix with a violation, or None. Yields after
-    every look at a prefix, or at an element."""
+    """Find the return that ends the shortest non-linearizable prefix.
+
+    The generator yields periodically, and returns the rank of that return, or None if the key is
+    linearizable.
+    """
     if _is_grow_only(ops):
         return (
             yield from find_shortest_bad_prefix(
@@ -69,8 +72,11 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
 
 def _check_prefix(levels: GrowOnlySetLevels, end: int) -> int | None:
-    """Judge a prefix of a set that only grows, for `find_shortest_bad_prefix`. What is wrong is mostly complete at
-    the last return of its operations."""
+    """Return a rank up to `end` at which a grow-only set is not linearizable, or None.
+
+    A violation is usually complete at the last return of its operations, so that rank is tried
+    first.
+    """
     violation = levels.check_prefix(end)
     if violation is None:
         return None
@@ -83,7 +89,7 @@ def _is_grow_only(ops: Sequence[Operation]) -> bool:
 
 
 def _group_by_element(ops: Iterable[Operation]) -> OpsByElement:
-    """The operations on each element; reads of the whole are none."""
+    """Group adds, removes and completed lookups by element, ignoring whole-set reads."""
     groups: OpsByElement = {}
     for op in ops:
         if op.f in ("add", "remove") or (op.f == "contains" and op.is_certain):
@@ -92,7 +98,7 @@ def _group_by_element(ops: Iterable[Operation]) -> OpsByElement:
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Why the prefix up to rank `end` has no order, or None."""
+    """Return why the prefix up to rank `end` is not linearizable, or None if it is."""
     if _is_grow_only(ops):
         violation = GrowOnlySetLevels(ops).check_prefix(end)
         if violation is None:
@@ -108,8 +114,10 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contr
 
 
 def _minimize(ops: list[Operation], kind: str) -> list[Operation]:
-    """Drop the answers that a contradiction of this kind does not need (what only observes may be
-    dropped: what has no order without it has none with it)."""
+    """Drop the lookups that a contradiction of this `kind` does not need.
+
+    This is sound because removing a read-only operation keeps a history linearizable.
+    """
     updates = [op for op in ops if op.f != "contains"]
 
     def with_updates(subset: list[Operation]) -> list[Operation]:
@@ -123,35 +131,35 @@ def _minimize(ops: list[Operation], kind: str) -> list[Operation]:
     )
 
 
-# Sets that only grow, and are read as a whole: elements added once, none removed.
+# Grow-only sets with whole-set reads.
 
 
 class GrowOnlySetLevels:
-    """The tasks of a set by level.
+    """The operations on a grow-only set, arranged in levels by the size of each read.
 
-    All that an answer says is that one operation comes before another: a read comes after the adds
-    of what is in it and before the adds of what is not, an answer "there" after the add of its
-    element, an answer "absent" before it. So there is an order exactly if this and real time have
-    no cycle; any order without one is legal. (An add without an answer is part of it exactly if its
-    element was seen; else leave it out, which makes no answer wrong.)
+    Every response only imposes precedence constraints. A read follows the adds of the elements that
+    it contains, and precedes all other adds. A positive lookup follows the add of its element, and
+    a negative lookup precedes it. The history is therefore linearizable if and only if these
+    constraints and real time form no cycle. (An indeterminate add is included only if its element
+    was observed. Otherwise, omitting it invalidates no response.)
 
-    1 *Parted*. Of two reads one has all that is in the other: else each is before the other. So
-      reads are on *levels*, by what they saw, and an element on the least level of a read that has
-      it; above all levels if there is none.
-    2 *Doubled*. No element is twice in a read, and each was added by somebody: *phantom*.
-    3 *Late*. A cycle of what answers say and real time has just one step in real time, if it is a
-      shortest: of two, b before c and d before a in real time (with a up to b and c up to d by
-      answers), either b is before a, or d before c, in real time, which closes it sooner. So go up
-      the levels, with the latest call so far: nothing may have returned before the call of what
-      comes before it.
+    1. Of any two reads, one is a subset of the other, or each would precede the other
+       (DIVERGENT_READS). Reads therefore form *levels*. An element belongs to the lowest level that
+       contains it, or is above all levels if no read does.
+    2. No read contains an element twice (DUPLICATE), or one that was never added (PHANTOM).
+    3. A shortest cycle has exactly one real-time edge. Suppose it had two, b -> c and d -> a, with
+       responses ordering a <= b and c <= d. Then real time also has b -> a or d -> c, which closes
+       a shorter cycle. So it suffices to ascend the levels, tracking the latest call: no operation
+       may return before one of its predecessors is called (OUT_OF_ORDER).
     """
 
     def __init__(self, ops: Sequence[Operation]) -> None:
         self._adds = {strict_key(op.value): op for op in ops if op.f == "add"}
         self._lookups = [op for op in ops if op.f == "contains" and op.is_certain]
-        self._reads: list[tuple[frozenset[Any], Operation]] = []  # by size, which names a level
+        # sorted by size, which is the level
+        self._reads: list[tuple[frozenset[Any], Operation]] = []
         reads = sorted((op for op in ops if op.f == "read" and op.is_certain), key=_RET)
-        # The first thing that is wrong with reads by themselves. Later reads are left out.
+        # The first violation among the reads alone. Reads that return later are not inserted.
         self._read_violation = next(filter(None, map(self._insert_read, reads)), None)
         self._element_level = {
             element: len(larger)
@@ -161,7 +169,7 @@ class GrowOnlySetLevels:
         }
 
     def _insert_read(self, read: Operation) -> Contradiction | None:
-        """Put a read among the others by size, if it fits to those beside it."""
+        """Insert a read into the list sorted by size, or return its contradiction."""
         listed = element_keys(read.result)
         seen = frozenset(listed)
         if len(listed) > len(seen):
@@ -183,7 +191,7 @@ class GrowOnlySetLevels:
         return None
 
     def check_prefix(self, end: int) -> Contradiction | None:
-        """What is wrong with the prefix up to rank `end`, or None."""
+        """Return why the prefix up to rank `end` is not linearizable, or None if it is."""
         if self._read_violation and self._read_violation.ops[0].ret <= end:
             return self._read_violation
         present = _group_by_element(op for op in self._lookups if op.ret <= end and op.result)
@@ -201,8 +209,10 @@ class GrowOnlySetLevels:
     def _iter_precedence(
         self, present: OpsByElement, absent: OpsByElement, end: int
     ) -> Iterator[tuple[Operation, Operation]]:
-        """Go up the levels: each task, and of all that come before it the one called last. The adds
-        of one level come after all that is below it, and in any order."""
+        """Yield each operation with its latest-called predecessor, in ascending level order.
+
+        The adds of one level follow all lower levels, and are unordered among themselves.
+        """
         reads: dict[int, list[Operation]] = {}
         for seen, read in self._reads:
             if read.ret <= end:
@@ -229,7 +239,7 @@ class GrowOnlySetLevels:
             last_called = max([last_called, *reads.get(level, ())], key=_CALL)
 
     def _order_witnesses(self, earlier: Operation, later: Operation, end: int) -> list[Operation]:
-        """What shows that `earlier` comes before `later`: an add, a read, or both, by what they saw."""
+        """Return the adds and the read, if any, that prove that `earlier` precedes `later`."""
         if earlier.f == later.f == "read":
             missing = set(element_keys(later.result)) - set(element_keys(earlier.result))
             return [self._adds[next(iter(missing))]]
@@ -241,33 +251,33 @@ class GrowOnlySetLevels:
         return [*ops, next(read for read in reads if read.ret <= end)]
 
 
-# One element of a set: added once, removed, and asked for.
+# Sets with removes, checked one element at a time.
 
 
 def check_element(ops: Sequence[Operation], end: int) -> str | None:
-    """What is wrong with the operations on one element up to rank `end`, or None.
+    """Return the kind of violation among one element's operations up to rank `end`, or None.
 
-    Where no read of the whole set has to be placed, every operation is of one element, and a
-    history is linearizable exactly if that of each element is (Herlihy and Wing 1990:
-    linearizability is local). An element is absent until a moment p in the time of its add, then
-    there until a moment q in the time of one of its removes, or for ever, then absent again.
+    Without whole-set reads, every operation concerns one element, and a history is linearizable if
+    and only if each element's history is (locality; Herlihy and Wing 1990). An element is absent
+    until a point p during its add. It is then present until a point q during one of its removes, or
+    forever.
 
-    An answer "there" must have a moment between p and q in its time: call before q, return after p.
-    An answer "absent", and every other remove that was answered, must have one outside: not both
-    called after p and returned before q. So p may be as late as the add's return and the returns of
-    all "there" allow: that leaves least between p and q, and what it rules out for q (a remove that
-    had returned by then) only makes p and q one moment, for which case 2 is. Let P be this latest
-    p, T the latest call of a "there". Then there is an order exactly if one of these holds:
+    A positive lookup must overlap the span from p to q: it is called before q and returns after p.
+    A negative lookup, and every other completed remove, must reach *outside* that span: it cannot
+    both be called after p and return before q. So p can be as late as the returns of the add and of
+    all positive lookups allow. That minimizes the span. It only excludes removes that had returned
+    by then, and for those p and q can coincide (case 2). Let P be this latest p, and T the latest
+    call of a positive lookup. The history is linearizable if and only if one of these holds:
 
-    1 Some remove can have q = max(its call, T), where that is after P: it had not returned by then,
-      and nothing that has to be outside was called after P and returned before q.
-    2 Some remove can be at the same moment as the add, between max(its call, T, the add's call) and
-      min(its return, P): nothing is between p and q.
-    3 For ever: nothing that has to be outside was called after P.
+    1. Some remove can take effect at q = max(its call, T), with q > P. It has not returned by q,
+       and no operation that must reach outside is called after P and returns before q.
+    2. Some remove can take effect together with the add, between max(its call, T, the add's call)
+       and min(its return, P). The span is then empty.
+    3. The element stays forever: no operation that must reach outside is called after P.
 
-    An add without an answer took effect exactly if somebody was told "there"; where nobody was,
-    leave it out: removes of what is absent, and "absent", are always legal. A remove without an
-    answer may be the one at q, and else is left out.
+    An indeterminate add is included if and only if a lookup saw the element. Otherwise it is
+    omitted, which makes all removes and negative lookups legal. An indeterminate remove is either
+    the one at q, or omitted.
     """
     invoked = [as_of_rank(op, end) for op in ops if op.call <= end]
     add = next((op for op in invoked if op.f == "add"), None)

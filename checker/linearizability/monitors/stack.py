@@ -1,30 +1,31 @@
-"""Stacks onto which no value is pushed twice, without a search.
+"""The monitor for stacks on which no value is pushed twice.
 
-Lives are those of lifetimes.py. A life with `leaving` before `inside` (never surely inside) can be
-left out: at any moment between the two the value can be pushed and popped at once, whatever else
-there is. Of the others:
+Intervals are defined in element_intervals.py. A value with `take_call` before `put_ret` is never
+definitely present, and can be omitted: at any time between the two, it can be pushed and
+immediately popped. For the other values:
 
-1 An empty answer needs a moment between its call and return at which no value is surely inside.
-2 *Part*. At a moment g at which no value is surely inside, the lives part into those with inside <
-  g and the rest. There is an order of all exactly if there is one of each part: no operation of the
-  second part returns before one of the first part is called (returns are at least `inside`, calls
-  at most `leaving`), so that the second's order can follow the first's; and each ends with an empty
-  stack. Empty answers fit between. So it is enough to look at *clusters*: lives that cover a
-  stretch from s to f, at each moment inside which some value is surely inside.
-3 *Wrap*. A value of a cluster that may be pushed before s (put < s) and popped after f (out > f)
-  can be left out: an order of the others may begin with its push, as no other operation of the
-  cluster returns before s (the least `inside`), and end with its pop, as none is called after f.
-4 *Stuck*. A cluster of which no value may wrap the others has no order. Something is inside at each
-  moment between s and f. So the value that is pushed first is popped last: when it is popped the
-  stack is empty, which cannot be between s and f unless another is surely inside. So it is pushed
-  before s, since the value that is surely inside from s on is pushed by then, and popped after f.
+1. A pop that found the stack empty must span a time at which no value is definitely present.
+2. A time g at which no value is definitely present splits the values into those with `put_ret` < g
+   and the rest. The whole is linearizable if and only if both groups are. No operation of the
+   second group returns before one of the first is called (returns are at least `put_ret`, and calls
+   at most `take_call`), so the second linearization can follow the first. Each leaves the stack
+   empty, and empty pops fit in between. It therefore suffices to check *clusters*: intervals that
+   keep some value definitely present throughout a span from s to f.
+3. A value *wraps* its cluster if it can be pushed before s (`put_call` < s) and popped after f
+   (`take_ret` > f). It can be omitted. A linearization of the others can start with its push,
+   because no operation of the cluster returns before s, and end with its pop, because none is
+   called after f.
+4. A cluster that no value wraps is not linearizable. The stack is never empty between s and f, and
+   popping the first value pushed would empty it, so that value is popped after f. It is also pushed
+   before s, because the value that is definitely present from s on has been pushed by then. So it
+   would wrap the cluster.
 
-What is left out never comes back, and clusters only fall apart. So: find the first cluster, leave
-out the values that may wrap it, and so on, until nothing is left or a cluster is stuck. That takes
-O(n log n) if few operations overlap, since only pushes that are open at s may wrap.
+Omitting values can only split clusters. The algorithm therefore finds the first cluster, omits the
+values that wrap it, and repeats until no value remains or a cluster has no wrapping value. This
+takes O(n log n) if few operations overlap, because only pushes that are open at s can wrap.
 
-Source: after Lee and Mathur 2025 (values that can be left out), derived anew for ranks, unknown
-outcomes, empty answers and the drain.
+Omitting values follows Lee and Mathur 2025, rederived here for ranks, indeterminate operations,
+empty pops and the drain.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ from weaklink.checker.linearizability.monitors.element_intervals import (
 def find_conflict(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """What contradicts what, or None."""
+    """Return a conflict with stack semantics, or None if the intervals are linearizable."""
     definite = sorted(
         (interval for interval in intervals if interval.put_ret < interval.take_call),
         key=attrgetter("put_ret"),
@@ -54,7 +55,7 @@ def find_conflict(
     put_rets = [interval.put_ret for interval in definite]
     remaining = _MaxSegmentTree([interval.take_call for interval in definite])
     not_called = sorted(range(len(definite)), key=lambda i: -definite[i].put_call)
-    called: list[int] = []  # those that are left and may be pushed before s
+    called: list[int] = []  # remaining values that can be pushed before s
     for first, s in enumerate(put_rets):
         while not_called and definite[not_called[-1]].put_call < s:
             called.append(not_called.pop())
@@ -73,8 +74,10 @@ def find_conflict(
 
 
 class _MaxSegmentTree:
-    """The lives that are left, by place, and when they are leaving. It is a tree in which each
-    node n has the greater of nodes 2n and 2n + 1, and a life that is left out has -1."""
+    """A segment tree for range-maximum queries over non-negative integers, with removal.
+
+    Node n holds the maximum of nodes 2n and 2n + 1. A removed entry holds -1.
+    """
 
     def __init__(self, values: list[int]) -> None:
         self._size = len(values)
@@ -86,14 +89,13 @@ class _MaxSegmentTree:
         return self._tree[self._size + index] >= 0
 
     def remove(self, index: int) -> None:
-        """Leave a life out."""
         tree, node, maximum = self._tree, self._size + index, -1
         while node and tree[node] != maximum:
             tree[node] = maximum
             maximum, node = max(maximum, tree[node ^ 1]), node // 2
 
     def range_max(self, first: int, last: int) -> int:
-        """When the last is leaving of those from place `first` to before `last`."""
+        """Return the maximum of the remaining `values[first:last]`, or -1 if there are none."""
         tree, maximum = self._tree, -1
         first, last = first + self._size, last + self._size
         while first < last:

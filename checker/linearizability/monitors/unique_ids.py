@@ -1,9 +1,8 @@
-"""Unique ids: what is given out must differ from all that was given out before.
+"""The monitor for ID generators, which must never issue the same ID twice.
 
-Nothing else can go wrong: two operations with different answers may come in either order, and one
-without an answer has given out some id that nobody was told. So the first return of an id that had
-been returned ends the shortest prefix with a violation, and there is no search. (Before that return
-the second id is not known to have been given out: its operation may not have happened yet.)
+No other anomaly is possible. Operations with different results commute, and an indeterminate
+operation may have issued any unused ID. The shortest non-linearizable prefix therefore ends at the
+first return of a duplicate. (Until then, the second operation may not have taken effect.)
 """
 
 from __future__ import annotations
@@ -19,23 +18,22 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
 from weaklink.checker.models.base import Model, strict_key
 from weaklink.checker.models.counter import UniqueIdsModel
 
-DUPLICATE_ID = "given twice"  # two operations that were answered the same id, by return
+DUPLICATE_ID = "given twice"  # ops: two operations that returned the same ID, in return order
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Whether these tasks are those of something that gives out ids."""
     return type(model) is UniqueIdsModel
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """The rank of the first return of an id that had been given out, or None. Never yields."""
+    """Find the rank of the first return of a duplicate ID, or None. The generator never yields."""
     duplicate = explain_violation(model, ops, WHOLE_HISTORY)
     return None if duplicate is None else duplicate.ops[1].ret
     yield
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """The first id that was given out twice in the prefix up to rank `end`, or None."""
+    """Return the first duplicate ID in the prefix up to rank `end`, or None."""
     issued: dict[Hashable, Operation] = {}
     for op in sorted((op for op in ops if op.ret <= end), key=lambda op: op.ret):
         first = issued.setdefault(strict_key(op.result), op)

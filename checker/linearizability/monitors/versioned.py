@@ -1,27 +1,26 @@
-"""Versioned registers: the answers say which change came when, so there is no search.
+"""The monitor for versioned registers, whose responses reveal the order of the updates.
 
-Each change makes the next version, so there is one chain of states, as in
-checker/linearizability/monitors/append_only.py.
+Each update creates the next version, so the states form a single chain, as in append_only.py.
 
-1 Told     each version was made by one operation, which wrote what was read in it. A compare-and-
-           set of a version makes the next one, also where its answer was lost.
-2 Filled   a version up to the highest that was seen, of which no answer tells, was made by
-           something without an answer, called before all that saw this version or a later one
-           returned. By a compare-and-set of the version before, if there is one in time, which can
-           do nothing else: by that called first. Else by a write. Versions of which the value is
-           known come first, in order: each takes, of the writes of its value that are in time, the
-           last one called. The others take what is left. (Proof: the bounds rise with the versions,
-           so whatever is in time for one is so for the later ones; and to leave an earlier call
-           instead of a later one is never worse for the versions to come.)
-3 Ordered  nothing of one version returned before something of an earlier one was called.
-4 Refused  compare-and-sets that were refused and do not say what they saw: at one moment of each
-           the version was another. So the version began after the call, or the next one before the
-           return. Going up, all that matters of a version is when it began; as early as it can, or
-           just after one of these calls. After the highest version there may be more, of operations
-           without an answer, where a refusal needs them.
+1. Consistency. Each version was created by one operation, which wrote the value that was read at
+   that version. A compare-and-set on a version creates the next one, even if its response was lost.
+2. Gaps. A version without a known writer, up to the highest one observed, was created by an
+   indeterminate operation. That operation must be *in time*: called before any operation on this or
+   a later version returned. The earliest compare-and-set on the previous version is preferred if it
+   is in time, because it can fill no other gap. Otherwise a write is used. Versions with a known
+   value go first, in order, and each takes the latest write of that value that is in time. The
+   other versions take the remaining writes. (Proof: deadlines rise with the version, so a write
+   that is in time for one version is in time for all later ones, and leaving an earlier call unused
+   is never worse than leaving a later one.)
+3. Real-time order. No operation on a version returned before one on an earlier version was called.
+4. Failed compare-and-sets that do not report what they saw. At some point during each, the version
+   differed from the expected one. So that version started after the call, or the next one started
+   before the return. Ascending the chain, only each version's start time matters, and it is either
+   as early as possible or just after one of these calls. Indeterminate operations may extend the
+   chain if a failure requires it.
 
-1 to 3 are exact. In 4 writes without an answer could have been chosen otherwise: where there are
-some and no beginnings are found, this is UNDECIDED.
+Steps 1 to 3 are exact. Step 4 depends on which indeterminate writes step 2 chose, so if there are
+any and step 4 fails, the result is UNDECIDED.
 """
 
 from __future__ import annotations
@@ -53,20 +52,19 @@ from weaklink.checker.models.register import (
     is_pair,
 )
 
-# Kinds, beside those of append_only.py. The value of a contradiction is a version.
+# Kinds of contradiction, in addition to those in append_only.py. Their `value` is a version.
 INVALID_RESPONSE = "an answer that its operation cannot give"
-CONFLICTING_VALUES = "two values of one version"  # who told each; nobody tells the initial value
-# the refusal; in a short history also why
+CONFLICTING_VALUES = "two values of one version"  # ops: each value's source, except the initial one
+# ops: the failed compare-and-set and, in a short history, the operations that it contradicts
 SPURIOUS_CAS_FAILURE = "refused though the version was right"
 
 INCONCLUSIVE = Contradiction("unsure", ())
 
-MAX_OPS_TO_MINIMIZE = 300  # tasks among which those are looked for that a refusal contradicts
+MAX_OPS_TO_MINIMIZE = 300  # A spurious failure in a longer history is not minimized.
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Whether these tasks are of a versioned register of which every answered write tells the
-    version that it made."""
+    """Return whether the key is a versioned register whose completed writes report versions."""
     if type(model) is not VersionedRegisterModel:
         return False
     return all(
@@ -75,8 +73,11 @@ def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """The rank of the return that ends the shortest prefix with a violation, or None; UNDECIDED:
-    see the module. Yields after every look at a prefix."""
+    """Find the return that ends the shortest non-linearizable prefix.
+
+    The generator yields after each prefix. It returns the rank of that return, None if the key is
+    linearizable, or UNDECIDED (see the module docstring).
+    """
 
     def check_prefix(end: int) -> int | None:
         violation = _check_prefix(model, ops, end)
@@ -86,8 +87,11 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Why the prefix up to rank `end` has no order, or None. What returned later may not have
-    happened, and if it did, then with the same answer."""
+    """Return why the prefix up to rank `end` is not linearizable, or None if no reason is found.
+
+    An operation that returned after `end` may not have happened. If it did, it has its recorded
+    result.
+    """
 
     def has_spurious_failure(subset: Sequence[Operation]) -> bool:
         violation = _check_prefix(model, subset, end)
@@ -104,7 +108,7 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contr
 
 
 def _check_prefix(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Why the prefix up to rank `end` has no order, None where it has one, or UNSURE."""
+    """Return a contradiction up to rank `end`, INCONCLUSIVE, or None if there is none."""
     invoked = [op for op in ops if op.call <= end]
     versions = _VersionChain(*model.initial())
     for op in invoked:
@@ -119,23 +123,23 @@ def _check_prefix(model: Model, ops: Sequence[Operation], end: int) -> Contradic
 
 
 class _VersionChain:
-    """The operations of a prefix by the versions that they made or saw: the places of `chain`."""
+    """The operations of a prefix, grouped by version. Versions are the positions of `chain`."""
 
     def __init__(self, value: Any, version: int) -> None:
         self.chain = StateChain({}, {}, version)
         self._values: dict[int, Any] = {version: value}
-        self._value_sources: dict[int, Operation] = {}  # who told the value of a version
-        # what can have made only this version, by call
+        self._value_sources: dict[int, Operation] = {}  # the operation that revealed each value
+        # Pending operations that can only have created this version, in call order.
         self._candidates: dict[int, list[Operation]] = {}
-        # writes without an answer by value, by call
+        # Indeterminate writes by value, in call order.
         self._pending_writes: dict[Any, list[Operation]] = {}
-        # those of them that no version needs, the last call first
+        # The indeterminate writes that no version needs, latest call first.
         self._unused_writes: list[Operation] = []
-        self._failed_cas: dict[int, list[Operation]] = {}  # by the version that was not there
+        self._failed_cas: dict[int, list[Operation]] = {}  # by expected version
         self._deadlines: dict[int, int] = {}
 
     def add_completed(self, op: Operation) -> Contradiction | None:
-        """Part 1: sort in an operation that was answered."""
+        """Add a completed operation, and return any contradiction that it causes (step 1)."""
         chain, version = self.chain, _op_version(op)
         if version is None:
             if op.f == "refused":
@@ -157,7 +161,7 @@ class _VersionChain:
         return self._record_value(version, op.result[0], op) if is_pair(op.result) else None
 
     def _record_value(self, version: int, value: Any, op: Operation) -> Contradiction | None:
-        """An operation says that a version has this value."""
+        """Record that `op` saw `value` at `version`, and return any contradiction."""
         if version not in self._values:
             self._values[version], self._value_sources[version] = value, op
         elif not strict_equal(self._values[version], value):
@@ -166,7 +170,7 @@ class _VersionChain:
         return None
 
     def add_pending(self, op: Operation) -> None:
-        """Sort in an operation that may not have happened."""
+        """Add an operation that had not returned by the end of the prefix."""
         if op.f not in ("write", "cas"):
             return
         if (version := _op_version(op)) is None:
@@ -175,7 +179,7 @@ class _VersionChain:
             self._candidates.setdefault(version, []).append(op)
 
     def fill_gaps(self) -> Contradiction | None:
-        """Part 2: find who made the versions of which no answer tells."""
+        """Assign a pending operation to each unwritten version, or report a phantom (step 2)."""
         writers, values = self.chain.writers, self._values
         deadlines = self._deadlines = self.chain.deadlines()
         for version, ops in self._candidates.items():
@@ -201,8 +205,10 @@ class _VersionChain:
         return None
 
     def check_failed_cas(self) -> Contradiction | None:
-        """Part 4: a refusal that says nothing but that the version differed, where it did not; None
-        if all can be placed. `fill` must have been done, and the order be right."""
+        """Find a failed compare-and-set whose expected version was current throughout (step 4).
+
+        Returns None if all failures can be placed. Steps 2 and 3 must have passed.
+        """
         chain, top = self.chain, self.chain.max_position()
         starts, last_call, version = [-1], -1, chain.start
         while self._failed_cas:
@@ -230,7 +236,7 @@ class _VersionChain:
         return None
 
     def _extend_chain(self, version: int) -> bool:
-        """Let one version more be made, by what was called first."""
+        """Create `version` with the earliest suitable pending operation; return False if none."""
         candidates = [*self._candidates.get(version, ())[:1], *self._unused_writes[-1:]]
         if not candidates:
             return False
@@ -240,8 +246,12 @@ class _VersionChain:
         return True
 
     def _spurious_failure(self, version: int, start: int) -> Contradiction:
-        """The refusal that returned first of those called after a version began; else one that
-        kept an earlier version from being there. UNSURE if there are writes without an answer."""
+        """Choose the failed compare-and-set to report when `version` cannot end in time.
+
+        This is the first to return among those on this version that were called after `start` or,
+        if there are none, among all failures. Returns INCONCLUSIVE if there are indeterminate
+        writes.
+        """
         if self._pending_writes:
             return INCONCLUSIVE
         late = [op for op in self._failed_cas.get(version, ()) if op.call > start]
@@ -252,18 +262,21 @@ class _VersionChain:
 
 
 def _op_version(op: Operation) -> int | None:
-    """The version that an operation made or saw, None where that is not known."""
+    """Return the version that an operation created or saw, or None if it is unknown."""
     version: int | None = op.value[0] + 1 if op.f == "cas" else get_version(op.result)
     return version
 
 
 def _end_deadline(start: int, failed_cas: Sequence[Operation]) -> int:
-    """By when a version that began just after a moment must be over."""
+    """Return the rank by which a version that started just after `start` must be replaced.
+
+    `failed_cas` are the failed compare-and-sets that expected this version.
+    """
     return min((op.ret for op in failed_cas if op.call > start), default=FOREVER)
 
 
 def _prune_starts(starts: Sequence[int], failed_cas: Sequence[Operation]) -> list[int]:
-    """The beginnings of which each leaves more time than the ones before it."""
+    """Keep only the start ranks that let a version end later than all earlier starts do."""
     useful: list[int] = []
     for start in starts:
         if not useful or _end_deadline(start, failed_cas) > _end_deadline(useful[-1], failed_cas):

@@ -1,1 +1,1 @@
-"""Searches for an order of a key's operations."""
+"""General search algorithms that look for a linearization of a key's operations."""

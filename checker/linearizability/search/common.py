@@ -1,4 +1,4 @@
-"""What the searches share: slices of work, a meter of memory, and what comes out."""
+"""Shared by the searches: time slicing, progress, memory accounting and the event scan."""
 
 from __future__ import annotations
 
@@ -13,37 +13,38 @@ from weaklink.checker.models.base import BLIND, OBSERVER, Model
 
 T = TypeVar("T")
 
-CONFIGS_PER_SLICE = 512  # configurations looked at between two times that a search can be stopped
+CONFIGS_PER_SLICE = 512  # configurations explored between two yields
 
-BYTES_PER_CONFIG = 300  # measured: a tuple of ints, its place in a dict and in a heap
+BYTES_PER_CONFIG = 300  # measured: a tuple of ints, plus its dict and heap entries
 
 
-# A search stops after every slice, and yields how many configurations it holds. It returns what an
-# exact algorithm does: the rank of a return up to which there is no order, or None if there is one.
+# A search yields the number of stored configurations after each slice of work. Like a monitor, it
+# returns the rank of a return that ends a non-linearizable prefix, or None if the key is
+# linearizable.
 ResumableSearch = Generator[int, None, int | None]
 
-MAX_HOTSPOT_OPS = 10  # operations that are named as those that made a key hard
+MAX_HOTSPOT_OPS = 10  # operations reported as the reason why a key was hard to check
 
 
 class SearchSteps(Protocol):
-    """What Progress asks of the scan that a search goes through."""
+    """The view of a search's steps that `SearchProgress` needs. Step k is the kth return."""
 
     def return_rank(self, k: int) -> int:
-        """The rank of the return at step k."""
+        """Return the rank of the return at step `k`."""
         ...
 
     def open_history_indices(self, k: int) -> list[int]:
-        """The places in the history (Task.at) of the tasks open at step k, those of unknown outcome
-        first, then those that return first."""
+        """Return the operation IDs open at step `k`: indeterminate first, then by return."""
         ...
 
 
 class SearchProgress:
-    """How far the search of one key has come, for the case that it is not decided.
+    """The progress of the searches on one key, which is reported if the key stays undecided.
 
-    `proved_rank` is the rank of the last event up to which the key's history is proved linearizable, -1
-    where nothing is: any configuration that comes past a return proves it, also one of a narrow
-    beam or of a depth-first search. Only searches of the key's own model may say so.
+    Attributes:
+        proved_rank: The rank up to which the history is proved linearizable, or -1. Any
+            configuration that passes a return is a proof, even in a beam or depth-first search.
+            Searches of a relaxed model must not update it.
     """
 
     def __init__(self) -> None:
@@ -52,20 +53,22 @@ class SearchProgress:
         self._peak_step: tuple[SearchSteps, int] | None = None
 
     def record_reached(self, scan: SearchSteps, k: int) -> None:
-        """A configuration has come past every return before step k."""
+        """Record that a configuration has passed every return before step `k`."""
         if k > 0:
             self.proved_rank = max(self.proved_rank, scan.return_rank(k - 1))
 
     def record_explored(self, scan: SearchSteps, k: int, count: int) -> None:
-        """A search of any kind has looked at so many configurations at step k."""
+        """Record that a search explored `count` configurations at step `k`."""
         if count > self._peak_count:
             self._peak_count = count
             self._peak_step = scan, k
 
     @property
     def hotspot_ops(self) -> list[int]:
-        """The places of operations open where most configurations were looked at, those of unknown
-        outcome first, at most MOST_HARD."""
+        """The IDs of the operations open at the most expensive step, indeterminate ones first.
+
+        At most MAX_HOTSPOT_OPS are listed.
+        """
         if self._peak_step is None:
             return []
         scan, k = self._peak_step
@@ -73,7 +76,7 @@ class SearchProgress:
 
 
 def run_to_completion(generator: Generator[Any, None, T]) -> T:
-    """What a search returns, or any other work that stops now and then, without stopping it."""
+    """Exhaust a generator and return its return value."""
     while True:
         try:
             next(generator)
@@ -83,7 +86,7 @@ def run_to_completion(generator: Generator[Any, None, T]) -> T:
 
 
 class MemoryMeter:
-    """Counts the configurations that searches remember."""
+    """The number of configurations that the searches store, and its limit."""
 
     def __init__(self, limit_bytes: int) -> None:
         self.limit = max(1, limit_bytes // BYTES_PER_CONFIG)
@@ -91,26 +94,38 @@ class MemoryMeter:
 
     @property
     def is_full(self) -> bool:
-        """Whether the limit has been passed."""
+        """Whether the limit is exceeded."""
         return self.used > self.limit
 
 
-# The order in which both searches go through a key: from one return to the next.
+# The event scan: the searches traverse a key's history from one return to the next.
 
-MAX_CLASS_PAIRS = 1_000_000  # of classes that `drop_idle` compares
+MAX_CLASS_PAIRS = 1_000_000  # limit on the pairs of classes that `drop_unobservable` compares
 
 
 class OpenOpGroup(Struct, frozen=True, gc=False):
-    """The open tasks of one class. `bits` are in the order of their returns, those that never
-    return last, by call: the first that is not linearized yet is the only candidate (rule R2)."""
+    """The open operations of one class.
+
+    `bits` is in return order, followed by the indeterminate operations in call order. Only the
+    first one that is not yet linearized is a candidate (rule R2 in frontier.py).
+    """
 
     op_class: int
     bits: tuple[int, ...]
 
 
 class StepView(Struct, frozen=True):
-    """What is open at one step. `observers` are (bit, class); `new_observers` those of them called since
-    the step before. `blind_mask` has the bits of the blind writes that will return."""
+    """The operations that are open at one step.
+
+    Attributes:
+        bit: The bit of the operation that returns at this step.
+        op_class: The class of that operation.
+        observers: The `(bit, class)` of each open read-only operation.
+        new_observers: The observers called since the previous step.
+        blind_writes: The open blind writes, by class.
+        updates: The other open operations, by class.
+        blind_mask: The bits of the blind writes that eventually return.
+    """
 
     bit: int
     op_class: int
@@ -122,13 +137,13 @@ class StepView(Struct, frozen=True):
 
 
 class EventScan:
-    """One key's tasks as steps, with its state table. `drop` leaves out the tasks that make no
-    difference to whether there is an order.
+    """One key's operations as a sequence of steps, one for each return, with their state table.
 
-    At step k the task `returns[k]` must be linearized, and the tasks that have been called before
-    that and have not returned are open. Each open task has a bit of a mask: a returned task's bit
-    is used again, so masks are as wide as the most tasks that were ever open together (and may be
-    wider than 64 bits).
+    At step k, operation `returns[k]` must be linearized. The *open* operations are those that have
+    been called and have not yet returned. Each has a bit in a mask. Bits are reused after a return,
+    so the mask width is the peak number of open operations, which may exceed 64.
+
+    With `prune`, indeterminate operations that cannot affect the verdict are dropped.
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation], *, prune: bool = True) -> None:
@@ -160,21 +175,25 @@ class EventScan:
         self._views: dict[int, StepView] = {}
 
     def return_rank(self, k: int) -> int:
-        """The rank of the return at step k."""
+        """Return the rank of the return at step `k`."""
         return self.ops[self.returns[k]].ret
 
     def open_history_indices(self, k: int) -> list[int]:
-        """The places in the history of the tasks open at step k, those of unknown outcome first,
-        then those that return first."""
+        """Return the operation IDs open at step `k`: indeterminate first, then by return."""
         return [self.ops[i].op_id for i in self.open_ops(k)]
 
     def open_ops(self, k: int) -> list[int]:
-        """The tasks open at step k, as places in `tasks`, in the order of `open`."""
+        """Return the `ops` indices open at step `k`: indeterminate first, then by return."""
         return [*self.indeterminate[: self._indeterminate_counts[k]], *self._open_by_step[k]]
 
     def _assign_bits(self) -> tuple[list[int], list[list[int]], list[int]]:
-        """Each task's bit; at each step the open tasks that will return, by return; and the number
-        of those tasks called by then that never will."""
+        """Assign a mask bit to each operation.
+
+        Returns:
+            The bit of each operation; for each step, the open operations that eventually return, in
+                return order; and for each step, the number of indeterminate operations called so
+                far.
+        """
         ops = self.ops
         bits = [0] * len(ops)
         free: list[int] = []
@@ -201,7 +220,7 @@ class EventScan:
         return bits, open_by_step, indeterminate_counts
 
     def view(self, k: int) -> StepView:
-        """What is open at step k; remembered, since a depth-first search comes back."""
+        """Return the operations open at step `k`, cached because searches revisit steps."""
         cached = self._views.get(k)
         if cached is None:
             cached = self._views[k] = self._build_view(k)
@@ -252,16 +271,24 @@ def drop_unobservable(
     has_indeterminate: Any,
     sensitive_classes: Any,
 ) -> None:
-    """Find the tasks of unknown outcome that do not matter: observers, and updates that nothing
-    could tell. By class, `has_completed` says whether some task returns, and `has_indeterminate` whether some task never
-    does; that is cleared where these can be left out. `sensitive_classes` is room for a list of classes.
-    This works on a Table and lists, and as a part of a kernel on arrays.
+    """Clear `has_indeterminate` for the classes whose indeterminate operations can be dropped.
 
-    An update that may be left out can be dropped if in every state after it only blind operations
-    are legal. Proof: where it was taken, a blind operation (or nothing) comes next; leave it out,
-    and that one is still legal and leads to the same state. The other way round is plain. A refused
-    compare-and-set that does not say what it saw is legal in most states, so it keeps such updates
-    in: they may be what made the value differ. Dropping one may bare another, hence the loop.
+    These are observers, and updates whose effect no operation could observe. An indeterminate
+    update can be dropped if only blind operations are legal in the state after it. Proof: in a
+    linearization, it is followed by a blind operation or by nothing. Without it, that operation is
+    still legal and leads to the same state. The converse is trivial. A failed compare-and-set that
+    does not report what it saw is legal in most states, so it keeps such updates: they may explain
+    why the value differed. Dropping one class can make another unobservable, hence the loop.
+
+    The function runs on a `StateTable` and lists, and also inside a kernel on arrays.
+
+    Args:
+        kinds: The kind of each class.
+        target_states: The fixed resulting state of each class, or ILLEGAL.
+        table: The transitions, indexed by `[state, class]`.
+        has_completed: Whether each class has an operation that returns.
+        has_indeterminate: Whether each class has an operation that never returns. Updated in place.
+        sensitive_classes: Scratch space with one entry for each class.
     """
     is_changed = True
     while is_changed:

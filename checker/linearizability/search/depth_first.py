@@ -1,8 +1,8 @@
-"""The depth-first search (Wing and Gong 1993, with Lowe's memo): finds an order fast, if any.
+"""Depth-first search for a linearization (Wing and Gong 1993, with Lowe's memoization).
 
-A configuration is (step, state, the open tasks linearized so far). Tasks that returned before the
-step are linearized in every configuration, so they need no bit: the memo is of configurations, not
-of whole pasts.
+A configuration is (step, state, mask of linearized open operations). Operations that returned
+before the step are linearized in every configuration, so they need no bit, and the memo does not
+store whole paths.
 """
 
 from __future__ import annotations
@@ -25,9 +25,11 @@ DepthFirstConfig = tuple[int, int, int]
 
 
 def depth_first_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Search for an order. Uses two rules of the frontier search (see
-    checker/linearizability/search/frontier.py), R1 and R2, which need nothing of the model; so it
-    is a second opinion on R3 to R5."""
+    """Search depth-first for a linearization.
+
+    Only the model-independent rules R1 and R2 from frontier.py are used, so this search also serves
+    as a cross-check of R3 to R5.
+    """
     deepest = 0
     for count, (k, _, _) in enumerate(_visit_configs(scan), 1):
         if k > deepest:
@@ -43,8 +45,11 @@ def depth_first_search(scan: EventScan, progress: SearchProgress) -> ResumableSe
 def reachable_states_during(
     model: Model, ops: Sequence[Operation], last_op: Operation, max_slices: int
 ) -> list[Any] | None:
-    """The states that an object whose history has no order can come to while `last_op` is open, and
-    perhaps some more; None where that takes more than so many slices of work."""
+    """Return a superset of the model states reachable while `last_op` is open.
+
+    The history must be non-linearizable. Returns None if this takes more than `max_slices` slices
+    of work.
+    """
     scan = EventScan(model, ops, prune=False)
     first_step = sum(scan.ops[i].ret < last_op.call for i in scan.returns)
     visits = _visit_configs(scan)
@@ -55,9 +60,11 @@ def reachable_states_during(
 
 
 def reachable_states_by_step(scan: EventScan, max_slices: int) -> list[set[int]] | None:
-    """For each step the states in which some order comes to it: once all that returned before it is
-    done, perhaps with some of what was open then. None where that takes more than so many slices of
-    work."""
+    """Return, for each step, the IDs of the states in which a partial linearization can reach it.
+
+    A step is reached once all earlier returns are linearized, possibly with some open operations.
+    Returns None if this takes more than `max_slices` slices of work.
+    """
     states: list[set[int]] = [set() for _ in range(len(scan.returns) + 1)]
     visits = _visit_configs(scan)
     initial = -1, 0, [_advance(scan, 0, 0, 0)]
@@ -69,7 +76,7 @@ def reachable_states_by_step(scan: EventScan, max_slices: int) -> list[set[int]]
 
 
 def _visit_configs(scan: EventScan) -> Iterator[tuple[int, int, list[DepthFirstConfig]]]:
-    """The step and the state of each configuration, depth first, and those that follow it."""
+    """Yield `(step, state, successors)` for each reachable configuration, depth-first."""
     seen: set[DepthFirstConfig] = set()
     stack = [_advance(scan, 0, 0, 0)]
     while stack:
@@ -82,8 +89,10 @@ def _visit_configs(scan: EventScan) -> Iterator[tuple[int, int, list[DepthFirstC
 
 
 def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFirstConfig]:
-    """The configurations after one more task; the one to try first is last: the task that must
-    return, then those that return soon."""
+    """Return the configurations that linearize one more operation, most promising last.
+
+    The operation that returns at step `k` is the most promising.
+    """
     view, step = scan.view(k), scan.table.next
     moves = []
     for groups in (view.updates, view.blind_writes):
@@ -99,8 +108,7 @@ def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFir
 
 
 def _advance(scan: EventScan, k: int, state: int, done: int) -> DepthFirstConfig:
-    """A configuration with every observer linearized that the state allows (R1), moved on to the
-    first step whose task is not linearized."""
+    """Linearize the observers that `state` allows (R1), and skip already linearized steps."""
     last, step = len(scan.returns), scan.table.next
     while k < last:
         view = scan.view(k)

@@ -1,38 +1,42 @@
-"""The just-in-time search (Lowe 2017): finds a contradiction fast, and its shortest prefix.
+"""Just-in-time linearization (Lowe 2017), which finds the shortest non-linearizable prefix fast.
 
-It goes from return to return and keeps the *frontier*: every configuration that the history so far
-allows. At the return of x it searches, from each configuration that lacks x, over the open tasks
-until x is linearized. An empty frontier means that the history up to that return is not
-linearizable. Proof that stopping at x loses nothing: in any linearization, cut the order just after
-x; the part before the cut is what the search finds.
+The search advances from return to return, and keeps the *frontier*: all configurations that the
+history so far allows. At the return of operation x, it extends each configuration that lacks x with
+open operations until x is linearized. An empty frontier means that the history up to that return is
+not linearizable. Stopping at x loses nothing: cut any linearization just after x, and the search
+finds the part before the cut.
 
-Five rules keep the frontier small. A *blind* write is one that is legal in every state and leads
-always to the same one; a write is *visible* if it is linearized explicitly.
+Five rules keep the frontier small. A *blind* write is legal in every state, and always leads to the
+same state. A write is *visible* if it is linearized explicitly. A *completion* extends a
+configuration to a full linearization.
 
-R1 Eager observers. A task that never changes the state where it is legal is linearized as soon as
-   the state allows it. In any completion in which it comes later, move it forward to now: it is
-   legal, and the others see the same states.
-R2 Same-task symmetry. Of the open, unlinearized tasks of one class only the one that returns first
-   is a candidate (equal times: by the order of events). In any completion that takes another of
-   them first, swap the two: the one that returns first has a place no later than its return, where
-   the other is still open. If the first is absorbed there (R3), so is the other after the swap,
-   since it is open when the first is linearized.
-R3 Absorption. When a blind write is linearized, every other open blind write may later be taken to
-   have happened just before it, seen by nobody: then it was open, and its state is overwritten at
-   once. It becomes *settled*: at its return the state may stay as it is. It may also still be made
-   visible, so both configurations are kept. A blind write that is not settled must be visible.
-   Unknown writes are settled always: they may never have happened.
-R4 Usefulness. Within a search towards x, a blind write other than x is taken only if it newly
-   satisfies an open observer or enables an open update. Take a shortest completion whose next task
-   is another blind write u. After u nothing that is not blind is legal and new, so the next task is
-   a blind write again (u is not x, so the search goes on). Leave u out: the next one absorbs it
-   (R3). That completion is shorter.
-R5 Dominance. For two configurations with the same state and the same finished updates, the first
-   makes the second superfluous if it has satisfied all observers and settled all writes that the
-   second has, and has used up only writes and unknown updates that the second has used up too. Any
-   completion of the second is one of the first: skip the observers that are satisfied; a write used
-   only by the second is settled in the first, so let its return pass. It is no longer than the
-   second's, so pruning inside a search, where R4 argues by shortest completions, is sound also.
+R1, eager observers. An observer (an operation that never changes the state) is linearized as soon
+as the state allows it. In any completion that has it later, move it to now: it is legal here, and
+the other operations see the same states.
+
+R2, symmetry. Among the open, unlinearized operations of one class, only the one that returns first
+is a candidate (ties are broken by event order). In any completion that takes another one first,
+swap the two. The one that returns first is placed no later than its return, when the other is still
+open. If the first is absorbed there (R3), so is the other after the swap, because it is open when
+the first is linearized.
+
+R3, absorption. When a blind write is linearized, every other open blind write can later be assumed
+to have happened just before it, unobserved: it was open then, and is overwritten immediately. Such
+a write becomes *settled*, which means that it may return without changing the state. It can also
+still become visible, so both configurations are kept. A blind write that is not settled must become
+visible. Indeterminate writes are always settled, because they may never have happened.
+
+R4, usefulness. While searching for x, another blind write is only linearized if it newly satisfies
+an open observer or enables an open update. Take a shortest completion that starts with a blind
+write u that does neither. Since u is not x, the search continues, and the next operation can only
+be another blind write. That write absorbs u (R3), so omitting u gives a shorter completion.
+
+R5, dominance. Take two configurations with the same state and the same finished updates. The first
+dominates the second if its satisfied observers and settled writes are a superset of the second's,
+and its used writes and indeterminate updates are a subset. Any completion of the second then works
+for the first: skip the observers that are already satisfied, and let a write that only the second
+has used return as settled. This completion is no longer, so pruning is also sound within a step,
+where R4 argues by shortest completions.
 """
 
 from __future__ import annotations
@@ -50,16 +54,16 @@ from weaklink.checker.linearizability.search.common import (
 from weaklink.checker.linearizability.search.state_table import ILLEGAL
 from weaklink.checker.models.base import BLIND, OBSERVER
 
-STEPS_PER_SLICE = 512  # between two times that a search can be stopped
+STEPS_PER_SLICE = 512  # steps between two yields
 
-# A configuration is (state, finished updates) -> (good, used): `good` has the bits of satisfied
-# observers and of settled writes (more is better), `used` those of visible writes and unknown
-# updates (fewer is better).
+# Maps (state, finished updates) to a list of (good, used). `good` has the bits of satisfied
+# observers and settled writes (more is better). `used` has the bits of visible writes and
+# linearized indeterminate updates (fewer is better).
 Frontier = dict[tuple[int, int], list[tuple[int, int]]]
 
 
 def frontier_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Search for a contradiction, from return to return."""
+    """Find the shortest non-linearizable prefix by tracking all possible configurations."""
     frontier: Frontier = {(0, 0): [(0, 0)]}
     for k in range(len(scan.returns)):
         view = scan.view(k)
@@ -80,7 +84,7 @@ def frontier_search(scan: EventScan, progress: SearchProgress) -> ResumableSearc
 def _satisfy_observers(
     scan: EventScan, frontier: Frontier, new_observers: Iterable[tuple[int, int]]
 ) -> Frontier:
-    """The frontier after observers have been called: those that the state allows are satisfied."""
+    """Return the frontier with new observers satisfied wherever the state allows it (R1)."""
     step = scan.table.next
     observed: Frontier = {}
     for (state, done), pairs in frontier.items():
@@ -97,8 +101,12 @@ def _satisfy_observers(
 def _split_frontier(
     view: StepView, kind: int, frontier: Frontier
 ) -> tuple[Frontier, list[tuple[int, int, int, int]]]:
-    """The configurations that may let the task return as they are, and those to search from; one
-    in which a settled write is not visible is both."""
+    """Split the frontier by whether the returning operation is already linearized.
+
+    Returns:
+        The configurations in which it may return, and those to search from, as `(state, done, good,
+            used)`. If it is a settled write that is not visible, the configuration is in both.
+    """
     bit = view.bit
     ready: Frontier = {}
     todo = []
@@ -115,7 +123,7 @@ def _split_frontier(
 
 
 def _retire_bit(frontier: Frontier, bit: int) -> Frontier:
-    """The frontier after the task has returned: its bit is free for another."""
+    """Return the frontier with a returned operation's bit cleared for reuse."""
     keep = ~bit
     retired: Frontier = {}
     for (state, done), pairs in frontier.items():
@@ -126,7 +134,7 @@ def _retire_bit(frontier: Frontier, bit: int) -> Frontier:
 
 
 def _insert_config(frontier: Frontier, key: tuple[int, int], good: int, used: int) -> bool:
-    """Add a configuration unless another makes it superfluous (R5); false where one does."""
+    """Add a configuration unless another one dominates it (R5), and return whether it was added."""
     pairs = frontier.get(key)
     if pairs is None:
         frontier[key] = [(good, used)]
@@ -146,8 +154,11 @@ def _search_step(
     ready: Frontier,
     progress: SearchProgress,
 ) -> Iterator[int]:
-    """Search from all configurations of `todo` together, best first, until the task of step k is
-    linearized; what is found goes to `ready`."""
+    """Search best-first from `todo` until the operation that returns at step `k` is linearized.
+
+    Adds the resulting configurations to `ready`. After each slice of work, yields the number of
+    stored configurations.
+    """
     moves = _StepMoves(scan, scan.view(k))
     queued: Frontier = {}
     heap = []
@@ -159,9 +170,9 @@ def _search_step(
     while heap:
         _, state, done, good, used = heappop(heap)
         if (good, used) not in queued[state, done]:
-            continue  # something better has come since
+            continue  # dominated since it was queued
         for after, done2, good2, used2, is_goal in moves.successors(state, done, good, used):
-            work += len(queued.get((after, done2), ())) >> 4  # long fronts make this slow
+            work += len(queued.get((after, done2), ())) >> 4  # Long lists make insertion slow.
             if is_goal:
                 _insert_config(ready, (after, done2), good2, used2)
             elif _insert_config(queued, (after, done2), good2, used2):
@@ -176,7 +187,7 @@ def _search_step(
 
 
 class _StepMoves:
-    """The tasks that a search at one step may linearize, and what each is good for."""
+    """The operations that can be linearized at one step, and what each satisfies or enables."""
 
     def __init__(self, scan: EventScan, view: StepView) -> None:
         table = scan.table
@@ -197,11 +208,11 @@ class _StepMoves:
                 self._writes.append((group.bits, after, satisfies, enables, is_goal))
 
     def priority(self, good: int, used: int) -> int:
-        """Small is to be looked at first: many observers satisfied, few tasks used."""
+        """Return a min-heap key that favors many satisfied observers and few used operations."""
         return used.bit_count() - ((good & self._observers).bit_count() << 20)
 
     def _satisfied_observers(self, state: int) -> int:
-        """The open observers that this state satisfies."""
+        """Return the mask of the open observers that `state` satisfies."""
         satisfied = self._satisfied.get(state)
         if satisfied is None:
             satisfied = 0
@@ -212,7 +223,7 @@ class _StepMoves:
         return satisfied
 
     def _enabled_updates(self, state: int) -> int:
-        """The open updates that this state allows."""
+        """Return the mask of the open updates that are legal in `state`."""
         enabled = 0
         for group in self._view.updates:
             if self._next_state(state, group.op_class) != ILLEGAL:
@@ -223,7 +234,11 @@ class _StepMoves:
     def successors(
         self, state: int, done: int, good: int, used: int
     ) -> list[tuple[int, int, int, int, bool]]:
-        """The configurations one task further, each with whether the search ends there."""
+        """Return the configurations that linearize one more operation.
+
+        Each is `(state, done, good, used, is_final)`, where `is_final` means that the returning
+        operation is now linearized.
+        """
         view, bit = self._view, self._view.bit
         seeks_observer = self._kind == OBSERVER
         moves = []
@@ -252,7 +267,7 @@ class _StepMoves:
 
 
 def _first_free_bit(bits: tuple[int, ...], taken: int) -> int:
-    """The first bit that is not taken, or 0."""
+    """Return the first of `bits` that is not set in `taken`, or 0."""
     for bit in bits:
         if not bit & taken:
             return bit

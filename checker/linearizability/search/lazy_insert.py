@@ -1,27 +1,28 @@
-"""The search for queues, stacks and lists: it orders the answers, and places a put only when an
-answer needs its value.
+"""A search for queues, stacks and lists that places each put only when a response needs its value.
 
-The other searches guess the order of concurrent puts, and learn that it was wrong only when the
-values come out. By then they have multiplied that guess with all later ones. Here a put *waits*,
-with the stretch of time in which it can have happened. Only takes and reads are put in order, each
-at the earliest moment t that its call, its put's call and the one before it allow.
+The other searches guess the order of concurrent puts, and only detect a wrong guess when the values
+are taken. By then, it has been combined with all later guesses. Here a put stays *pending*, with
+the interval in which it can have taken effect. Only takes and reads are ordered. Each is placed at
+the earliest time t allowed by its call, its put's call and the previous operation.
 
-A take chooses a waiting put p of its value. Another waiting put is *in the way* if it has to leave
-first, wherever it is placed:
+A take chooses a pending put p of its value. Another pending put *blocks* the take if its element
+must be removed first, wherever it is placed:
 
-- in a queue or a list, if it returned before p was called. So p is placed as early as it can be;
-- in a priority queue, if it is more urgent and returned before t. All are placed as late as they
-  can be;
-- in a stack, if it was called after p's end and ended before t. p is placed at its end (or at t, if
-  that is sooner). Nothing that stays can be pushed between then and t, so a put that ended in that
-  stretch now ends where p does;
-- of an answer that found nothing more, if it ended before t.
+- In a queue or list, it blocks if it returned before p was called. So p is placed as early as
+  possible.
+- In a priority queue, it blocks if it is more urgent and returned before t. All puts are placed as
+  late as possible.
+- In a stack, it blocks if it was called after p's end and ended before t. So p is placed at its
+  end, or at t if that is earlier. No remaining element can be pushed between then and t, so a put
+  that ended in that span now ends where p does.
+- If the response found no further element, it blocks if it ended before t.
 
-What is in the way has to be removed by takes whose answers nobody saw. These do nothing else: in
-any order, such a take can be put off until its element is in the way, or else be left out.
+Blocking elements must be removed by indeterminate takes. These have no other use: in any
+linearization, such a take can be delayed until its element blocks, or else omitted.
 
-Of two puts of one value, one is not tried if swapping the two turns every order that begins with it
-into one that begins with the other (see `_choices`). The same goes for two equal answers.
+Of two puts of the same value, one is skipped if swapping them turns every linearization that starts
+with it into one that starts with the other (see `_take_choices`). The same applies to two equal
+responses.
 """
 
 from __future__ import annotations
@@ -59,12 +60,12 @@ PUT_OPERATIONS = {
     PriorityQueueModel: "insert",
     AppendListModel: "append",
 }
-# places that agree in so many of their newest puts are likely to fail alike
+# Configurations that agree on this many of their newest puts tend to fail in the same way.
 SIMILARITY_SUFFIX_LENGTH = 6
 
 
 class PendingPut(Struct, frozen=True, order=True, cache_hash=True, gc=False):
-    """A put that waits: it happened between `call` and `end`."""
+    """A put that is not placed yet. It takes effect between ranks `call` and `end`."""
 
     end: int
     call: int
@@ -73,9 +74,15 @@ class PendingPut(Struct, frozen=True, order=True, cache_hash=True, gc=False):
 
 
 class LazyInsertConfig(Struct, frozen=True, cache_hash=True, gc=False):
-    """How far an order has come. `step` and `done` are of a scan of the answers; `pending` is
-    sorted; `takes_used` counts the takes without an answer that were needed; `list_prefix` is a list's
-    elements so far."""
+    """A partial linearization in the lazy-insert search.
+
+    Attributes:
+        step: The current step of the scan over takes and reads.
+        done: The mask of the open takes and reads that are linearized.
+        pending: The puts that are not placed yet, sorted by `end`.
+        takes_used: The number of indeterminate takes used so far.
+        list_prefix: For a list, the elements placed so far.
+    """
 
     step: int
     done: int
@@ -84,11 +91,11 @@ class LazyInsertConfig(Struct, frozen=True, cache_hash=True, gc=False):
     list_prefix: tuple[Hashable, ...]
 
 
-_TakeResult = tuple[int, tuple[PendingPut, ...], int]  # the time, what still waits, and `used`
+_TakeResult = tuple[int, tuple[PendingPut, ...], int]  # (time, pending puts, takes_used)
 
 
 class LazyInsertScan(EventScan):
-    """A scan of the takes and reads whose answers are known, and what can be done at each step."""
+    """A scan over the takes and reads with known results, and the moves available at each step."""
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
         self._model_type = type(model)
@@ -116,13 +123,12 @@ class LazyInsertScan(EventScan):
         self._results = [_result_elements(op) for op in self.ops]
 
     def initial_config(self) -> LazyInsertConfig:
-        """Where every order begins."""
         return LazyInsertConfig(0, 0, tuple(sorted(self._puts[: self._puts_called[0]])), 0, ())
 
     def successors(
         self, config: LazyInsertConfig, now: int
     ) -> Iterator[tuple[LazyInsertConfig, int]]:
-        """The places one move further, each with its time."""
+        """Yield `(configuration, time)` for each move from `config` at time `now` or later."""
         k, done, prefix = config.step, config.done, config.list_prefix
         earliest_by_class: dict[int, int] = {}
         for i in sorted(self.open_ops(k), key=lambda i: self.ops[i].ret):
@@ -141,8 +147,11 @@ class LazyInsertScan(EventScan):
                     yield LazyInsertConfig(k, done, pending, used, result[: len(prefix) + 1]), time
 
     def cost(self, config: LazyInsertConfig, t: int) -> tuple[int, ...]:
-        """Less for a place that leaves more open: it has needed fewer operations without an answer,
-        it is earlier, and a stack's puts have more room."""
+        """Return a sort key that is lower for configurations that leave more options open.
+
+        It prefers fewer indeterminate operations used, an earlier time `t`, a later step and, for
+        stacks, wider intervals of the pending puts.
+        """
         completed = _count_ended(config.pending, FOREVER)
         indeterminate = self._indeterminate_put_counts[self._puts_called[config.step]] - (
             len(config.pending) - completed
@@ -157,11 +166,11 @@ class LazyInsertScan(EventScan):
     def _take_choices(
         self, config: LazyInsertConfig, value: Hashable, t: int
     ) -> Iterator[_TakeResult]:
-        """The ways to take a value, at t or later.
+        """Yield the ways to take `value` at time `t` or later, skipping redundant choices of put.
 
-        Of two puts the one that ends first is taken first, unless it was called later and so costs
-        time, or has more in its way. A stack gives the newer of two that have ended, unless the
-        other lies within it.
+        Of two puts, the one that ends first is preferred. The other is only tried if it was called
+        earlier, and so saves time or has fewer blocking puts. A stack takes the newer of two puts
+        that have ended, unless the other lies within its interval.
         """
         if self._model_type is StackModel:
             puts = [put for put in config.pending if put.value == value]
@@ -186,7 +195,10 @@ class LazyInsertScan(EventScan):
     def _take(
         self, config: LazyInsertConfig, put: PendingPut | None, t: int
     ) -> Iterator[_TakeResult]:
-        """What comes of taking a put (None: of finding nothing more), if that can be done."""
+        """Yield the result of taking `put` at time `t` or later, or nothing if that is impossible.
+
+        A `put` of None stands for a response that found no further element.
+        """
         while t < self.return_rank(config.step):
             remaining = self._remaining_puts(config.pending, put, t)
             used = config.takes_used + len(config.pending) - len(remaining) - (put is not None)
@@ -200,7 +212,7 @@ class LazyInsertScan(EventScan):
     def _remaining_puts(
         self, pending: tuple[PendingPut, ...], put: PendingPut | None, t: int
     ) -> tuple[PendingPut, ...]:
-        """What still waits once a put is taken at t, and what was in its way is removed."""
+        """Return the puts still pending after removing `put` and its blockers at time `t`."""
         if put is None:
             return pending[_count_ended(pending, t) :]
         index = bisect_left(pending, put)
@@ -221,7 +233,10 @@ class LazyInsertScan(EventScan):
         used: int,
         prefix: tuple[Hashable, ...],
     ) -> LazyInsertConfig:
-        """The place, moved on to the first step whose answer is not done."""
+        """Build the configuration at the first step from `k` whose operation is not linearized.
+
+        Puts called during the skipped steps become pending.
+        """
         start_step, last = k, len(self.returns)
         while k < last and done & (bit := self.bits[self.returns[k]]):
             done &= ~bit
@@ -232,8 +247,11 @@ class LazyInsertScan(EventScan):
 
 
 def lazy_insert_search(scan: LazyInsertScan, progress: SearchProgress) -> ResumableSearch:
-    """Search for an order. A place is visited again only at an earlier time."""
-    levels: list[list[Any]] = [[(-1, scan.initial_config())]]  # heaps of (rank ..., time, place)
+    """Search for a linearization of a queue, stack or list, placing puts only when they are needed.
+
+    A configuration is only revisited if it is reached at an earlier time.
+    """
+    levels: list[list[Any]] = [[(-1, scan.initial_config())]]  # heaps of (*sort key, time, config)
     seen: dict[LazyInsertConfig, int] = {}
     similar_counts: Counter[Hashable] = Counter()
     deepest = work = stored = 0
@@ -275,11 +293,12 @@ def lazy_insert_search(scan: LazyInsertScan, progress: SearchProgress) -> Resuma
 
 
 def _sweep_levels(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:
-    """The level to take a place from, and the one that its moves lead to, until all are empty.
+    """Yield `(heap to pop from, heap for its successors)` until all levels are empty.
 
-    A level has the places that so many moves led to. A sweep takes one from each level in turn. It
-    covers the last level; every second sweep covers the last two, every fourth the last four, and
-    so on. Plain backtracking would try all that follows an early mistake before it undoes that.
+    Level n holds the configurations reached in n moves. A sweep descends through the levels, and
+    takes one configuration from each. It starts at the last level; every second sweep starts two
+    levels from the end, every fourth sweep four levels, and so on. Plain backtracking would exhaust
+    everything after an early wrong choice before revising it.
     """
     for sweep in count(1):
         while levels and not levels[-1]:
@@ -296,12 +315,12 @@ def _sweep_levels(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any
 
 
 def _count_ended(pending: Sequence[PendingPut], t: int) -> int:
-    """How many of the waiting puts ended before t."""
+    """Return the number of pending puts that ended before `t`."""
     return bisect_left(pending, t, key=attrgetter("end"))
 
 
 def _result_elements(op: Operation) -> tuple[Hashable, ...]:
-    """The elements that an answer names."""
+    """Return the elements that a take or read returned, as hashable keys."""
     if op.result is None:
         return ()
     if op.f != "read":

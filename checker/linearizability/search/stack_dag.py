@@ -1,11 +1,10 @@
-"""The search for stacks that keeps all that a stack may hold as one set.
+"""A search for stacks that represents all possible stack contents as one shared DAG.
 
-Where few values repeat, each layer of a stack can be in several orders, and the stacks that are
-possible are the product of these. As a graph in which equal parts are shared they are only the sum.
-The search goes from return to return as the frontier search does, with its rule R2
-(checker/linearizability/search/frontier.py), and has one such set for each choice of open tasks
-that are done. So its time grows with the clients and the unanswered operations, but hardly with
-what is inside.
+When few distinct values repeat, each layer of a stack can have several orders, and the number of
+possible stacks is their product. A DAG with shared substructure only needs their sum. The search
+advances from return to return like the frontier search, using its rule R2 (see frontier.py), and
+keeps one set of stacks for each subset of linearized open operations. Its cost grows with the
+number of clients and indeterminate operations, but hardly with the size of the stack.
 """
 
 from __future__ import annotations
@@ -22,12 +21,15 @@ from weaklink.checker.linearizability.search.common import (
 )
 from weaklink.checker.models.base import UNKNOWN, strict_key
 
-NO_STACKS, EMPTY_STACK = 0, 1  # the set of no stack, and that of the empty stack alone
+NO_STACKS, EMPTY_STACK = 0, 1  # IDs of the empty set, and of the set of only the empty stack
 
 
 class StackSetDag:
-    """Sets of stacks, by number. `tops[s]` has each value that may be on top, with the set of what
-    may be below it; and None, where the stack may be empty."""
+    """Interned sets of stacks, identified by integers.
+
+    `tops[s]` maps each possible top value of set `s` to the set of stacks below it. The key None
+    means that the set includes the empty stack.
+    """
 
     def __init__(self) -> None:
         self.tops: list[dict[Hashable, int]] = []
@@ -40,7 +42,7 @@ class StackSetDag:
         return len(self.tops) + len(self._unions)
 
     def apply_op(self, set_id: int, f: str, value: Any, result: Any) -> list[int]:
-        """The sets of stacks that an operation may leave."""
+        """Return the IDs of the sets that can result from applying an operation to a set."""
         if f == "push":
             return [self._intern({strict_key(value): set_id})]
         tops = self.tops[set_id]
@@ -49,7 +51,10 @@ class StackSetDag:
         return [tops[strict_key(result)]] if strict_key(result) in tops else []
 
     def union(self, a: int, b: int) -> Generator[int, None, int]:
-        """The stacks of both sets. Yields as a search does. A loop, since stacks may be deep."""
+        """Return the ID of the union of two sets, yielding the DAG's size after each slice of work.
+
+        The implementation is iterative, because stacks can be deep.
+        """
         todo = [(a, b)]
         while (result := self._cached_union(a, b)) is None:
             tops_a, tops_b = (self.tops[set_id] for set_id in todo[-1])
@@ -77,14 +82,14 @@ class StackSetDag:
 
 
 def stack_dag_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Search for a contradiction, from return to return."""
+    """Find the shortest non-linearizable prefix by tracking all possible stacks in a DAG."""
     dag, frontier = StackSetDag(), {0: EMPTY_STACK}
     work = 0
     for k in range(len(scan.returns)):
         view = scan.view(k)
         groups = [(group.bits, group.op_class) for group in view.updates]
         groups += [((bit,), c) for bit, c in view.observers]
-        levels: dict[int, dict[int, int]] = defaultdict(dict)  # by how many are done
+        levels: dict[int, dict[int, int]] = defaultdict(dict)  # by number of linearized operations
         for done, set_id in frontier.items():
             levels[done.bit_count()][done] = set_id
         frontier = {}

@@ -1,7 +1,7 @@
-"""A state table: the states and operations of one history as small integers.
+"""State tables, which represent the states and operations of one history as small integers.
 
-Operations with the same f, argument and result are one *class*. `next(state, class)` asks the model
-once and remembers, so that the searches only ever see integers.
+Operations with the same `f`, argument and result form one *class*. `next(state, class)` calls the
+model once and caches the result, so the searches only handle integers.
 """
 
 from __future__ import annotations
@@ -12,13 +12,19 @@ from typing import Any, NamedTuple
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, OpClass, strict_key
 
 ILLEGAL = -1
-MAX_TABLE_ENTRIES = 50_000  # of a table that is made whole, for the compiled searches
-_MAX_INFERENCE_STATES, _MAX_INFERENCE_ENTRIES = 500, 20_000  # that are tried to find the kinds
+MAX_TABLE_ENTRIES = 50_000  # limit for a fully expanded table, which compiled searches need
+_MAX_INFERENCE_STATES, _MAX_INFERENCE_ENTRIES = 500, 20_000  # limits for inferring kinds
 
 
 class StateArrays(NamedTuple):
-    """A model's states under some classes of operations: of each class its kind and `target_states`, as
-    a Table has them, and `next[state, class]`. All are int32 arrays."""
+    """A fully expanded `StateTable`, as int32 arrays.
+
+    Attributes:
+        kinds: By class: OBSERVER, BLIND or UPDATE.
+        target_states: By class, the resulting state if that is always the same, and otherwise
+            ILLEGAL.
+        next: The state after each `[state, class]`, or ILLEGAL.
+    """
 
     kinds: Any
     target_states: Any
@@ -26,17 +32,17 @@ class StateArrays(NamedTuple):
 
 
 class TransitionCache:
-    """The `states` of one object, numbered as they are met, and its `classes` of operations."""
+    """A memoized transition function of a model. States are numbered in order of discovery."""
 
     def __init__(self, model: Model, classes: Sequence[OpClass]) -> None:
         self._model = model
-        self.classes = list(classes)  # made once, where they are only made when somebody looks
+        self.classes = list(classes)  # `classes` may build its items on every access.
         self.states: list[Any] = []
         self._state_ids: dict[Hashable, int] = {}
         self._rows: list[dict[int, int]] = []
 
     def intern_state(self, state: Any) -> int:
-        """The number of a state, which may be a new one."""
+        """Return the ID of `state`, assigning a new one if needed."""
         state_id = self._state_ids.setdefault(strict_key(state), len(self.states))
         if state_id == len(self.states):
             self.states.append(state)
@@ -44,7 +50,7 @@ class TransitionCache:
         return state_id
 
     def next(self, state: int, op_class: int) -> int:
-        """The state after an operation of class c, or ILLEGAL."""
+        """Return the state after applying an operation of class `op_class`, or ILLEGAL."""
         next_id = self._rows[state].get(op_class)
         if next_id is None:
             next_state = self._model.step(self.states[state], *self.classes[op_class])
@@ -55,10 +61,12 @@ class TransitionCache:
 
 
 class StateTable(TransitionCache):
-    """Transitions from the initial state, which is state 0, with the `kinds` of the classes.
+    """The transitions from a model's initial state, which is state 0.
 
-    `landing[c]` is the state after a class where that is always the same one (every blind class, a
-    compare-and-set), else ILLEGAL.
+    Attributes:
+        kinds: By class: OBSERVER, BLIND or UPDATE.
+        target_states: By class, the resulting state if that is always the same (as for a blind
+            write or a compare-and-set), and otherwise ILLEGAL.
     """
 
     def __init__(self, model: Model, classes: Sequence[OpClass]) -> None:
@@ -66,7 +74,7 @@ class StateTable(TransitionCache):
         self.intern_state(model.initial())
         if model.overrides(Model.kind):
             self.kinds = [model.kind(*op_class) for op_class in self.classes]
-        else:  # UPDATE is always right
+        else:  # UPDATE is always a safe fallback.
             is_complete = self.expand_all(_MAX_INFERENCE_STATES, _MAX_INFERENCE_ENTRIES)
             self.kinds = [
                 self._infer_kind(c) if is_complete else UPDATE for c in range(len(classes))
@@ -74,7 +82,7 @@ class StateTable(TransitionCache):
         self.target_states = [self._target_state(c) for c in range(len(classes))]
 
     def mutating_classes(self) -> set[int]:
-        """The classes that have led from any state to another one so far."""
+        """Return the classes that have changed the state in any transition evaluated so far."""
         rows = enumerate(self._rows)
         return {c for state, row in rows for c in row if row[c] not in (ILLEGAL, state)}
 
@@ -82,7 +90,7 @@ class StateTable(TransitionCache):
         return self.next(*entry)
 
     def to_arrays(self) -> StateArrays:
-        """The table, which must be closed, as arrays."""
+        """Convert the table to arrays. `expand_all` must have succeeded."""
         import numpy as np
 
         rows = [[row[c] for c in range(len(self.classes))] for row in self._rows]
@@ -97,7 +105,7 @@ class StateTable(TransitionCache):
         return ILLEGAL if state is None else self.intern_state(state)
 
     def expand_all(self, max_states: int, max_entries: int) -> bool:
-        """Number every state that the classes can reach; false where there are too many."""
+        """Evaluate every reachable transition, or return False if a limit is exceeded."""
         state = 0
         while state < len(self.states):
             if len(self.states) > max_states or len(self.states) * len(self.classes) > max_entries:

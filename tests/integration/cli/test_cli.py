@@ -810,7 +810,7 @@ def test_check_verifies_strict_serializability_of_list_append(capsys: Output) ->
 def test_list_append_check_reports_line_of_malformed_transaction(capsys: Output) -> None:
     Path("h.edn").write_text(TXN_HISTORY % "7")
     assert main(["check", "h.edn", "--model", "list-append"]) == 2
-    assert "line 4: a read gives a list, not 7" in capsys.readouterr().out
+    assert "line 4: a read must return a list, not 7" in capsys.readouterr().out
     assert main(["check", "h.edn", "--model", "list-append", "--split", "key"]) == 254
     assert "--split: list-append checks all keys together" in capsys.readouterr().err
 

@@ -1,14 +1,16 @@
-"""The compiled search of a key with few states: from both sides, with narrow frontiers first.
+"""A compiled search for keys with few states, which seeks a linearization and a refutation in turn.
 
-First there is a *dive* (checker/linearizability/search/native/depth_first.py), which holds one
-configuration and finds an order where that is easy. A *climb* keeps a few, the best ones. Where it
-comes to the end it has found an order; where it dies it has shown nothing, goes some way back, and
-tries again from there with more of them. What it dies of may be a violation: so *windows* are
-tried, too, which begin a little before the place with every configuration that there could be, and
-join those that become too many. Where no configuration is left at the end of a window there is no
-order of the whole history. Windows are also tried of easier models, in which configurations are
-few. Climbs get wider, and windows longer and more exact, until one of them decides; in the end all
-of the frontier is kept, from the beginning.
+It starts with a depth-first search (depth_first.py), which finds easy linearizations. A *beam
+search* then keeps only the few best configurations. If the beam reaches the end, the key is
+linearizable. If it dies out, that proves nothing, so it backtracks and retries with a wider beam.
+
+The dead end may be a real violation, so *windows* are tried too. A window starts shortly before the
+dead end with every possible configuration, and merges configurations when there are too many. If
+none survives the window, the whole history is not linearizable. Windows are also tried on
+abstractions of the model, which have fewer configurations.
+
+Beams get wider, and windows longer and more precise, until one of them decides. The last resort is
+an exact frontier search from the start.
 """
 
 from __future__ import annotations
@@ -48,24 +50,26 @@ from weaklink.checker.linearizability.search.native.tables import (
 )
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, as_model
 
-INITIAL_BEAM_WIDTH = 8  # rows of a climb that has met no difficulty
-CHECKPOINT_INTERVAL = 32  # steps between two marks to go back to
-BACKTRACK_STEPS = 16  # steps that a climb goes back, doubled for each one that died at this place
+INITIAL_BEAM_WIDTH = 8  # rows kept until the first dead end
+CHECKPOINT_INTERVAL = 32  # steps between checkpoints
+BACKTRACK_STEPS = 16  # steps to backtrack, doubled for each failed attempt at the same dead end
 MAX_CHECKPOINTS = 128
-MAX_BEAM_ATTEMPTS = 8  # after so many at one place all of the frontier is kept
-WINDOW_LOOKAHEAD = 32  # steps that a longer window goes on after the place
-INITIAL_WINDOW_STEPS = 16  # steps of the first window
-INITIAL_WINDOW_BUDGET = 2_000  # configurations that are looked at in the first window
+MAX_BEAM_ATTEMPTS = 8  # After this many attempts at one dead end, the whole frontier is kept.
+WINDOW_LOOKAHEAD = 32  # steps that longer windows extend past the dead end
+INITIAL_WINDOW_STEPS = 16  # length of the first window
+INITIAL_WINDOW_BUDGET = 2_000  # configurations to explore in the first window
 
-# a walk of an easier model, and the key's step for each of its own
+# A search of an abstract model, and the original step that corresponds to each of its steps.
 AbstractSearch = tuple[NativeFrontierSearch, Any]
 
 
 def beam_search(
     model: Model, steps: TabulatedSteps, meter: MemoryMeter, progress: SearchProgress
 ) -> ResumableSearch:
-    """Search for an order and for a contradiction at once. A window may find a violating prefix
-    that is not the shortest."""
+    """Search for a linearization and a refutation in turn; see the module docstring.
+
+    The non-linearizable prefix that it reports is not necessarily the shortest.
+    """
     dfs = None
     if steps.tables.bits <= depth_first.MAX_OPEN_OPS:
         dfs = depth_first.NativeDepthFirstSearch(steps.tables)
@@ -80,8 +84,11 @@ def beam_search(
 
 
 class _BeamSearch:
-    """The search over one key. `worst` is the furthest step that a climb has died at: all before it
-    is proved linearizable; `tries` counts the climbs that died near it."""
+    """The beam and window searches over one key.
+
+    `_furthest_failure` is the furthest step at which a beam died; the history before it is
+    linearizable. `_attempts` counts the beams that died near that step.
+    """
 
     def __init__(
         self, model: Model, steps: TabulatedSteps, meter: MemoryMeter, progress: SearchProgress
@@ -94,7 +101,10 @@ class _BeamSearch:
         self._furthest_failure, self._attempts = -1, 0
 
     def run(self, dfs: depth_first.NativeDepthFirstSearch | None) -> Generator[int, None, int]:
-        """A step up to which there is no order, or -1. It begins where a dive was lost, if any."""
+        """Return a step that ends a non-linearizable prefix, or -1 if the key is linearizable.
+
+        If `dfs` is given, the search resumes from where that depth-first search gave up.
+        """
         search, step = self._search, -1
         if dfs is not None:
             self._checkpoints += dfs.checkpoints()
@@ -113,8 +123,11 @@ class _BeamSearch:
         return step
 
     def _handle_dead_end(self, failed_step: int, work: int) -> Generator[int, None, int]:
-        """After so much work did not come past this step: ask whether anything can, else go
-        back. Returns what `decide` does."""
+        """Try to prove that no configuration can pass `failed_step`, and backtrack if that fails.
+
+        `work` is the number of configurations that the failed attempt explored. Returns the refuted
+        step, or -1.
+        """
         self._furthest_failure = max(self._furthest_failure, failed_step)
         self._attempts += 1
         step = yield from self._refute_with_windows(
@@ -133,7 +146,7 @@ class _BeamSearch:
             + (CHECKPOINT_INTERVAL * MAX_CHECKPOINTS_PER_RUN if is_easy else CHECKPOINT_INTERVAL),
         )
         if search.step <= self._furthest_failure < until:
-            until = self._furthest_failure + 1  # beyond it fewer may do again
+            until = self._furthest_failure + 1  # A narrower beam may suffice after that.
         beam_width = (
             INITIAL_BEAM_WIDTH << (2 * self._attempts)
             if self._attempts < MAX_BEAM_ATTEMPTS
@@ -148,7 +161,7 @@ class _BeamSearch:
                 interval=CHECKPOINT_INTERVAL if is_easy else 0,
             )
             while status == FULL and self._attempts >= MAX_BEAM_ATTEMPTS:
-                yield self._meter.limit + 1  # there is no more to try with what memory there is
+                yield self._meter.limit + 1  # Report that the memory limit is exhausted.
         finally:
             search.report_progress(self._progress, self._steps)
         is_decided = (
@@ -156,7 +169,7 @@ class _BeamSearch:
             if status == DONE
             else status == EXHAUSTED and not search.is_lossy
         )
-        if not is_decided:  # else nothing begins again
+        if not is_decided:  # A decided search needs no checkpoints.
             for checkpoint in search.checkpoints():
                 self._add_checkpoint(checkpoint)
             if status == DONE:
@@ -164,7 +177,7 @@ class _BeamSearch:
         return status
 
     def _backtrack(self) -> None:
-        """Begin again some way before the worst place."""
+        """Restore a checkpoint before the furthest dead end, further back on each attempt."""
         distance = (
             BACKTRACK_STEPS << self._attempts if self._attempts < MAX_BEAM_ATTEMPTS else UNLIMITED
         )
@@ -177,7 +190,7 @@ class _BeamSearch:
 
     def _add_checkpoint(self, checkpoint: FrontierCheckpoint) -> None:
         if checkpoint.step <= self._checkpoints[-1].step:
-            return  # where it began
+            return  # the checkpoint that this run started from
         self._checkpoints.append(checkpoint)
         if len(self._checkpoints) > MAX_CHECKPOINTS:
             half = MAX_CHECKPOINTS // 2
@@ -186,11 +199,13 @@ class _BeamSearch:
     def _refute_with_windows(
         self, failed_step: int, attempts: int, work: int
     ) -> Generator[int, None, int]:
-        """A step at which a window that begins before step `failed_step` dies, or -1; the more tries, the
-        longer windows, and those of more models. `work` is what the climb has looked at that died
-        last: windows are not to take much longer."""
+        """Return a step at which a window around `failed_step` has no configuration left, or -1.
+
+        More `attempts` mean longer windows and more abstractions. `work` is the number of
+        configurations that the last beam explored, and limits the effort spent on each window.
+        """
         size = INITIAL_WINDOW_STEPS << (2 * (attempts - 1)) if attempts else 0
-        for distinguished in range(min(attempts, 3)):  # first the key itself, then easier ones
+        for distinguished in range(min(attempts, 3)):  # the exact model, then abstractions
             for index, factory in enumerate(self._abstraction_factories(distinguished)):
                 if (distinguished, index) not in self._abstractions:
                     self._abstractions[distinguished, index] = factory()
@@ -216,7 +231,10 @@ class _BeamSearch:
     def _abstraction_factories(
         self, distinguished: int
     ) -> Iterator[Callable[[], AbstractSearch | None]]:
-        """What makes each model that holds so many states apart; for 0, the key's own."""
+        """Yield a factory for each abstraction that keeps `distinguished` states distinct.
+
+        For 0, the only factory returns the search of the exact model.
+        """
         tables = self._steps.tables
         if distinguished == 0:
             yield lambda: (self._search, range(self._search.step_count))
@@ -228,7 +246,7 @@ class _BeamSearch:
 
 
 def _make_relaxed_search(model: Model, steps: TabulatedSteps) -> AbstractSearch | None:
-    """The key by a model that allows more (Model.relaxed), if there is one."""
+    """Build a search of the key under `Model.relax`, or return None if that is unavailable."""
     relaxed = model.relax(steps.ops.classes)
     relaxed_steps = relaxed and tabulate_steps(
         as_model(relaxed[0]), steps.ops.with_classes(relaxed[1])
@@ -241,15 +259,18 @@ def _make_relaxed_search(model: Model, steps: TabulatedSteps) -> AbstractSearch 
     )
 
 
-# Easier models made from any table of states: states that are held for one.
+# Abstractions of a state table, built by merging states into blocks.
 
-MAX_STATES_FOR_SINGLES = 16  # that are held apart from all others, one by one
-MAX_STATES_FOR_PAIRS = 8  # the same, two by two
+MAX_STATES_FOR_SINGLES = 16  # largest table in which each single state is distinguished
+MAX_STATES_FOR_PAIRS = 8  # largest table in which each pair of states is distinguished
 
 
 def state_partitions(state_count: int, distinguished: int) -> Iterator[Any]:
-    """The block of each state, for all ways to hold so many states apart from all others and from
-    one another. State 0, the first, is of block 0."""
+    """Yield each partition that keeps `distinguished` states distinct and merges the rest.
+
+    A partition is an array that maps each state to its block. State 0 is always in block 0. Nothing
+    is yielded if there are too many states, or too few to merge.
+    """
     if (
         state_count > (MAX_STATES_FOR_SINGLES if distinguished == 1 else MAX_STATES_FOR_PAIRS)
         or distinguished >= state_count - 1
@@ -263,16 +284,16 @@ def state_partitions(state_count: int, distinguished: int) -> Iterator[Any]:
 
 
 def project_onto_blocks(tables: SearchTables, blocks: Any) -> AbstractSearch | None:
-    """The key between blocks, without the tasks that it does not matter for. None where a class
-    leads from one block to two.
+    """Build a search of the abstract model whose states are the blocks of a partition.
 
-    Take a partition of the states into blocks in which every class of operations leads from one
-    block to one block only, if it is legal in some state of it. An order that is legal in the table
-    is legal between blocks: the block of the state after an operation is the one that the operation
-    leads to from the block before. So what has no order between blocks has none at all. With few
-    blocks there are few configurations: of a register with one value v against all others, all
-    compare-and-sets to v are one class, and those between other values only observe that v is not
-    there.
+    `blocks` maps each state to its block. Operations that are irrelevant to the abstract model are
+    dropped. Returns None if some class leads from one block to two different blocks.
+
+    Otherwise every sequence that is legal in the original table is legal on blocks, because the
+    block after an operation depends only on the block before it. So a history that is not
+    linearizable on blocks is not linearizable at all. Few blocks mean few configurations. For
+    example, if a register distinguishes only the value v, all compare-and-sets to v form one class,
+    and those between other values merely observe that the value is not v.
     """
     count = int(blocks.max()) + 1
     next_block = np.where(tables.next >= 0, blocks[tables.next], -1)

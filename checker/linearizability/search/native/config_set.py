@@ -1,15 +1,15 @@
-"""Sets of configurations as arrays: a row each, found by hash, with only the best kept (rule R5).
+"""Hash sets of configurations, stored as array rows and pruned by dominance (rule R5).
 
-A row's words, of 64 bits: `width` for each of `done`, `good` and `used` (see
-checker/linearizability/search/frontier.py), then its state, and where the next row of its chain is,
-counted from 1. Rows of the same state and `done` are on one chain of the hash table; a row that
-another one makes superfluous has no state any more, it is GONE.
+A row consists of 64-bit words: `width` words for each of `done`, `good` and `used` (see
+search/frontier.py), then the state, then the 1-based index of the next row in its hash chain. Rows
+with the same state and `done` share a chain. A dominated row has its state replaced by TOMBSTONE.
 
-A hash table is `heads`, int64, whose length is a power of two. Each has a `turn` in its high half
-and the first row of its chain in the low one. A new turn empties the table.
+The hash table `heads` is an int64 array whose length is a power of two. Each entry has a
+*generation* in its high half, and the first row of its chain in its low half. Starting a new
+generation empties the table.
 
-Kernels take rows by their words, not as arrays of their own: to make a view of a row takes as long
-as to compare it.
+Kernels index the words of a row directly, because creating a view of a row costs as much as
+comparing it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any
 import numpy as np
 
 ONE, HALF_WORD = np.uint64(1), np.uint64(32)
-HASH_GOLDEN, HASH_MIX = np.uint64(0x9E3779B97F4A7C15), np.uint64(0xBF58476D1CE4E5B9)  # for hashes
+HASH_GOLDEN, HASH_MIX = np.uint64(0x9E3779B97F4A7C15), np.uint64(0xBF58476D1CE4E5B9)  # multipliers
 STATE, NEXT = -2, -1  # the last words of a row
 TOMBSTONE = np.uint64(0xFFFFFFFFFFFFFFFF)
 _FIVES, _THREES = np.uint64(0x5555555555555555), np.uint64(0x3333333333333333)
@@ -29,14 +29,13 @@ _LOW_HALF_MASK = 0xFFFFFFFF
 
 
 def copy_row(source: Any, j: int, target: Any, i: int) -> None:
-    """Copy row j to row i of another set."""
+    """Copy `source[j]` to `target[i]`, except for the hash chain link."""
     for w in range(source.shape[1] - 1):
         target[i, w] = source[j, w]
 
 
 def _find_bucket(rows: Any, j: int, heads: Any, generation: int) -> tuple[Any, Any]:
-    """The place in the hash table of row j's state and `done`, and the first row of that chain,
-    counted from 1."""
+    """Return the hash bucket of row `j`, and the 1-based first row of its chain (0 if empty)."""
     h = rows[j, STATE] * HASH_GOLDEN
     for w in range(rows.shape[1] // 3):
         h = (h ^ rows[j, w]) * HASH_MIX
@@ -46,9 +45,11 @@ def _find_bucket(rows: Any, j: int, heads: Any, generation: int) -> tuple[Any, A
 
 
 def insert_row(rows: Any, heads: Any, n: int, generation: int) -> int:
-    """Take row n into a set that has had n rows this turn, unless a row of the set makes it
-    superfluous; those that it makes superfluous are gone. Returns 1 more than the number of rows
-    that were looked at, negative if it was not taken in."""
+    """Link row `n` into the set of rows 0 to n - 1, unless one of them dominates it.
+
+    Rows that it dominates become tombstones. Returns the number of rows visited plus one, negated
+    if the row was not inserted.
+    """
     visited, width = 1, rows.shape[1] // 3
     bucket, first = _find_bucket(rows, n, heads, generation)
     j = first - 1
@@ -58,7 +59,7 @@ def insert_row(rows: Any, heads: Any, n: int, generation: int) -> int:
         for w in range(width):
             is_same &= rows[j, w] == rows[n, w]
         if is_same:
-            is_dominated = dominates = True  # than row j
+            is_dominated = dominates = True  # compared with row j
             for w in range(width):
                 good, used = rows[n, width + w], rows[n, 2 * width + w]
                 other_good, other_used = rows[j, width + w], rows[j, 2 * width + w]
@@ -74,9 +75,12 @@ def insert_row(rows: Any, heads: Any, n: int, generation: int) -> int:
 
 
 def merge_similar_rows(rows: Any, heads: Any, n: int, max_distance: int, generation: int) -> int:
-    """Join each of n rows with an earlier one of the same state and `done` from which it differs in
-    at most `max_distance` bits: what either has good is good, what both have used is used. Returns how many
-    rows are left. `generation` must be a new one."""
+    """Merge similar rows among the first `n`, in place, and return the number of rows left.
+
+    A row is merged into an earlier one with the same state and `done` if they differ in at most
+    `max_distance` bits. The merged row has the union of `good` and the intersection of `used`.
+    `generation` must be new.
+    """
     kept, width = 0, rows.shape[1] // 3
     for j in range(n):
         bucket, first = _find_bucket(rows, j, heads, generation)
@@ -103,7 +107,7 @@ def merge_similar_rows(rows: Any, heads: Any, n: int, max_distance: int, generat
 
 
 def popcount(x: Any) -> Any:
-    """The number of bits set in a word."""
+    """Return the number of set bits in a 64-bit word."""
     x = x - ((x >> ONE) & _FIVES)
     x = (x & _THREES) + ((x >> _TWO) & _THREES)
     x = (x + (x >> _FOUR)) & _NIBBLES
@@ -111,7 +115,7 @@ def popcount(x: Any) -> Any:
 
 
 def heap_push(heap: Any, n: int, priority: int, row: int) -> None:
-    """Put a row into a heap of n entries, the smallest rank first, then the older row."""
+    """Push a row index onto a min-heap of `n` entries. Ties in priority go to the lower row."""
     entry = (priority << 32) | row
     i = n
     while i > 0 and heap[(i - 1) >> 1] > entry:
@@ -121,7 +125,7 @@ def heap_push(heap: Any, n: int, priority: int, row: int) -> None:
 
 
 def heap_pop(heap: Any, n: int) -> Any:
-    """Take the first row out of a heap of n entries."""
+    """Pop and return the row index with the lowest priority value from a heap of `n` entries."""
     top, last = heap[0], heap[n - 1]
     n -= 1
     i = 0

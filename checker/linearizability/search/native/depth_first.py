@@ -1,35 +1,36 @@
-"""A dive: the depth-first search as a kernel, which soon finds an order where there is an easy one.
+"""A compiled depth-first search, which quickly finds a linearization if an easy one exists.
 
-It holds one configuration, goes from return to return, and where the task that returns has not been
-linearized yet it tries what looks best: the task that satisfies most observers, then others, and in
-the end it goes back to an earlier choice. It gives up where it does not get on, and forgets choices
-that are far back; then the climb of checker/linearizability/search/native/beam.py goes on from
-those that are left.
+The search holds one configuration, and advances from return to return. If the returning operation
+is not linearized yet, it tries the operation that satisfies the most observers, then the others,
+and finally backtracks. It forgets old choice points, and gives up if it stops making progress. The
+beam search in beam.py then resumes from the remaining choice points. Rules R1 to R5 are defined in
+search/frontier.py.
 
-A blind task is *settled* if at a moment while it was open the state was what it leads to, or
-another blind task was linearized: put there, the one just before the other, it is seen by nobody,
-and what comes after it has the same state as without it. So it may return unlinearized.
+A blind operation is *settled* if, while it was open, the state equaled its resulting state or
+another blind operation was linearized. Placed at that point, just before the other, it is
+unobserved and changes no later state. It may therefore return without being linearized.
 
-Proof that what it finds is an order: every task that has returned was put at a moment between its
-call and its return, and was legal there.
+Soundness: every operation that has returned was placed between its call and its return, in a state
+in which it is legal.
 
-Proof that there is none where it has tried every choice and forgotten none. Take a configuration
-from which there is an order of the tasks that are left, and the first of them, a. Observers that
-the state allows are linearized at once, which any order allows (R1): a is none of them.
-- If a is blind, take the blind tasks with which the order begins, up to a return or a task of
-  another kind, whichever comes next. If it is a task, the last of them, z, allows it: linearize z,
-  which settles the others; or leave out z, too, where it leads to the state that there is, and the
-  others are settled already. If it is a return, the one that returns may be among them: linearize
-  it, which settles those before it. The others can wait. So a blind task that does not return now
-  need not be tried where it satisfies no open observer, allows no open update, and does not settle
-  another and leave the state as it is (R4).
-- If another open task of a's class returns before a, let the two change places (R2). Where that
-  other one was to be left out, being settled, a is left out in its place: then both are blind, and
-  the one settles the other.
-- If the task that returns is left out, being settled, it is let pass.
-Leaving out makes the order shorter, so this comes to an end. A configuration in which a choice was
-made before is not looked at again: all its choices were tried then. None of them is being tried
-still, since whatever comes after a choice has linearized more, or has come further.
+Completeness, if all choices were tried and none was forgotten. Take a configuration from which the
+remaining operations have a linearization, and let a be its first operation. Observers are
+linearized as soon as the state allows (R1), so a is not an observer.
+
+- If a is blind, take the initial run of blind operations, up to the next return or non-blind
+  operation. If it ends at an operation, the run's last write z enables it. Linearize z, which
+  settles the others; or omit z too, if it leads to the current state and the others are already
+  settled. If the run ends at a return, the returning operation may be in it. Linearize that one,
+  which settles those before it, and defer the rest. So a blind operation that does not return now
+  only needs to be tried if it satisfies an open observer, enables an open update, or settles
+  another without changing the state (R4).
+- If another open operation of a's class returns before a, swap the two (R2). If the other one was
+  settled and omitted, omit a instead: both are blind, and one settles the other.
+- If the returning operation is settled and omitted, let it return.
+
+Each omission shortens the linearization, so this process terminates. A configuration that was
+already a choice point is not explored again, because all its choices were tried then. It cannot
+still be on the stack, because every choice linearizes more operations or advances a step.
 """
 
 from __future__ import annotations
@@ -50,39 +51,45 @@ from weaklink.checker.linearizability.search.native.frontier import FrontierChec
 from weaklink.checker.linearizability.search.native.tables import MUST, SearchTables, open_ops_at
 from weaklink.checker.models.base import BLIND, OBSERVER
 
-DONE, GAVE_UP, PAUSED, REFUTED = range(4)  # how a dive ends: with an order, in vain, ... with none
+DONE, GAVE_UP, PAUSED, REFUTED = range(4)  # DONE: linearizable; REFUTED: not linearizable
 
-MAX_STALLED_CHOICES = 2_000  # choices that it looks at without getting further than ever before
-MAX_CHOICE_POINTS = 1 << 12  # that are remembered
+MAX_STALLED_CHOICES = 2_000  # choice points without progress before the search gives up
+MAX_CHOICE_POINTS = 1 << 12  # Older choice points are forgotten.
 MAX_OPEN_OPS = 64
-MAX_CACHED_STATES = 16  # of each of which it is kept what it fits: of more that is sooner asked
-CHOICES_PER_SLICE = 20_000  # choices looked at between two times that a search can be stopped
-CHECKPOINT_DISTANCE = 16  # steps from the furthest one to the last mark
+MAX_CACHED_STATES = 16  # With more states, computing `matches` on demand is faster.
+CHOICES_PER_SLICE = 20_000  # choice points between two yields
+CHECKPOINT_DISTANCE = 16  # steps from the last checkpoint to the furthest step
 NO_BITS, _STATE_SHIFT = np.uint64(0), np.uint64(40)
 
-# of `at`
+# Indices into DepthFirstWorkspace.regs.
 STEP, CALLED, STATE, TOP, BOTTOM, FURTHEST, EXPLORED, STALLED, BACKTRACKING, REGISTER_COUNT = range(
     10
 )
-OPEN, LINEARIZED, SETTLED, OBSERVERS, BLIND_WRITES = range(5)  # and of `bits`
-# and of a choice
+OPEN, LINEARIZED, SETTLED, OBSERVERS, BLIND_WRITES = range(5)  # indices into `bits`
+# Columns of `choices`.
 SAVED_STEP, SAVED_STATE, SAVED_LINEARIZED, SAVED_SETTLED, TRIED, SKIPPED = range(6)
 
 
 class DepthFirstWorkspace(NamedTuple):
-    """Where a dive is, and what it works with.
+    """The state of a depth-first search, held in arrays so that the kernel can resume.
 
-    - `regs`, int64: the step, how many tasks are called, the state, the choices remembered (from
-      `bottom` to `top`), the furthest step, how many choices were looked at, how many of them since
-      that step, and whether it is going back.
-    - `bits`, uint64: the open tasks, those linearized, those settled; and of all that have a bit
-      the observers, and the blind ones.
-    - `choices`, uint64, a ring: of each its step, state, and bits, the bits of what was tried, and
-      whether the returning task was let pass as settled.
-    - `slot_op`, int32: the task that has each bit, and `slot_class` class; `previous_op`, int32: of each task, the
-      one that had its bit before. `class_bits`, uint64: the bits of each class. `matches`, uint64: for each
-      state what _fitting says of all that have a bit, where there are no more than FEW_STATES.
-    - `visited`, uint64: configurations in which a choice was made, by their hash.
+    Each open operation has a *slot*, which is its bit position in the masks.
+
+    Attributes:
+        regs: int64 scalars: the step, the number of operations called, the state, the bounds of the
+            choice stack, the furthest step, the choice points explored in total and since that
+            step, and whether the search is backtracking.
+        bits: uint64 masks of the open, linearized and settled operations, and of the slots that
+            hold observers and blind writes.
+        choices: A uint64 ring buffer of choice points. Each has its step, state and masks, the mask
+            of operations tried, and whether the returning operation was skipped as settled.
+        slot_op: int32, the operation in each slot.
+        slot_class: int32, the class of the operation in each slot.
+        class_bits: uint64, the mask of each class's slots.
+        matches: uint64, the cached result of `_matching_ops` for each state. Only used with at most
+            MAX_CACHED_STATES states.
+        previous_op: int32, for each operation, the previous occupant of its slot.
+        visited: A uint64 hash table of the configurations that were choice points.
     """
 
     regs: Any
@@ -97,10 +104,10 @@ class DepthFirstWorkspace(NamedTuple):
 
 
 def make_workspace(tables: SearchTables) -> DepthFirstWorkspace:
-    """Where a dive over a key begins."""
+    """Allocate the workspace for a depth-first search from the start of the history."""
     op_count = len(tables.class_of)
     capacity = 1
-    # no more choices follow one another
+    # The stack never holds more choice points than there are operations.
     while capacity <= op_count and capacity < MAX_CHOICE_POINTS:
         capacity *= 2
     return DepthFirstWorkspace(
@@ -117,7 +124,7 @@ def make_workspace(tables: SearchTables) -> DepthFirstWorkspace:
 
 
 class NativeDepthFirstSearch:
-    """A dive over a key, of which no more than BITS tasks are open at a time."""
+    """A resumable depth-first search over a key with at most MAX_OPEN_OPS open operations."""
 
     def __init__(self, tables: SearchTables) -> None:
         self._tables = tables
@@ -125,7 +132,7 @@ class NativeDepthFirstSearch:
         self._regs = self._workspace.regs
 
     def run_slice(self) -> int:
-        """Go on for a slice: DONE, LOST, STOPPED or DEAD."""
+        """Run one slice of work, and return DONE, REFUTED, GAVE_UP or PAUSED."""
         return int(
             compile_kernel(depth_first_kernel)(
                 CHOICES_PER_SLICE, MAX_STALLED_CHOICES, self._tables, self._workspace
@@ -134,18 +141,21 @@ class NativeDepthFirstSearch:
 
     @property
     def step(self) -> int:
-        """The furthest step that the dive has come to."""
+        """The furthest step reached."""
         return int(max(self._regs[STEP], self._regs[FURTHEST]))
 
     @property
     def explored(self) -> int:
-        """How many choices the dive has looked at."""
+        """The number of choice points explored."""
         return int(self._regs[EXPLORED])
 
     def checkpoints(self) -> list[FrontierCheckpoint]:
-        """Some of the places at which it has made a choice that may be right, in order: one of
-        BACK steps before the furthest, and each one that is as far again. Of the first step that is
-        remembered, earlier choices may be forgotten: what they took there would be taken again."""
+        """Return some remaining choice points as beam search checkpoints, in step order.
+
+        They are about CHECKPOINT_DISTANCE steps before the furthest step, twice as far, and so on.
+        If choice points were forgotten, the oldest remaining step is skipped, because its first
+        choices may be among them and could not be revised.
+        """
         regs, choices = self._regs, self._workspace.choices
         saved = choices[np.arange(regs[BOTTOM], regs[TOP]) & (len(choices) - 1)]
         steps, firsts = np.unique(saved[:, SAVED_STEP].astype(np.int64), return_index=True)
@@ -161,7 +171,7 @@ class NativeDepthFirstSearch:
         return [self._make_checkpoint(saved[firsts[i]]) for i in reversed(indices)]
 
     def _make_checkpoint(self, choice: Any) -> FrontierCheckpoint:
-        """A choice, the first of its step, as a frontier of one configuration."""
+        """Convert the first choice point of a step to a frontier with one configuration."""
         k, state, linearized, settled = map(int, choice[:TRIED])
         tables = self._tables
         done = good = used = 0
@@ -183,12 +193,12 @@ class NativeDepthFirstSearch:
 
 
 def _lowest_set_bit(bits: Any) -> Any:
-    """The place of the lowest bit that is set."""
+    """Return the index of the lowest set bit."""
     return popcount(~bits & (bits - ONE))
 
 
 def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: Any) -> Any:
-    """Whether no choice was made here before, as far as is remembered; now one is."""
+    """Record a configuration in the lossy `visited` cache, and return whether it was new."""
     packed = np.uint64(k + 1) | np.uint64(state) << _STATE_SHIFT
     h = (packed ^ linearized * HASH_GOLDEN ^ (settled + ONE) * HASH_MIX) * HASH_GOLDEN
     i = np.int64((h ^ h >> HALF_WORD) & np.uint64(len(visited) - 1))
@@ -198,7 +208,7 @@ def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: An
 
 
 def _assign_slot(tables: SearchTables, ws: DepthFirstWorkspace, slot: int, op: Any) -> None:
-    """Give a bit to a task."""
+    """Put operation `op` into `slot`, and update the masks that describe the slots."""
     c = tables.class_of[op]
     bit = ONE << np.uint64(slot)
     bits, kind, table = ws.bits, tables.kinds[c], tables.next
@@ -214,8 +224,10 @@ def _assign_slot(tables: SearchTables, ws: DepthFirstWorkspace, slot: int, op: A
 
 
 def _matching_ops(tables: SearchTables, ws: DepthFirstWorkspace, state: Any, ops: Any) -> Any:
-    """Of some tasks, given by their bits, the observers that a state satisfies, the blind ones that
-    lead to it, and the updates that it allows."""
+    """Return the subset of the mask `ops` that matches `state`.
+
+    These are the observers and updates that are legal in it, and the blind writes that lead to it.
+    """
     if len(tables.next) <= MAX_CACHED_STATES:
         return ws.matches[state] & ops
     matching = NO_BITS
@@ -238,9 +250,14 @@ def _choose_next_op(
     tried: Any,
     returning_slot: int,
 ) -> Any:
-    """The slot of the task to linearize next, of those that are `pending` and were not tried, and 64
-    times what it is worth; -1 where none is of use (R4). Of one class the first that returns is as
-    good as any (R2). `returning_slot` is the slot of the task that must return."""
+    """Choose the best operation to linearize next, among those in `pending` but not in `tried`.
+
+    Within a class, the operation that returns first is chosen (R2). `returning_slot` is the slot of
+    the operation that returns at this step.
+
+    Returns:
+        `score << 6 | slot`, or -1 if no operation is useful (R4).
+    """
     observers, blinds = ws.bits[OBSERVERS] & pending, ws.bits[BLIND_WRITES] & pending
     returning_bit = ONE << np.uint64(returning_slot)
     best, order = np.int64(-1), np.int64(0)
@@ -275,9 +292,13 @@ def _choose_next_op(
 def depth_first_kernel(
     limit: int, max_stalled: int, tables: SearchTables, ws: DepthFirstWorkspace
 ) -> int:
-    """Go on from where `ws` says, looking at no more than `limit` choices; how it ends: DONE,
-    STOPPED, LOST after `max_stalled` choices without getting further than ever before, or DEAD at the
-    furthest step."""
+    """Resume the search in `ws`, and explore at most `limit` choice points.
+
+    Returns:
+        DONE if a linearization was found, REFUTED if nothing can pass the furthest step, or PAUSED
+            at `limit`. GAVE_UP after `max_stalled` choice points without progress, or when
+            backtracking reaches a forgotten choice point.
+    """
     regs, bits = ws.regs, ws.bits
     choices, slot_op, slot_class = ws.choices, ws.slot_op, ws.slot_class
     k, called, state, top, bottom = regs[STEP], regs[CALLED], regs[STATE], regs[TOP], regs[BOTTOM]

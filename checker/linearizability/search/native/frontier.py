@@ -1,17 +1,20 @@
-"""A walk: the frontier search (checker/linearizability/search/frontier.py) as a kernel, for keys
-with few states.
+"""A compiled version of the frontier search, for keys with few states.
 
-That file has the five rules and their proofs. Here a configuration is a row of words (rows.py), and
-the model is the table `next[state, class]`. A walk stops when it has looked at so many
-configurations, or has come to a given step, and can go on later: all that it knows is in arrays.
+Rules R1 to R5 and their proofs are in search/frontier.py. Here a configuration is a row of words
+(see config_set.py), and the model is the table `next[state, class]`. All search state is in arrays,
+so the kernel can pause at a work limit or a given step, and resume later.
 
-Where the frontier has more than `most` rows after a step, a walk either *cuts* it, which keeps the
-best rows (what it then finds is an order, but dying proves nothing), or *joins* rows (what it then
-finds proves nothing, but dying proves that there is no order). To join two rows of the same state
-and finished updates is to take both their satisfied observers and settled writes, and only the
-writes and unknown updates that both have used: by R5 that row makes both superfluous, so the walk
-goes on with no fewer completions than before. Within a step in which too many are looked at, a
-walk that cuts gives up the rest, and one that joins makes them coarser.
+If the frontier exceeds `max_rows` after a step, it is reduced in one of two modes:
+
+- TRUNCATE keeps the best rows. Reaching the end proves linearizability, but an empty frontier
+  proves nothing.
+- MERGE combines rows. Reaching the end proves nothing, but an empty frontier proves that the
+  history is not linearizable.
+
+Merging two rows with the same state and finished updates takes the union of their satisfied
+observers and settled writes, and the intersection of their used operations. By R5 the result
+dominates both, so no completion is lost. If a single step explores too many configurations,
+TRUNCATE abandons the rest, and MERGE coarsens them.
 """
 
 from __future__ import annotations
@@ -49,44 +52,53 @@ from weaklink.checker.linearizability.search.native.tables import (
 )
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE
 
-# how a walk ends: past the last step, with no row left, ...
+# Kernel statuses: target step reached, frontier empty, work limit reached, arrays full.
 DONE, EXHAUSTED, PAUSED, FULL = range(4)
-TRUNCATE, MERGE = 0, 1  # what is done to a frontier of too many rows
-# configurations looked at in a step, for each row of the frontier, which are too many
+TRUNCATE, MERGE = 0, 1  # how to reduce a frontier with too many rows
+# A step may explore this many configurations for each row of `max_rows`.
 EXPANSIONS_PER_ROW = 64
-# rows of a walk that cuts, which is content with so many; a wider one chooses from more
+# A beam up to this width ends a step as soon as it is full. A wider one collects twice its width.
 NARROW_BEAM_WIDTH = 8
-# configurations looked at between two times that a search can be stopped
+# Configurations explored between two yields.
 CONFIGS_PER_SLICE = 20_000
-KERNEL_CALL_COST = 64  # what a call of the kernel takes in any case, in configurations
+KERNEL_CALL_COST = 64  # fixed overhead of a kernel call, in configurations
 INITIAL_CAPACITY = 256  # rows
-# frontiers that are remembered on the way, and their rows
+# Limits on the checkpoints saved by one call of `advance`, and on the rows of each.
 MAX_CHECKPOINTS_PER_RUN, MAX_CHECKPOINT_ROWS = (32, 16)
-UNLIMITED = 1 << 40  # more than there can be
+UNLIMITED = 1 << 40
 
-# Where a walk is: the places of `Room.at`
+# Indices into FrontierWorkspace.regs.
 STEP, CALLED, FRONT, IN_STEP, KEPT, QUEUED, HEAP_SIZE, LOSSY, EXPLORED, WORK = range(10)
 PEAK, PEAK_STEP, CHECKPOINTS, UPDATES, BLINDS, REOPEN, GENERATION, REGISTER_COUNT = range(10, 18)
-ANY_STATE = -1  # as a state of `Room.masks`
-_PRIORITY_OFFSET = 1 << 29  # makes every rank positive
-_OBSERVER_WEIGHT = 1 << 14  # an observer satisfied is worth more than any number of tasks used
+ANY_STATE = -1  # a pseudo-state index into FrontierWorkspace.masks
+_PRIORITY_OFFSET = 1 << 29  # keeps priorities positive
+_OBSERVER_WEIGHT = 1 << 14  # One satisfied observer outweighs any number of used operations.
 
 
 class FrontierWorkspace(NamedTuple):
-    """All that a walk knows. First, where it is `regs`, and what is open there:
+    """The state of a frontier search, held in arrays so that the kernel can resume.
 
-    - `masks[kind, state]`: the open tasks of that kind which are legal in that state. For the state
-      ANY: all observers, and the blind tasks that will return.
-    - `groups`: the open tasks of a class that are no observers are a list, by return. Crossing ones
-      have a list of their own, since R2 cannot swap what may never be taken for what must be. Of
-      each list: its first bit (-1: it is empty), and its place in `active_groups`.
-    - `active_groups`: the lists that are not empty, those of updates and those of blind tasks.
-    - `slots`: of each bit the next one of its list (-1: none), its `order`, and its `must`.
-    - `reopened_ops`: where a walk begins anew, the at[REOPEN] tasks that are open there.
+    Each open operation has a *slot*, which is its bit position in the masks. A *group* is a linked
+    list of the open non-observers of one class, in return order. CROSSING operations have separate
+    groups, because R2 cannot swap an optional operation with a required one.
 
-    Then the rows: the `front`, those `kept` for the next one, and the `queue` of those to search
-    from, with two hash tables (`heads`) and a `heap`. `score_counts` is for sorting rows by their worth.
-    `checkpoint_rows` are frontiers that were passed, and `checkpoint_info` the step, rows and loss of each.
+    Attributes:
+        regs: Scalar variables, indexed by STEP, CALLED and so on.
+        masks: `masks[kind, state]` has the open operations of that kind that are legal in that
+            state. For ANY_STATE, it has all of that kind that eventually return.
+        groups: For each group, its first slot (-1 if empty) and its index in `active_groups`.
+        active_groups: The non-empty groups: updates in row 0, and blind writes in row 1.
+        slots: For each slot, the next slot in its group (-1 if none), and its operation's `order`
+            and `must`.
+        reopened_ops: The `regs[REOPEN]` operations that are open at a restored checkpoint.
+        score_counts: Scratch space for a histogram of row scores.
+        checkpoint_info: The step, row count and lossy flag of each saved checkpoint.
+        checkpoint_rows: The rows of each saved checkpoint.
+        front: The rows of the current frontier.
+        kept: The rows collected for the next frontier.
+        queue: The rows to expand in this step.
+        heads: The hash tables of `kept` and `queue`.
+        heap: A priority queue of indices into `queue`.
     """
 
     regs: Any
@@ -106,8 +118,15 @@ class FrontierWorkspace(NamedTuple):
 
 
 class FrontierCheckpoint(Struct, frozen=True):
-    """A frontier to begin from: these `rows` at step `step`. `is_lossy` if some were cut off, `is_window`
-    if it is of a window: then what is open there may have happened before."""
+    """A frontier from which a search can resume.
+
+    Attributes:
+        step: The next step to process.
+        rows: The configurations.
+        is_lossy: Whether the rows may differ from the exact frontier.
+        is_window: Whether it starts a window, so that open operations may already have taken
+            effect.
+    """
 
     step: int
     rows: Any
@@ -116,19 +135,22 @@ class FrontierCheckpoint(Struct, frozen=True):
 
 
 class SearchPacer:
-    """When a search is to stop for a moment, and how much memory it may take."""
+    """Divides a search's work into slices, and tracks how much memory it may use."""
 
     def __init__(self, meter: MemoryMeter) -> None:
-        self.work_left = CONFIGS_PER_SLICE  # of the work of this slice
+        self.work_left = CONFIGS_PER_SLICE  # in the current slice
         self._meter, self._used = meter, 0
 
     @property
     def free_bytes(self) -> int:
-        """The bytes that other searches leave."""
+        """The memory in bytes that the other searches leave for this one."""
         return (self._meter.limit - self._meter.used + self._used) * BYTES_PER_CONFIG
 
     def spend(self, work: int, memory_bytes: int = 0) -> Iterator[int]:
-        """Count work that took so much memory. If the slice is over, yield as a search does."""
+        """Account for `work` configurations explored, and yield once if that ends the slice.
+
+        The yielded value is `memory_bytes`, converted to a number of configurations.
+        """
         self.work_left -= work
         if self.work_left <= 0:
             self.work_left, self._used = CONFIGS_PER_SLICE, memory_bytes // BYTES_PER_CONFIG
@@ -136,11 +158,11 @@ class SearchPacer:
 
 
 class NativeFrontierSearch:
-    """Walks over one key, one after the other."""
+    """A resumable frontier search over one key, which can be restarted from checkpoints."""
 
     def __init__(self, tables: SearchTables) -> None:
         self.step_count = len(tables.returns)
-        self.work = 0  # what the last `go` has looked at
+        self.work = 0  # configurations explored by the last `advance`
         self._tables = tables
         self._width = max(1, -(-tables.bits // 64))
         self._workspace = make_workspace(
@@ -152,27 +174,27 @@ class NativeFrontierSearch:
 
     @property
     def step(self) -> int:
-        """The return at which the walk is; where it is dead, that after the one it died at."""
+        """The next step to process. If the frontier is empty, the step before it failed."""
         return int(self._regs[STEP])
 
     @property
     def is_lossy(self) -> bool:
-        """Whether rows have been cut off or joined."""
+        """Whether rows have been truncated or merged."""
         return bool(self._regs[LOSSY])
 
     @property
     def memory_bytes(self) -> int:
-        """The memory that the configurations take."""
+        """The approximate memory used by the configurations."""
         return int(3 * (self._workspace.front.nbytes + self._workspace.heap.nbytes))
 
     def checkpoint(self) -> FrontierCheckpoint:
-        """Where the walk is, between two steps."""
+        """Return a copy of the current frontier. The search must be between two steps."""
         return FrontierCheckpoint(
             self.step, self._workspace.front[: self._regs[FRONT]].copy(), self.is_lossy
         )
 
     def checkpoints(self) -> list[FrontierCheckpoint]:
-        """Where the last `go` has been in every so many steps."""
+        """Return the checkpoints that the last `advance` saved."""
         info = self._workspace.checkpoint_info[: self._regs[CHECKPOINTS]].tolist()
         saved = zip(info, self._workspace.checkpoint_rows[: len(info)].copy(), strict=True)
         return [
@@ -181,14 +203,16 @@ class NativeFrontierSearch:
         ]
 
     def window_start(self, k: int) -> FrontierCheckpoint:
-        """Every configuration that there could be before step k, and more: any state, all observers
-        satisfied, all writes settled, none used, and each open update of which it is not known
-        whether it has happened. For step 0, the beginning of the history.
+        """Return a frontier that over-approximates every possible configuration before step `k`.
 
-        Proof that each configuration there is has no completion that one of these has not (compare
-        R5): take the row of the same state. Observers that are satisfied are skipped. A write that
-        has been used lets its return pass, being settled, and so does an update that has happened,
-        being CROSSING. What the completion linearizes is unused here, too.
+        It has a row for each state, with all observers satisfied, all writes settled and nothing
+        used. Each open update may or may not have happened. For step 0, it is the exact initial
+        frontier.
+
+        Proof (compare R5): any completion of a real configuration also works for the row with the
+        same state. Observers that are already satisfied are skipped. A write that was used returns
+        as settled, and an update that has happened returns because it is CROSSING. Everything that
+        the completion linearizes is unused in this row too.
         """
         tables = self._tables
         rows = np.zeros((len(tables.next) if k else 1, 3 * self._width + 2), np.uint64)
@@ -199,7 +223,7 @@ class NativeFrontierSearch:
         return FrontierCheckpoint(k, rows, is_lossy=k > 0, is_window=k > 0)
 
     def restore(self, checkpoint: FrontierCheckpoint) -> None:
-        """Continue from a mark."""
+        """Reset the search to a checkpoint."""
         tables, regs = self._tables, self._regs
         regs[:GENERATION] = 0
         regs[STEP], regs[FRONT], regs[LOSSY] = (
@@ -225,7 +249,10 @@ class NativeFrontierSearch:
     def run_slice(
         self, limit: int, until: int, max_rows: int, mode: int, max_bytes: int, interval: int = 0
     ) -> int:
-        """Walk on to a step; see `frontier_kernel`. FULL where that would take more bytes."""
+        """Run `frontier_kernel` for one slice, growing the arrays as needed, and return its status.
+
+        Returns FULL only if growing would exceed `max_bytes`.
+        """
         while True:
             status: int = compile_kernel(frontier_kernel)(
                 limit, until, interval, max_rows, mode, self._tables, self._workspace
@@ -243,8 +270,11 @@ class NativeFrontierSearch:
         budget: int = UNLIMITED,
         interval: int = 0,
     ) -> Generator[int, None, int]:
-        """Run to a step, with a yield now and then; STOPPED after about `budget` configurations.
-        Where `interval` is not 0, a mark is kept in `interval` so many steps."""
+        """Search up to step `until`, yielding after each slice, and return the kernel's status.
+
+        Returns PAUSED after about `budget` configurations. Saves a checkpoint every `interval`
+        steps, or none if that is 0. For `max_rows` and `mode`, see the module docstring.
+        """
         self.work = self._regs[CHECKPOINTS] = 0
         status = PAUSED
         while status == PAUSED and self.work < budget:
@@ -262,14 +292,14 @@ class NativeFrontierSearch:
         return status
 
     def report_progress(self, progress: SearchProgress, steps: TabulatedSteps) -> None:
-        """Tell how far it has come; it must not have joined rows. `steps` are those of its key."""
+        """Record this search's progress through `steps`. Only valid if no rows were merged."""
         regs = self._regs
         progress.record_explored(steps, int(regs[PEAK_STEP]), int(regs[PEAK]))
         progress.record_explored(steps, min(self.step, self.step_count - 1), int(regs[EXPLORED]))
         progress.record_reached(steps, self.step if regs[FRONT] else self.step - 1)
 
     def _grow(self) -> None:
-        """Make room for twice as many rows. A step that was begun is begun again."""
+        """Double the row capacity. A step in progress is restarted."""
         old = self._workspace.front
         self._workspace = self._workspace._replace(**_allocate_rows(2 * len(old), old.shape[1]))
         self._workspace.front[: len(old)] = old
@@ -279,7 +309,7 @@ class NativeFrontierSearch:
 def make_workspace(
     state_count: int, class_count: int, bits: int, capacity: int
 ) -> FrontierWorkspace:
-    """Room for walks over a key. `capacity` must be a power of two."""
+    """Allocate a workspace for `bits` slots and `capacity` rows, which must be a power of two."""
     width = max(1, -(-bits // 64))
     return FrontierWorkspace(
         regs=np.zeros(REGISTER_COUNT, np.int64),
@@ -308,7 +338,7 @@ def _allocate_rows(capacity: int, row_words: int) -> dict[str, Any]:
     }
 
 
-# The kernel. Its parts are given only the arrays that they need, which is sooner compiled.
+# The kernel. Its helpers take only the arrays that they need, which shortens compilation.
 
 
 def frontier_kernel(
@@ -320,14 +350,20 @@ def frontier_kernel(
     tables: SearchTables,
     workspace: FrontierWorkspace,
 ) -> int:
-    """Go on to step `until`, looking at no more than about `limit` configurations, and remember a
-    frontier in `interval` so many steps (0: none). at[SPENT] says how much work it was. Returns DONE,
-    DEAD (the step before at[STEP] leaves no row), STOPPED or FULL (more room is needed)."""
+    """Advance the frontier to step `until`, exploring at most about `limit` configurations.
+
+    Saves a checkpoint every `interval` steps (none if 0), and leaves the work done in `regs[WORK]`.
+    A frontier above `max_rows` is reduced according to `mode`: TRUNCATE or MERGE.
+
+    Returns:
+        DONE at step `until`, EXHAUSTED if the step before `regs[STEP]` left no row, PAUSED at
+            `limit`, or FULL if the row arrays must grow.
+    """
     regs, masks, groups, active, slots, reopened, counts, saved_info, saved_rows = workspace[:9]
     front, kept, queue, heads, heap = workspace[9:]
     kept_heads, queue_heads = heads[0], heads[1]
     width, class_count = masks.shape[2], len(tables.kinds)
-    capacity = len(front) - len(slots) - 2  # rows, to which one configuration may add too many
+    capacity = len(front) - len(slots) - 2  # leaves space for the successors of one row
     enough = max_rows if max_rows <= NARROW_BEAM_WIDTH else 2 * max_rows
     regs[WORK] = 0
     while regs[STEP] < until:
@@ -335,7 +371,7 @@ def frontier_kernel(
         returning = np.int64(tables.returns[step])
         kind, returning_slot = tables.kinds[tables.class_of[returning]], tables.slot[returning]
         word, bit = returning_slot >> 6, ONE << np.uint64(returning_slot & 63)
-        # which part of a row says that it is linearized: `good`, `used` or `done`
+        # The field of a row that marks it as linearized: 0 is `done`, 1 is `good`, and 2 is `used`.
         field = (
             1 if kind == OBSERVER else 2 if kind == BLIND or tables.must[returning] != MUST else 0
         )
@@ -420,7 +456,7 @@ def frontier_kernel(
 
 
 def _toggle_masks(op: Any, tables: SearchTables, masks: Any) -> Any:
-    """Set a task's bit in the masks, or clear it again. Returns its list; -1 for an observer."""
+    """Toggle an operation's bit in `masks`, and return its group (-1 for an observer)."""
     c, slot = tables.class_of[op], tables.slot[op]
     kind, word, bit = tables.kinds[c], slot >> 6, ONE << np.uint64(slot & 63)
     if tables.must[op] != MAY:
@@ -433,7 +469,7 @@ def _toggle_masks(op: Any, tables: SearchTables, masks: Any) -> Any:
 def _open_op(
     op: Any, regs: Any, tables: SearchTables, masks: Any, groups: Any, active: Any, slots: Any
 ) -> None:
-    """Put a task among those that are open."""
+    """Add a newly called operation to the masks, and to its group in return order."""
     group = _toggle_masks(op, tables, masks)
     if group < 0:
         return
@@ -457,7 +493,7 @@ def _open_op(
 def _close_op(
     op: Any, regs: Any, tables: SearchTables, masks: Any, groups: Any, active: Any, slots: Any
 ) -> None:
-    """Take out the task that has returned: the first of its list."""
+    """Remove a returned operation from the masks and from its group, in which it is the first."""
     group = _toggle_masks(op, tables, masks)
     if group < 0:
         return
@@ -470,15 +506,17 @@ def _close_op(
 
 
 def _satisfy_observer(slot: int, configs: Any, rows: int, masks: Any) -> None:
-    """Satisfy an observer that was just called in each row whose state allows it (R1)."""
+    """Mark a newly called observer as satisfied in each row whose state allows it (R1)."""
     word, bit = slot >> 6, ONE << np.uint64(slot & 63)
     for j in range(rows):
         configs[j, masks.shape[2] + word] |= masks[OBSERVER, configs[j, STATE], word] & bit
 
 
 def _try_retire_in_all(configs: Any, rows: int, field: int, word: int, bit: Any) -> bool:
-    """Let a task return from all rows where all let it; whether they do. Those of which no one
-    makes another superfluous stay so: they differ in nothing but what they differed in."""
+    """Clear the returning operation's bit and return True, if all rows have linearized it.
+
+    This fast path needs no dominance check, because the rows still differ in the same bits.
+    """
     width = configs.shape[1] // 3
     for j in range(rows):
         is_same = not (configs[j, width + word] ^ configs[0, width + word]) & bit
@@ -494,8 +532,11 @@ def _begin_step(
     regs: Any, field: int, word: int, bit: Any, masks: Any, front: Any, kept: Any, queue: Any,
     heads: Any, heap: Any,
 ) -> None:  # fmt: skip
-    """Begin a step. Part the rows into those that may let the task return as they are, and those to
-    search from; one in which it is settled (R3) is both."""
+    """Start a step by distributing the frontier's rows to `kept` and `queue`.
+
+    A row is kept if the returning operation is linearized in it, and queued otherwise. A row in
+    which it is only settled (R3) goes to both.
+    """
     width = masks.shape[2]
     regs[GENERATION] += 1
     regs[KEPT] = regs[QUEUED] = regs[HEAP_SIZE] = regs[EXPLORED] = 0
@@ -512,7 +553,7 @@ def _begin_step(
 
 
 def _enqueue(regs: Any, queue: Any, heap: Any, masks: Any) -> None:
-    """Queue the next row. Those come first that have satisfied many observers with few tasks."""
+    """Push the next `queue` row onto the heap, favoring satisfied observers, then unused ops."""
     j, priority, width = regs[QUEUED], _PRIORITY_OFFSET, masks.shape[2]
     for w in range(width):
         priority += popcount(queue[j, 2 * width + w])
@@ -523,7 +564,7 @@ def _enqueue(regs: Any, queue: Any, heap: Any, masks: Any) -> None:
 
 
 def _next_candidate(i: Any, configs: Any, j: int, slots: Any) -> Any:
-    """The first bit of a list, from bit i on, that row j has not taken, or -1 (R2)."""
+    """Return a group's first slot, from `i` on, that row `j` has not linearized, or -1 (R2)."""
     used = 2 * (configs.shape[1] // 3)
     while i >= 0 and (configs[j, i >> 6] | configs[j, used + (i >> 6)]) >> np.uint64(i & 63) & ONE:
         i = slots[i, 0]
@@ -531,7 +572,7 @@ def _next_candidate(i: Any, configs: Any, j: int, slots: Any) -> Any:
 
 
 def _can_update(state: Any, configs: Any, j: int, masks: Any) -> bool:
-    """Whether an open update is legal in a state, of those that row j has not taken."""
+    """Return whether an open update that row `j` has not linearized is legal in `state`."""
     width = masks.shape[2]
     for w in range(width):
         if masks[UPDATE, state, w] & ~(configs[j, w] | configs[j, 2 * width + w]):
@@ -540,8 +581,7 @@ def _can_update(state: Any, configs: Any, j: int, masks: Any) -> bool:
 
 
 def _is_useful(state: Any, configs: Any, j: int, masks: Any) -> bool:
-    """Whether a blind task that leads to this state newly satisfies an observer or enables an
-    update (R4)."""
+    """Return whether writing `state` satisfies an observer or enables an update in row `j` (R4)."""
     width = masks.shape[2]
     for w in range(width):
         if masks[OBSERVER, state, w] & ~configs[j, width + w]:
@@ -550,8 +590,11 @@ def _is_useful(state: Any, configs: Any, j: int, masks: Any) -> bool:
 
 
 def _coarsen_row(configs: Any, j: int, word: int, bit: Any, masks: Any) -> None:
-    """Make a row into one that makes it superfluous (R5), and many others: all open observers are
-    satisfied and all writes settled, but for the task that must return, and nothing is used."""
+    """Replace row `j` with a coarser row that dominates it and many others (R5).
+
+    All open observers become satisfied and all writes settled, except for the returning operation,
+    and nothing is marked as used.
+    """
     width = masks.shape[2]
     old_bit = configs[j, width + word] & bit
     for w in range(width):
@@ -564,11 +607,13 @@ def _end_step(
     regs: Any, field: int, word: int, bit: Any, max_rows: int, mode: int, counts: Any, front: Any,
     kept: Any, heads: Any,
 ) -> None:  # fmt: skip
-    """End a step: the task has returned, its bit is free for another, and the frontier is what was
-    kept. Only of a task that may have been settled there are rows that differ in this bit, and so
-    some that another makes superfluous without it."""
+    """Finish a step: make `kept` the new frontier, and reduce it to `max_rows` according to `mode`.
+
+    The returned operation's bit is cleared for reuse. Rows can only differ in that bit if the
+    operation may have been settled, so only then is dominance checked again.
+    """
     regs[GENERATION] += 1
-    rows: Any = np.int64(0)  # a literal would have all that takes it compiled once more
+    rows: Any = np.int64(0)  # With a literal, Numba would compile each callee a second time.
     for j in range(regs[KEPT]):
         if kept[j, STATE] != TOMBSTONE:
             copy_row(kept, j, front, rows)
@@ -594,7 +639,7 @@ def _end_step(
 
 
 def _keep_best_rows(configs: Any, rows: int, max_rows: int, counts: Any) -> Any:
-    """Keep the `max_rows` rows that are worth most. Returns how many are kept."""
+    """Move the `max_rows` best rows to the start of `configs`, and return their count."""
     for score in range(len(counts)):
         counts[score] = 0
     for j in range(rows):
@@ -614,8 +659,10 @@ def _keep_best_rows(configs: Any, rows: int, max_rows: int, counts: Any) -> Any:
 
 
 def _score_row(configs: Any, j: int) -> Any:
-    """How much a row has behind it, from 0 to 448 a word: updates finished, observers satisfied,
-    and few tasks used."""
+    """Score the progress of row `j`, from 0 to 448 for each mask word.
+
+    Finished updates and satisfied observers raise the score, and used operations lower it.
+    """
     width = configs.shape[1] // 3
     score = 64 * width
     for w in range(width):
@@ -625,7 +672,7 @@ def _score_row(configs: Any, j: int) -> Any:
 
 
 def _save_checkpoint(regs: Any, configs: Any, saved_info: Any, saved_rows: Any) -> None:
-    """Remember the frontier, if there is room for it and the step was not begun before."""
+    """Save the frontier as a checkpoint, if it fits and this step is not saved yet."""
     n, rows = regs[CHECKPOINTS], regs[FRONT]
     if (
         n < len(saved_info)

@@ -1,17 +1,17 @@
-"""The state table of a store's texts: those that anything asks for, and one state for all others.
+"""Build a compact state table for a key-value store of strings with appends.
 
-A text is *live* if some operation can tell it from others (a get's answer, what a compare-and-set
-compares with or a refused one saw), or if an append leads from it to one that is live. All others
-are one state, *dark*.
+A string is *distinguishable* if an operation can tell it from others (a get returned it, a
+compare-and-set expected it, or a failed one saw it), or if an append leads from it to a
+distinguishable string. All other strings share the single state MERGED.
 
-Proof that this loses nothing: whether an operation is legal, and in which of these states it ends,
-depends only on the state. What compares does so with a live text, which no dark one is. A put, a
-delete and a compare-and-set end in the same text from wherever they are legal. An append leads from
-a dark text to a dark one: if it led to a live one, the text before it would be live.
+This loses nothing, because an operation's legality and resulting state depend only on the state.
+Comparisons are with distinguishable strings, which no merged string equals. A put, delete or
+compare-and-set produces the same string wherever it is legal. An append leads from a merged string
+to a merged string, or the first would be distinguishable.
 
-So there are hardly more states than elements were read, though a text could be any order of all
-that was ever appended. Each live text is the beginning of one that stands in the history, and so a
-place in all of its texts, one after the other.
+There are thus few more states than elements that were read, although a string could be any
+permutation of the appended values. Each distinguishable string is a prefix of a string in the
+history, so it is stored as a span of the buffer that concatenates those strings.
 """
 
 from __future__ import annotations
@@ -35,14 +35,13 @@ from weaklink.checker.linearizability.search.state_table import ILLEGAL, StateAr
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, OpClass
 from weaklink.harness.history.integer_encoding import ABSENT, NULL
 
-EMPTY, MERGED = 0, 1  # the state of the empty text, and that of all texts that are not live
+EMPTY, MERGED = 0, 1  # the states of the empty string and of all indistinguishable strings
 OP_NAMES = ("get", "put", "append", "cas", "refused", "delete")
 _GET, _PUT, _APPEND, _CAS, _REFUSED, _DELETE = range(len(OP_NAMES))
 
 
 def build_string_table(classes: Sequence[OpClass], max_entries: int) -> StateArrays | None:
-    """The states that these classes of a store of strings may lead to; None where the table would
-    have more than `max_entries` entries."""
+    """Build the state table for `classes`, or return None if it exceeds `max_entries`."""
     encoded = classes if isinstance(classes, OpClassTable) else build_class_table(classes)
     chars = encoded.objects.packed_strings
     if chars is None or 2 * len(encoded) > max_entries:
@@ -55,25 +54,28 @@ def build_string_table(classes: Sequence[OpClass], max_entries: int) -> StateArr
 
 
 def string_offsets(chars: Any) -> Any:
-    """Where each text begins among all bytes, which are as `Objects.texts` has them."""
+    """Return the start offset of each string in `chars`, a buffer delimited by its first byte."""
     return (chars == chars[0]).nonzero()[0] + 1
 
 
 def string_table_kernel(
     classes: Any, f_codes: Any, chars: Any, offsets: Any, max_entries: int
 ) -> StateArrays:
-    """The States of classes in columns, as Coded has them; `f_codes` are the places of NAMES. The
-    table has no rows if it would have more than `max_entries` entries."""
+    """Build the state table from the columns of an `OpClassTable`.
+
+    `f_codes` has the codes of OP_NAMES, and `chars` and `offsets` hold the packed strings. The
+    result has no rows if it would exceed `max_entries` entries.
+    """
     count = classes.shape[1]
     max_states = max(MERGED, max_entries // max(1, count))
-    spans = np.empty((max_states + 1, 2), np.int64)  # where each state's text begins and ends
+    spans = np.empty((max_states + 1, 2), np.int64)  # start and end of each state's string
     table = np.empty((max_states + 1, count), np.int32)
     for state in (EMPTY, MERGED):
-        _add_state(spans, table, state, 0, -state)  # no text is as long as the dark one
+        _add_state(spans, table, state, 0, -state)  # MERGED has length -1, so no string matches it.
     n = MERGED + 1
-    # the state that a class saw, and that it compared with
+    # For each class, the state that it saw and the state that it expected.
     observed = np.empty((count, 2), np.int32)
-    suffixes, appends = np.empty((count, 3), np.int64), 0  # each append's class, begin and size
+    suffixes, appends = np.empty((count, 3), np.int64), 0  # (class, start, length) of each append
     for c in range(count):
         f = classes[COL_F, c]
         if f == f_codes[_APPEND]:
@@ -95,7 +97,7 @@ def string_table_kernel(
                 observed[c, i] = _intern_state(chars, spans, table, n, begin, end)
                 n = max(n, observed[c, i] + 1)
             elif is_observed and code == NULL and (i == 0 or f == f_code):
-                observed[c, i] = EMPTY  # null is the empty text, but not where it was refused
+                observed[c, i] = EMPTY  # Null means the empty string, except in a failed CAS.
     state = 0
     while state < n <= max_states:
         start, stop = spans[state, 0], spans[state, 1]
@@ -129,21 +131,24 @@ def string_table_kernel(
 
 
 def _string_span(offsets: Any, code: int) -> tuple[int, int]:
-    """Where a text begins and ends, given by its code."""
+    """Return the start and end offsets of the string with the given value code."""
     index = ABSENT - 1 - code
     return offsets[index], offsets[index + 1] - 1
 
 
 def _bytes_equal(chars: Any, a: int, b: int, size: int) -> bool:
-    """Whether the same bytes stand at two places. Texts of one key mostly differ near their ends.
-    Machine code is faster with an index that cannot be negative."""
+    """Return whether the `size` bytes at offsets `a` and `b` are equal.
+
+    The comparison runs backward, because a key's strings mostly differ near the end. Unsigned
+    indices make the compiled code faster.
+    """
     while size > 0 and chars[np.uint64(a + size - 1)] == chars[np.uint64(b + size - 1)]:
         size -= 1
     return size == 0
 
 
 def _find_state(chars: Any, spans: Any, n: int, begin: int, end: int) -> int:
-    """Which of the first n states has this text; n if none has."""
+    """Return the state among the first `n` whose string is `chars[begin:end]`, or else `n`."""
     for state in range(n):
         is_as_long = spans[state, 1] - spans[state, 0] == end - begin
         if is_as_long and _bytes_equal(chars, spans[state, 0], begin, end - begin):
@@ -152,14 +157,17 @@ def _find_state(chars: Any, spans: Any, n: int, begin: int, end: int) -> int:
 
 
 def _add_state(spans: Any, table: Any, state: int, begin: int, end: int) -> None:
-    """Give a text to a state, from which all leads into the dark so far."""
+    """Assign the string at `begin:end` to `state`, with all its transitions leading to MERGED."""
     spans[state, 0], spans[state, 1] = begin, end
     for c in range(table.shape[1]):
         table[state, c] = MERGED
 
 
 def _intern_state(chars: Any, spans: Any, table: Any, n: int, begin: int, end: int) -> int:
-    """The state of a live text: n if it is new, or the last one if there is no more room."""
+    """Return the state of `chars[begin:end]`, adding it as state `n` if it is new.
+
+    If the table is full, returns the last state.
+    """
     state = min(_find_state(chars, spans, n, begin, end), len(spans) - 1)
     if state == n:
         _add_state(spans, table, state, begin, end)
@@ -167,7 +175,7 @@ def _intern_state(chars: Any, spans: Any, table: Any, n: int, begin: int, end: i
 
 
 def _state_for_value(chars: Any, offsets: Any, spans: Any, n: int, code: int) -> int:
-    """The state of a value that is written; ILLEGAL if it is no text."""
+    """Return the state after writing the value `code`, or ILLEGAL unless it is a string or null."""
     if code == NULL or code >= ABSENT:
         return EMPTY if code == NULL else ILLEGAL
     begin, end = _string_span(offsets, code)

@@ -1,8 +1,7 @@
-"""A key with few states as arrays: its table of states, and its tasks from return to return.
+"""The array representation of a key with few states: its transition table and its steps.
 
-This is what the compiled searches go through. Those in Python go through a `Scan`
-(checker/linearizability/search/common.py), which needs no NumPy and asks the model only what they
-come to.
+The compiled searches use these tables. The Python searches use `EventScan` instead, which needs no
+NumPy and evaluates the model lazily.
 """
 
 from __future__ import annotations
@@ -35,18 +34,24 @@ from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model
 from weaklink.checker.models.kv import KvAppendModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
-MUST, MAY, CROSSING = 0, 1, 2  # what is known of whether a task took effect
+MUST, MAY, CROSSING = 0, 1, 2  # whether an operation took effect; see SearchTables.must
 
 
 class SearchTables(NamedTuple):
-    """The tasks that matter, by call, and their model's States. All arrays are int32.
+    """A key's relevant operations, in call order, and its transition table. All arrays are int32.
 
-    For each task: `class_of` its class, `slot` its bit of a mask of so many `bits`, and `order` its
-    place among the returns (tasks that never return come after all others). `must` is MUST, or MAY
-    if its outcome is unknown. It is CROSSING for an update that was open where a window begins:
-    that may have taken effect before, so it may return as if it had.
-
-    For each step: `returns` the task that returns, `called` how many tasks are called before it.
+    Attributes:
+        class_of: By operation, its class.
+        slot: By operation, its bit position in a mask.
+        order: By operation, its index in return order. Indeterminate operations come last.
+        must: By operation, MUST if it completed or MAY if it is indeterminate. CROSSING marks an
+            update that is open at the start of a window, and so may already have taken effect.
+        returns: By step, the operation that returns.
+        called: By step, the number of operations called before that return.
+        kinds: See `StateArrays`.
+        target_states: See `StateArrays`.
+        next: See `StateArrays`.
+        bits: The number of slots.
     """
 
     class_of: Any
@@ -62,7 +67,7 @@ class SearchTables(NamedTuple):
 
 
 class TabulatedSteps:
-    """A `tables`, and which tasks of the history its `step_count` steps are of."""
+    """A key's `SearchTables`, with the mapping from their steps back to the history."""
 
     def __init__(self, states: StateArrays, ops: OperationTable) -> None:
         call, ret, ranks = ops.dense_ranks()
@@ -71,16 +76,15 @@ class TabulatedSteps:
         self.ops, self.step_count = ops, len(self.tables.returns)
 
     def return_rank(self, k: int) -> int:
-        """The rank of the return at step k."""
+        """Return the rank of the return at step `k`."""
         return int(self.ops.columns[1][self._kept[self.tables.returns[k]]])
 
     def return_ranks(self) -> Any:
-        """The ranks of all returns, in order."""
+        """Return the rank of each step's return, as an array."""
         return as_array(self.ops.columns[1])[self._kept[self.tables.returns]]
 
     def open_history_indices(self, k: int) -> list[int]:
-        """The places in the history of the tasks open at step k, those of unknown outcome first,
-        then those that return first."""
+        """Return the operation IDs open at step `k`: indeterminate first, then by return."""
         ops = open_ops_at(self.tables, k, self.tables.called[k])
         ops = ops[np.argsort(self.tables.must[ops] != MAY, kind="stable")]
         return [self.ops[i].op_id for i in self._kept[ops]]
@@ -89,7 +93,7 @@ class TabulatedSteps:
 def tabulate_steps(
     model: Model, ops: OperationTable, max_model_calls: int = MAX_TABLE_ENTRIES
 ) -> TabulatedSteps | None:
-    """The steps of a key; None if it has too many states for a table (see `build_state_table`)."""
+    """Build a key's tables for the compiled searches, or return None if it has too many states."""
     states = build_state_table(model, ops, max_model_calls)
     return None if states is None else TabulatedSteps(states, ops)
 
@@ -97,8 +101,11 @@ def tabulate_steps(
 def build_state_table(
     model: Model, ops: OperationTable, max_model_calls: int = MAX_TABLE_ENTRIES
 ) -> StateArrays | None:
-    """The states that the tasks can reach. None if their table would have more than MOST_ENTRIES,
-    or more than `max_model_calls` if the model must be asked for each."""
+    """Build the full transition table over the states that `ops` can reach.
+
+    Returns None if it would exceed MAX_TABLE_ENTRIES, or `max_model_calls` if each entry needs a
+    call to the model.
+    """
     classes = ops.classes
     if type(model) is KvAppendModel:
         return build_string_table(classes, MAX_TABLE_ENTRIES)
@@ -121,14 +128,16 @@ def build_state_table(
 
 
 def open_ops_at(tables: SearchTables, k: int, called: int) -> Any:
-    """Those of the first `called` tasks that have not returned before step k, by return."""
+    """Return the operations among the first `called` still open at step `k`, in return order."""
     ops = np.flatnonzero(tables.order[:called] >= k)
     return ops[np.argsort(tables.order[ops])]
 
 
 def _register_table_kernel(kind: Any, old: Any, new: Any, value_count: int) -> StateArrays:
-    """A register's States, from its Numbers. They are the values that it may be given, though no
-    order may lead to some of them."""
+    """Build a register's transition table from each class's kind, old value and new value.
+
+    There is one state for each value that may be written, even if it is unreachable.
+    """
     kinds, targets = np.empty(len(kind), np.int32), np.empty(len(kind), np.int32)
     table = np.empty((value_count, len(kind)), np.int32)
     for c in range(len(kind)):
@@ -149,8 +158,11 @@ def _register_table_kernel(kind: Any, old: Any, new: Any, value_count: int) -> S
 def layout_kernel(
     call: Any, ret: Any, class_of: Any, event_count: int, states: StateArrays
 ) -> tuple[SearchTables, Any]:
-    """The Key of some tasks, and the places of those that it has. No return has a rank of `event_count`
-    or more."""
+    """Build a key's `SearchTables`, dropping operations that cannot affect the verdict.
+
+    All return ranks must be below `event_count`, or FOREVER. Returns the tables, and the original
+    index of each operation in them.
+    """
     kinds, size = states.kinds, len(call)
     completed, indeterminate = np.zeros(len(kinds), np.int32), np.zeros(len(kinds), np.int32)
     for i in range(size):
@@ -169,7 +181,7 @@ def layout_kernel(
         np.empty(size, np.int32),
         np.empty(size, np.int32),
     )
-    # the task that returns at each rank, counted from 1
+    # The 1-based operation that returns at each rank, or 0.
     op_at_rank = np.zeros(event_count, np.int32)
     n = 0
     for i in range(size):
@@ -188,7 +200,7 @@ def layout_kernel(
         returning = returns[step]
         rank = ret[kept[returning]]
         while op < n and call[kept[op]] < rank:
-            # free are those from `opened` on
+            # free[open_count:bits] are the unused slots.
             slot[op] = free[open_count] if open_count < bits else bits
             open_count += must[op] == MUST
             bits = max(bits, open_count)

@@ -342,16 +342,16 @@ def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:
 @pytest.mark.parametrize(
     ("value", "completed", "message"),
     [
-        (5, 5, "a transaction is"),
-        ([["w", "x", 1], ["append", "x", 1]], None, 'r and w here, not "append"'),
-        ([["cas", "x", 1]], None, 'r and append, or r and w here, not "cas"'),
-        ([["r", "x"]], [], "a part of a transaction is"),
-        ([["r", "x", None]], [["r", "y", []]], "the answer has"),
-        ([["r", "x", None]], [], "0 parts in the answer"),
+        (5, 5, "a transaction must be"),
+        ([["w", "x", 1], ["append", "x", 1]], None, 'r and w, not "append"'),
+        ([["cas", "x", 1]], None, 'r and append, or r and w, not "cas"'),
+        ([["r", "x"]], [], "a micro-operation must be"),
+        ([["r", "x", None]], [["r", "y", []]], "where the invocation has"),
+        ([["r", "x", None]], [], "the completion has 0 micro-operations"),
         (
             [["r", "x", None], ["append", "x", 1]],
             [["r", "x", 5], ["append", "x", 1]],
-            "a read gives a list, not 5",
+            "a read must return a list, not 5",
         ),
         (
             [["append", "x", 1], ["append", "x", 1], ["r", "x", None]],
@@ -361,7 +361,7 @@ def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:
         (
             [["r", "x", None], ["append", "x", None]],
             [["r", "x", [None]], ["append", "x", None]],
-            "null cannot be an element",
+            "null cannot be a list element",
         ),
     ],
 )

@@ -45,7 +45,7 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
         (
             HIDDEN_LOST_UPDATE_ARGS,
             1,
-            ["): internal (", "\n  lost-update (", "say --allow internal"],
+            ["): internal (", "\n  lost-update (", "pass --allow-anomalies internal"],
         ),
         (
             HIDDEN_LOST_UPDATE_ARGS + " --allow internal",
@@ -55,7 +55,7 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
         (
             HIDDEN_LOST_UPDATE_ARGS + " --allow lost-update",
             254,
-            ["ask for a weaker level, such as prefix"],
+            ["check a weaker level, such as prefix"],
         ),
         (HIDDEN_LOST_UPDATE_ARGS + " --allow intern", 254, ["did you mean 'internal'?"]),
         (
@@ -69,7 +69,7 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
             ["serializable and linearizable for each"],
         ),
         (TWO_LEVELS_ARGS + "strict-serializable", 1, ["not strict serializable"]),
-        (INITIAL_NINE_ARGS, 1, ["if registers held 9 at first, give it with --initial"]),
+        (INITIAL_NINE_ARGS, 1, ["if registers start at 9, pass that value with --initial-value"]),
         (INITIAL_NINE_ARGS + " --initial 9", 0, [": strict serializable"]),
         (
             INITIAL_NINE_ARGS + ' --initial {"k":9} --level serializable',
@@ -260,7 +260,7 @@ def test_duplicate_of_allowed_element_is_reported(allow: str, stray: str, suffix
 def test_disallowed_element_is_reported_with_unfiltered_list(seen: str) -> None:
     lists = txn_history(*SETUP_TXNS[:-1], list_txn(2, 7, 8, f"rx{seen}"))
     result = TransactionChecker(allow="G1a").check(lists, UnlimitedBudget())
-    assert f"as [{', '.join(seen)}], with 9, which nobody wrote" in str(result.cause)
+    assert f"as [{', '.join(seen)}], with 9, which was never written" in str(result.cause)
 
 
 @pytest.mark.parametrize(

@@ -100,13 +100,16 @@ def test_cycle_is_reported_with_message_and_edges() -> None:
 @pytest.mark.parametrize(
     ("sessions", "message"),
     [
-        (("wx1", "rx2"), 'read "x" as 2, which nobody wrote'),
-        (("rx1 wx1",), 'read "x" as 1, before it wrote that itself'),
-        (("fail wx1", "rx1"), 'read "x" as 1, which T2 wrote, and that failed for certain'),
-        (("wx1 wx2", "rx1"), 'read "x" as 1, which T2 wrote, and not what it wrote after that'),
+        (("wx1", "rx2"), 'read "x" as 2, which was never written'),
+        (("rx1 wx1",), 'read "x" as 1, before writing that value itself'),
+        (("fail wx1", "rx1"), 'read "x" as 1, which T2 wrote, but that transaction aborted'),
+        (
+            ("wx1 wx2", "rx1"),
+            'read "x" as 1, which T2 wrote, but missed that transaction\'s later write',
+        ),
         (("wx1 rx_",), 'read "x" as null, though it had written 1 before'),
         (("wx1", "rx_ rx1"), 'read "x" as 1, and as null in another read'),
-        (("info wx1", "rx1 | rx_"), "T2 was done before T3 by the same process"),
+        (("info wx1", "rx1 | rx_"), "T2 ran before T3 in the same process"),
         (("wx1", "ry_ | rx_"), "T1 had returned 2 ms before T2 was called"),
         (
             ("wx1 | wx2", "rz_ | rz_ | rx1"),
@@ -122,10 +125,15 @@ def test_message_explains_each_kind_of_violation(sessions: tuple[str, ...], mess
 def test_uncheckable_history_is_unknown_with_line_number() -> None:
     result = check_sessions("wx1", "wx1", "rx1")
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause == "line 6: this one read 1, which several transactions wrote"
+    assert result.cause == (
+        "line 6: this transaction read 1, which several transactions wrote; "
+        "written values must be unique"
+    )
     mixed_ops = [Op(i, 0, i, "invoke", "txn", [[f, "x", 1]]) for i, f in enumerate(("w", "append"))]
     result = TransactionChecker().check(History(mixed_ops), UnlimitedBudget())
-    assert result.cause == 'line 2: a transaction has r and w here, not "append"'
+    assert (
+        result.cause == 'line 2: the micro-operations in this history must be r and w, not "append"'
+    )
 
 
 def test_levels_not_checked_before_timeout_are_omitted() -> None:
