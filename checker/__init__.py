@@ -1,12 +1,13 @@
-"""Judging: histories against models, and runs as a whole. Other projects import `weaklink`.
+"""Checkers for histories and for whole runs. Other projects should import from `weaklink`.
 
-`REGISTRY` has the checkers that need no model, by the name that a plan gives them: each one's
-class, "module:class", which is imported only when used.
+`REGISTRY` lists the checkers that need no model. It maps the name used in a plan to a
+"module:class" path, which is imported on first use.
 """
 
 from __future__ import annotations
 
-if __name__ != "weaklink.checker":  # found at a checkout's root: it would be a second copy
+# Importing it from the repository root would load a second copy.
+if __name__ != "weaklink.checker":
     raise ModuleNotFoundError("checker is imported as weaklink.checker", name="checker")
 
 REGISTRY: dict[str, str] = {

@@ -1,4 +1,4 @@
-"""`check`: one call that judges a history, or a file that holds one."""
+"""The `check` function, and the lookup of models by name."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.history.history import History, validate_op_types
 from weaklink.harness.history.op import Op
 
-# lines of a history that are encoded before the memory is first looked at
+# For shorter histories, the baseline memory usage is measured lazily.
 SHORT_HISTORY_OPS = 50_000
 
 
@@ -45,19 +45,33 @@ def check(
     cas_mismatch: bool = False,
     explain: bool = True,
 ) -> CheckResult:
-    """Whether a history is linearizable for a model.
+    """Check whether a history is linearizable with respect to a model.
 
-    `history` may be ops, or the path of a file or run folder; `model` a model, a class of one, or a
-    name as `weaklink check --model` takes it (checker/api.py). `time_limit` is in seconds of
-    processor time or a text like "2m", `memory_limit` in bytes or a text like "1GB"; beyond them
-    the verdict is unknown. `split="key"` judges every key by itself, None all as one object.
-    `cas_mismatch=True` says that a compare-and-set without a reason for its failure met another
-    value. `explain=False` leaves out why an invalid history is invalid, which may take longer than
-    the verdict. Raises HistoryError for a file that cannot be read, UserError for an argument that
-    means nothing.
+    Linearizability is defined in Herlihy and Wing, "Linearizability: A Correctness Condition for
+    Concurrent Objects" (TOPLAS 1990).
+
+    Args:
+        history: A History, a list of ops, or the path of a history file or run directory.
+        model: A model, a model class, or a name that `weaklink check --model` accepts, such as
+            "cas-register:0".
+        time_limit: The CPU time limit, in seconds or as a string such as "2m".
+        memory_limit: The memory limit, in bytes or as a string such as "1GB".
+        split: "key" checks each key independently. None treats all keys as one object.
+        cas_mismatch: Whether a compare-and-set that failed without a reason implies that the value
+            differed from the expected one.
+        explain: Whether to find a counterexample for an invalid history. This can take longer than
+            reaching the verdict.
+
+    Returns:
+        The result. Its verdict is unknown if a limit was exceeded, or if the model cannot interpret
+            an operation.
+
+    Raises:
+        HistoryError: If the history cannot be read or is malformed.
+        UserError: If an argument is invalid.
     """
     if split not in ("key", None):
-        raise UserError(f"split is 'key' or None, not {split!r}")
+        raise UserError(f"split must be 'key' or None, not {split!r}")
     try:
         time_limit_ns = parse_duration(time_limit)
     except ValueError as error:
@@ -92,21 +106,26 @@ def _coerce_history(history: Any) -> History:
         return load(history)
     if isinstance(history, Sequence) and all(type(op) is Op for op in history):
         return _history_from_ops(list(history))
-    raise UserError(f"a history is a History, a list of Op or the path of a file, not {history!r}")
+    raise UserError(f"history must be a History, a list of Op or a file path, not {history!r}")
 
 
 def _history_from_ops(ops: list[Op]) -> History:
-    """Ops that a program has made, as they would be read from a file: where all have one time, by
-    their order."""
+    """Validate ops that a program created, and build a History from them.
+
+    As in history files, ops that all have the same time are ordered by their position.
+    """
     for i, op in enumerate(validate_op_types(ops, "history")):
         if type(op.time) is not int:
             raise HistoryError(
-                f"history:{i + 1}: time is {op.time!r}; it must be whole ns", line=i + 1
+                f"history:{i + 1}: time is {op.time!r}; it must be an integer number of "
+                "nanoseconds",
+                line=i + 1,
             )
         for value in (op.value, op.key, op.observed):
             if type(value).__module__ == "numpy":
                 raise HistoryError(
-                    f"history:{i + 1}: {value!r} is NumPy's; use its .item()", line=i + 1
+                    f"history:{i + 1}: {value!r} is a NumPy value; convert it with .item()",
+                    line=i + 1,
                 )
     if len(ops) < 3 or len({op.time for op in ops}) > 1:
         return History(ops)
@@ -117,22 +136,29 @@ def _coerce_model(model: Any) -> Model:
     if not _find_missing_methods(model):
         return _adapt_model(model() if isinstance(model, type) else model)
     raise UserError(
-        f"a model has `initial()` and `step(state, f, value, result)`, which {model!r} has not"
+        f"a model must define `initial()` and `step(state, f, value, result)`, but {model!r} does "
+        "not"
     )
 
 
-# Models by name: a bundled one, with an argument if it takes one, or one of your own.
+# Model lookup by name.
 
 
 def resolve_model(
     spec: str, other_names: frozenset[str] = frozenset(), value_format: str = "json"
 ) -> Model:
-    """The model that a text names.
+    """Create the model that `spec` names.
 
-    A name of MODELS, perhaps with an argument, as JSON or as plain text: "cas-register:0" is 0 at
-    first, "stack:[1, 2]" holds these, "semaphore:3" has 3 permits. Or "module:Class" (or a function
-    without parameters), for a model of one's own. `other_names` are other names that the caller knows.
-    A first value is read as a history's `value_format` were. Raises UserError that says what is wrong.
+    Args:
+        spec: A name in MODELS with an optional argument, as JSON or a plain string.
+            "cas-register:0" starts at 0, "stack:[1, 2]" starts with two elements, and "semaphore:3"
+            has three permits. For a custom model, use "module:Class" or "module:function"; it is
+            called without arguments.
+        other_names: Other names that the caller accepts, for spelling suggestions.
+        value_format: The history's value format, which is also used to parse an initial value.
+
+    Raises:
+        UserError: If the model is unknown or rejects the argument.
 
     >>> type(resolve_model("register")).__name__, resolve_model("semaphore:3").initial()
     ('RegisterModel', 0)
@@ -150,7 +176,7 @@ def resolve_model(
     if not has_argument:
         known_names = {*MODELS, *other_names}
         hint = suggest_spelling(spec, known_names)
-        raise UserError(f"unknown model {spec!r}: {hint} (or module:Class, for one of your own)")
+        raise UserError(f"unknown model {spec!r}: {hint} (or module:Class for a custom model)")
     return _import_custom_model(spec)
 
 
@@ -159,10 +185,10 @@ def _create_bundled_model(name: str, argument_text: str, value_format: str) -> A
         argument_text,
         value_format if name in MODELS_WITH_INITIAL_VALUE and name != "kv-append" else "json",
     )
-    if name == "kv-append" and not isinstance(argument, str):  # such as digits
+    if name == "kv-append" and not isinstance(argument, str):  # For example, a string of digits.
         argument = argument_text
     if name not in MODELS_WITH_INITIAL_VALUE and not signature(MODELS[name]).parameters:
-        raise UserError(f"model {name!r} takes no argument, not {argument_text!r}")
+        raise UserError(f"model {name!r} takes no argument, but got {argument_text!r}")
     try:
         return (
             create_model_with_initial(name, argument)
@@ -170,7 +196,7 @@ def _create_bundled_model(name: str, argument_text: str, value_format: str) -> A
             else MODELS[name](argument)
         )
     except (TypeError, ValueError, AttributeError) as error:
-        raise UserError(f"model {name!r} does not take {argument_text!r}: {error}") from error
+        raise UserError(f"model {name!r} does not accept {argument_text!r}: {error}") from error
 
 
 def _import_custom_model(import_path: str) -> Model:
@@ -181,14 +207,18 @@ def _import_custom_model(import_path: str) -> Model:
     try:
         model = factory() if callable(factory) else factory
     except TypeError as error:
-        raise UserError(f"model {import_path!r} is made without arguments: {error}") from error
+        raise UserError(
+            f"model {import_path!r} must be callable without arguments: {error}"
+        ) from error
     if missing := _find_missing_methods(model):
-        raise UserError(f"model {import_path!r} is no model: it has no {' and no '.join(missing)}")
+        raise UserError(
+            f"{import_path!r} is not a model: it does not define {' or '.join(missing)}"
+        )
     return _adapt_model(model)
 
 
 def _find_missing_methods(candidate: object) -> list[str]:
-    """Which of the two methods of every model a class or an object lacks. `Model` has neither."""
+    """List which of `initial` and `step` are missing. The stubs in `Model` do not count."""
     methods = {name: getattr(candidate, name, None) for name in ("initial", "step")}
     return [
         name

@@ -1,32 +1,33 @@
-"""The checker `bounded-staleness`: reads may be behind, by so many versions or so much time.
+"""The `bounded-staleness` checker: reads may lag by a bounded time or number of versions.
 
-Each key by itself. Its changes (writes, compare-and-sets, appends, increments) have an order, each
-taking effect at one moment between its call and its return; those without an answer may be left
-out. A read is right
+Each key is checked independently. Its updates (writes, compare-and-sets, appends and increments)
+are totally ordered, and each takes effect at one point between its call and its return.
+Indeterminate updates may be omitted. A read is legal
 
-- within `bound`, if what it saw was the newest at some moment from `bound` before its call to its
-  return;
-- within `versions` K, if what it saw was at most K versions older than the newest at some moment
-  from its call to its return, which says the same as: at most K older than what was the newest when
-  it was called, or newer. (Versions follow one another at different moments, so at some moment
-  between the two every step between is the newest.)
+- within the time `bound`, if the version that it saw was the newest at some point between `bound`
+  before its call and its return;
+- within K `versions`, if the version that it saw was at most K versions behind the newest at some
+  point between its call and its return. Equivalently, it was at most K versions behind the newest
+  at its call, or newer. (Versions are installed at distinct times, so each intermediate version is
+  the newest at some point.)
 
-With neither, reads may be as old as they like, but not from the future, nor of what nobody wrote.
-A history is valid if there are such moments, the same for all reads of a key; each bound is judged
-by itself. So a correct system is never accused: its own moments are such ones, whatever is not
-known, and to allow more moments, orders and outcomes only makes more histories valid.
+Without either bound, reads may be arbitrarily stale, but must not return future or unwritten
+values. A history is valid if one choice of linearization points makes all reads of a key legal.
+Each bound is checked separately. There are no false positives: the actual points of a correct
+system are such a choice, and allowing more points, orders and outcomes only makes more histories
+valid.
 
-Both come down to linearizability. In time: what is asked of a read called at c within `bound` is
-what linearizability asks of one called at c - bound, so the reads' calls are moved to there. In
-versions: it is linearizability for a model whose reads may be answered from any of the last K + 1
-states (`RecentVersionsModel`). For lists and counters the order is known and no search is
-needed (monitors/append_only.py, with K as slack): a read at place p says that the change at p + K
-+ 1 was not there at its call, and nothing else. A register's order is tried as the system tells it
-(`position`); only where that does not do there is a search.
+Both bounds reduce to linearizability. A read called at time c satisfies the time bound exactly if
+it is linearizable when called at c - bound, so the calls of reads are backdated. The version bound
+is linearizability for a model whose reads may return any of the last K + 1 states
+(`RecentVersionsModel`). For lists and counters, the version order is known and no search is needed
+(monitors/append_only.py, with a slack of K): a read of version p implies only that update p + K + 1
+had not taken effect at its call. For a register, the order that the system reports in `position` is
+tried first, and a search runs only if that fails.
 
-`monotone` asks in addition that reads through one node do not go back: of two of which the first
-had returned before the second was called, the second sees no older version. It is judged where the
-order is known. Result.data counts how far behind the reads were, where the order is known.
+`monotone` also requires monotonic reads on each node: if one read returns before another is called,
+the second must not see an older version. This check, and the staleness statistics in the result's
+`data`, cover only keys whose version order is known.
 """
 
 from __future__ import annotations
@@ -83,15 +84,15 @@ from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 
 OperationSeq = Sequence[Operation]
-# the place of a version in its order, and who wrote or saw it
+# The index of a version, and an operation that wrote or read it.
 VersionObservation = tuple[int, Operation]
-# tells what is wrong with a key; only a few are asked to
+# Explains an invalid key. It is called only for the first few.
 AnomalyFactory = Callable[[CheckBudget], Anomaly]
 
 WRITES_REORDERED = ConsistencyRule(
     FindingCode.WRITES_REORDERED,
     "out of order",
-    "writes took effect in another order than they were made",
+    "writes took effect in a different order than they were issued",
 )
 NON_MONOTONIC_READ = ConsistencyRule(
     FindingCode.NON_MONOTONIC_READ, "went back", "a node went back to an older version"
@@ -99,7 +100,7 @@ NON_MONOTONIC_READ = ConsistencyRule(
 
 
 class StalenessBounds(Struct, frozen=True):
-    """What reads may be behind; None where it does not matter."""
+    """The allowed staleness of reads. None means unbounded."""
 
     time: Nanos | None
     versions: int | None
@@ -107,7 +108,17 @@ class StalenessBounds(Struct, frozen=True):
 
 
 class BoundedStalenessChecker:
-    """The checker. `bound` is in ns; `monotone` also asks that no node's reads go back."""
+    """Checks that reads lag behind writes by at most a given time or number of versions.
+
+    Each key is checked independently, as a register, an append-only list or a counter. Without any
+    bound, reads may be arbitrarily stale, but must not return future or unwritten values.
+
+    Args:
+        bound: The maximum staleness in nanoseconds, or None for no time bound.
+        versions: The maximum staleness in versions, or None for no version bound.
+        monotone: Whether successive reads through one node must never see an older version.
+        memory_limit: The memory limit for searches, in bytes.
+    """
 
     name = "bounded-staleness"
 
@@ -123,7 +134,16 @@ class BoundedStalenessChecker:
         self._memory_limit = memory_limit
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Valid, invalid with an anomaly for each of the first bad keys, or unknown."""
+        """Check a history against the staleness bounds.
+
+        Args:
+            history: The history to check.
+            budget: The time and memory limits.
+
+        Returns:
+            The result, with staleness statistics in `data`. An invalid result has an anomaly for
+                each of the first few invalid keys.
+        """
         read_slack = FOREVER if self._bounds.time is None else self._bounds.time
         try:
             encoded = encode_history(history, KvModel(), "key")
@@ -158,8 +178,11 @@ class BoundedStalenessChecker:
 
 
 class _KeyStalenessCheck:
-    """One key's tasks. In `stretched` the reads are called as much earlier as they may be behind.
-    `chain` is the order of its versions, where that is known."""
+    """The staleness check of one key.
+
+    In `backdated_ops`, the call of each read is moved back by the time bound. `chain` is the
+    version order, or None if it is unknown.
+    """
 
     def __init__(
         self,
@@ -178,7 +201,7 @@ class _KeyStalenessCheck:
     def decide(
         self, meter: MemoryMeter, progress: SearchProgress
     ) -> Generator[None, None, AnomalyFactory | None]:
-        """Judge the key by each bound in turn, up to the first that it breaks."""
+        """Check each bound in turn. Return a factory for the first violation's anomaly, or None."""
         verdict = yield from decide_key(self._model, self._backdated_ops, meter)
         if not verdict.valid:
             return partial(self._explain_time_bound, verdict)
@@ -205,10 +228,10 @@ class _KeyStalenessCheck:
             )
         )
 
-    # --- words and pictures
+    # Explanations.
 
     def _explain_time_bound(self, verdict: KeyVerdict, budget: CheckBudget) -> Anomaly:
-        """What is told of the stretched history, with the bound in it."""
+        """Explain a violation in the backdated history, and add the time bound to the text."""
         history, bound = self._history, self._bounds.time
         if bound is None:
             return self._explain_key(self._model, self._backdated_ops, verdict, budget)
@@ -222,7 +245,9 @@ class _KeyStalenessCheck:
             replace(edge, label=label) if edge.kind == "rt" and edge.target in reads else edge
             for edge in base_anomaly.edges
         )
-        sentence = f"{base_anomaly.description}; at most {format_duration(bound)} behind is allowed"
+        sentence = (
+            f"{base_anomaly.description}; reads may be at most {format_duration(bound)} behind"
+        )
         return replace(base_anomaly, description=sentence, edges=edges)
 
     def _explain_version_bound(
@@ -295,19 +320,25 @@ class _KeyStalenessCheck:
 
 
 def _find_version_order(model: Model, ops: OperationSeq, history: History) -> StateChain | None:
-    """The order of a key's versions where it is known."""
+    """Return the order of a key's versions, or None if it is unknown."""
     if append_only.is_applicable(model, ops):
         chain = append_only.build_chain(model, ops)
         return chain if isinstance(chain, StateChain) else None
     return chain_from_positions(model, ops, history)
 
 
-# How far behind reads were, where the order of a key's versions is known.
+# Staleness measurements, for keys with a known version order.
 
 
 class ReadLag(Struct, frozen=True):
-    """A read that was so many `versions` behind. Of the operations that had returned before it was
-    called, `first_newer` was the first to show a newer version, and `newest` showed the newest."""
+    """A stale read, and the evidence among operations that returned before it was called.
+
+    Attributes:
+        read: The stale read.
+        versions: The number of versions by which it lagged.
+        first_newer: The first operation that wrote or read a newer version.
+        newest: The operation that wrote or read the newest version.
+    """
 
     read: Operation
     versions: int
@@ -316,14 +347,17 @@ class ReadLag(Struct, frozen=True):
 
 
 def _list_observations(chain: StateChain) -> list[VersionObservation]:
-    """The operations that were answered, by their returns."""
+    """List the completed reads and writes with their versions, in order of return."""
     reads = [(version, op) for version, ops in chain.readers.items() for op in ops]
     completed = (entry for entry in (*reads, *chain.writers.items()) if entry[1].is_certain)
     return sorted(completed, key=lambda entry: entry[1].ret)
 
 
 def _find_lagging_reads(observations: Sequence[VersionObservation]) -> Iterator[ReadLag]:
-    """The reads among these that are behind another of them, by their returns."""
+    """Yield each read that saw an older version than an operation that preceded it.
+
+    `observations` must be sorted by return.
+    """
     maxima = running_max(observations, lambda entry: entry[0])
     for version, read in (entry for entry in observations if entry[1].f == "read"):
         returned_count = bisect_left(observations, read.call, key=lambda entry: entry[1].ret)
@@ -336,7 +370,7 @@ def _find_lagging_reads(observations: Sequence[VersionObservation]) -> Iterator[
 def _find_non_monotonic_read(
     observations: Sequence[VersionObservation], history: History
 ) -> ReadLag | None:
-    """The first read that is behind an earlier read through the same node."""
+    """Return the first read that saw an older version than an earlier read on the same node."""
     reads = (entry for entry in observations if entry[1].f == "read")
     by_node = group_by(reads, lambda entry: history.ops[history.partner[entry[1].op_id]].node)
     lags = (
@@ -363,13 +397,16 @@ def _staleness_stats(checks: Sequence[_KeyStalenessCheck], history: History) -> 
     }
 
 
-# A register's versions in the order that its system says: `position` in every answer.
+# The version order of a register, as the system reports it in the `position` of each response.
 
 
 def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> StateChain | None:
-    """The chain of a register with unique values, by the positions of its answers; a write without
-    an answer stands where it was first seen. None where they do not say, or cannot be: the order
-    is the system's word, and a reason to believe a history, not to disbelieve it."""
+    """Order the versions of a register with unique values by the `position` of each response.
+
+    An indeterminate write is placed where its value was first read. Returns None if positions are
+    missing or inconsistent. The order is only the system's claim, so it can prove a history valid,
+    but never invalid.
+    """
     if type(model) is not CasRegisterModel:
         return None
     writes = {strict_key(w.written_value): w for w in ops if w.f in ("write", "cas")}
@@ -404,8 +441,11 @@ def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> S
 def _build_chain(
     ops: OperationSeq, writes: dict[Any, Operation], order: list[Any]
 ) -> StateChain | None:
-    """The chain of the values in this order, unless a compare-and-set is not next to what it
-    compared with."""
+    """Build the version chain for values in the given order.
+
+    Returns None if a compare-and-set does not directly follow its expected value, or if a failed
+    one observed its expected value.
+    """
     versions = {value: version for version, value in enumerate([strict_key(None), *order])}
     for op in writes.values():
         version = versions.get(strict_key(op.written_value))
@@ -420,23 +460,20 @@ def _build_chain(
     return StateChain({versions[value]: writes[value] for value in order}, readers)
 
 
-# A model whose reads may see one of the last few states.
-
-
 class RecentVersionsModel(Model):
-    """Another model, of which a read may be answered from any of the last `versions` + 1 states.
-    All other operations work on the newest."""
+    """Wraps a model so that a read may return any of the last `versions` + 1 states.
+
+    The state is a tuple of recent states, newest last. Other operations apply to the newest.
+    """
 
     def __init__(self, model: Model, versions: int) -> None:
         self._model, self._versions = model, versions
         self.operations = model.operations
 
     def initial(self) -> Any:
-        """The one state before anything has happened."""
         return (self._model.initial(),)
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The last states after an operation, the newest last."""
         if f == "read":
             is_legal = any(
                 self._model.step(past_state, f, value, result) is not None for past_state in state
@@ -448,15 +485,18 @@ class RecentVersionsModel(Model):
         return (*state, next_state)[-self._versions - 1 :]
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """No write is blind: what was there before can still be read."""
+        """Classify an operation. No write is blind, because earlier values remain readable."""
         is_observer = f in ("read", "refused")
         return OBSERVER if is_observer else UPDATE
 
 
 def drop_uninformative_ops(model: Model, ops: OperationSeq) -> list[Operation]:
-    """The tasks that can make a difference. A refused compare-and-set that does not say what it saw
-    says nothing here. A write of a register that has no answer, and whose value nobody saw, may not
-    have happened; that it did could only make reads staler."""
+    """Drop operations that cannot affect the version bound.
+
+    These are failed compare-and-sets without an observed value, and indeterminate register writes
+    whose value was never observed. Such a write may not have happened, and including it could only
+    make reads staler.
+    """
     useful = [op for op in ops if not (op.f == "refused" and op.result is UNKNOWN_RESULT)]
     if type(model) is not CasRegisterModel:
         return useful

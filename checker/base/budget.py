@@ -1,8 +1,9 @@
-"""Budgets: how much time and memory a check may take. Only this file of a check looks at the
-clocks, and at how much memory this process has.
+"""Time and memory limits for checks.
 
-Time limits count processor time, so that a verdict does not depend on how busy the machine is. A
-much longer limit on the wall clock ends a check that hardly gets to run."""
+This is the only checker module that reads clocks or the memory usage of the process. Time limits
+count CPU time, so that a verdict does not depend on the load of the machine. A much longer
+wall-clock limit stops a check that is starved of CPU time.
+"""
 
 from __future__ import annotations
 
@@ -22,23 +23,34 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 
 DEFAULT_TIME_LIMIT: Nanos = 60 * SECOND
 DEFAULT_MEMORY_LIMIT = 2 << 30  # bytes
-EXPLANATION_TIME_LIMIT: Nanos = 3 * SECOND  # drawing takes up to two more on a slow machine
-WALL_CLOCK_FACTOR = 10  # the wall-clock limit is so many times the time limit,
-WALL_CLOCK_MARGIN: Nanos = 120 * SECOND  # and this much more, for compiling
-MEMORY_POLL_INTERVAL: Nanos = 10 * MS  # at the memory, which takes longer than to look at a clock
+EXPLANATION_TIME_LIMIT: Nanos = 3 * SECOND  # Plotting adds up to 2 s on a slow machine.
+# The wall-clock limit is a multiple of the CPU time limit, plus a margin for compilation.
+WALL_CLOCK_FACTOR = 10
+WALL_CLOCK_MARGIN: Nanos = 120 * SECOND
+MEMORY_POLL_INTERVAL: Nanos = 10 * MS  # Reading the memory usage is slower than reading a clock.
 
 _SIZE_PATTERN = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)I?B?")
 _BYTES_PER_UNIT = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
-_MAX_SIZE_BYTES = 1 << 60  # bytes
+_MAX_SIZE_BYTES = 1 << 60
 _STATM_PATH = "/proc/self/statm"
 _CAN_MEASURE_MEMORY = os.path.exists(_STATM_PATH)
 
 
 class TimeBudget:
-    """Expires after `limit` ns of processor time, which `clock` tells, or at `wall_deadline` of the wall
-    clock. Where `memory` says how many bytes this process has, it expires as well once there are
-    `memory_limit` more: more than there were when it was made, or if `late` when it first looked,
-    LOOK_EVERY after that. Processor time in which kernels are compiled does not count."""
+    """A budget that limits CPU time, wall-clock time and, optionally, memory growth.
+
+    Time spent compiling kernels does not count as CPU time.
+
+    Args:
+        cpu_clock: Returns the CPU time, in nanoseconds.
+        limit: The CPU time limit, in nanoseconds. The wall-clock limit is derived from it.
+        memory_usage: Returns the memory usage of the process, in bytes. None disables the memory
+            limit.
+        memory_limit: The allowed growth over the baseline memory usage, in bytes.
+        lazy_baseline: Whether to measure the baseline at the first poll, after
+            MEMORY_POLL_INTERVAL, instead of now.
+        wall_clock: Returns the wall-clock time, in nanoseconds.
+    """
 
     def __init__(
         self,
@@ -64,7 +76,7 @@ class TimeBudget:
 
     @property
     def spent(self) -> Nanos:
-        """The processor time that has counted so far."""
+        """The CPU time used so far, excluding compilation."""
         return (
             self._cpu_clock()
             - self._cpu_start
@@ -92,7 +104,7 @@ class TimeBudget:
 
 
 class UnlimitedBudget:
-    """Never expires."""
+    """A budget that never expires."""
 
     def exceeded_limit(self) -> Finding | None:
         return None
@@ -104,9 +116,11 @@ def default_budget(
     *,
     lazy_baseline: bool = False,
 ) -> TimeBudget:
-    """A budget by this thread's processor time and this process's memory, from now on. `lazy_baseline` is
-    for what is mostly over before the first look at the memory, which takes longer than some
-    checks."""
+    """Start a budget for the CPU time of this thread and the memory of this process.
+
+    Set `lazy_baseline` for checks that usually finish before the first memory poll. Measuring the
+    baseline takes longer than some of them.
+    """
     memory_usage = _read_resident_bytes if _CAN_MEASURE_MEMORY else None
     return TimeBudget(
         time.thread_time_ns, limit, memory_usage, memory_limit, lazy_baseline=lazy_baseline
@@ -116,8 +130,10 @@ def default_budget(
 def resume_budget(
     spent: Nanos, wall_deadline: Nanos, limit: Nanos, memory_limit: int
 ) -> TimeBudget:
-    """What is left of another process's budget, which has `spent` so much. It has the same `wall_deadline`,
-    since the wall clock is the machine's."""
+    """Continue the budget of another process, which has already used `spent` of `limit`.
+
+    `wall_deadline` carries over unchanged, because all processes share the monotonic clock.
+    """
     budget = default_budget(limit, memory_limit)
     budget._cpu_start -= spent
     budget.wall_deadline = wall_deadline
@@ -134,7 +150,8 @@ def memory_limit_reached(limit_bytes: int) -> Finding:
 def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> CheckResult:
     """Append advice on raising the limit to the cause, if a limit made the verdict unknown.
 
-    >>> with_limit_hint(CheckResult.unknown(memory_limit_reached(1 << 30)), "wait", "buy more").cause
+    >>> result = CheckResult.unknown(memory_limit_reached(1 << 30))
+    >>> with_limit_hint(result, "wait", "buy more").cause
     'memory limit of 1 GB. To allow more memory, buy more'
     """
     for finding in result.findings:
@@ -146,17 +163,17 @@ def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> Ch
 
 
 class _CompileTimer(threading.local):
-    """The processor time that this thread has spent on getting machine code."""
+    """Measures the CPU time that this thread spends compiling or loading kernels."""
 
     def __init__(self) -> None:
-        self.listener: Callable[[bool], object] = bool  # which does nothing
-        self.depth = 0  # we may wait for several workers that compile
-        self.accumulated = 0  # ns, without the present time
+        self.listener: Callable[[bool], object] = bool  # A no-op.
+        self.depth = 0  # Scopes nest while several workers are compiling.
+        self.accumulated = 0  # Nanoseconds, excluding the current interval.
         self.started_at = 0
 
     @property
     def spent(self) -> Nanos:
-        """How long that has taken so far, in ns."""
+        """The total time so far, in nanoseconds."""
         return self.accumulated + (time.thread_time_ns() - self.started_at if self.depth else 0)
 
 
@@ -165,8 +182,10 @@ _compile_timer = _CompileTimer()
 
 @contextmanager
 def exclude_compile_time(*, notify: bool = True) -> Iterator[None]:
-    """The block gets machine code, so its time counts against no budget. If it `notify`, whoever
-    asked with `set_compile_listener` is told."""
+    """Exclude the CPU time of the block, which compiles or loads kernels, from all budgets.
+
+    If `notify` is true, the compile listener is called on entry and on exit.
+    """
     timer = _compile_timer
     timer.accumulated, timer.started_at = timer.spent, time.thread_time_ns()
     timer.depth += 1
@@ -182,24 +201,30 @@ def exclude_compile_time(*, notify: bool = True) -> Iterator[None]:
 
 
 def set_compile_listener(listener: Callable[[bool], object]) -> None:
-    """Have `listener` called with true when kernels begin to be compiled, which may take half a minute
-    on a slow machine, and with false when that is over."""
+    """Call `listener` with True when kernel compilation starts, and with False when it ends.
+
+    Compilation can take half a minute on a slow machine.
+    """
     _compile_timer.listener = listener
 
 
 def explanation_budget(budget: CheckBudget) -> CheckBudget:
-    """The budget for explaining a verdict that `budget` was for: short, and its own. So a verdict
-    that came late is explained, and one that came soon is not told late."""
+    """Return a short, separate budget for explaining a verdict reached under `budget`.
+
+    A verdict that used up its budget is thus still explained, and a quick verdict is not delayed
+    for long. Budgets other than TimeBudget are returned unchanged.
+    """
     return default_budget(EXPLANATION_TIME_LIMIT) if isinstance(budget, TimeBudget) else budget
 
 
 def parse_size(size: str | float) -> int:
-    """Bytes in a size such as "1GB" or "500 MB", or in a number of them.
+    """Convert a size such as "1GB" or "500 MB", or a number, to bytes.
+
+    Raises:
+        ValueError: If `size` is not a valid size.
 
     >>> parse_size("1GB"), parse_size("500 kb"), parse_size(2e9)
     (1073741824, 512000, 2000000000)
-
-    Raises ValueError for anything else.
     """
     if isinstance(size, str):
         match = _SIZE_PATTERN.fullmatch(size.strip().upper())
@@ -213,7 +238,7 @@ def parse_size(size: str | float) -> int:
 
 
 def format_size(size_bytes: int) -> str:
-    """A size as people write it.
+    """Format a number of bytes with a readable unit.
 
     >>> format_size(2 << 30), format_size(500_000_000), format_size(1000)
     ('2 GB', '477 MB', '1000 B')
@@ -225,7 +250,7 @@ def format_size(size_bytes: int) -> str:
 
 
 def _read_resident_bytes() -> int:
-    """The bytes of memory that this process has now (Linux)."""
+    """Return the resident set size of this process (Linux only)."""
     fd = os.open(_STATM_PATH, os.O_RDONLY)
     try:
         return int(os.read(fd, 200).split()[1]) * PAGESIZE

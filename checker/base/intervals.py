@@ -1,4 +1,4 @@
-"""Stretches of time, and of whole numbers."""
+"""Operations on time intervals and integer ranges."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Interval = tuple[Nanos, Nanos]
 
 
 def merge_intervals(intervals: Iterable[Interval]) -> list[Interval]:
-    """Join spans that touch; the result is in order."""
+    """Merge overlapping or adjacent intervals, and return them sorted."""
     merged: list[Interval] = []
     for start, end in sorted(intervals):
         if merged and start <= merged[-1][1]:
@@ -21,7 +21,7 @@ def merge_intervals(intervals: Iterable[Interval]) -> list[Interval]:
 
 
 def subtract_intervals(intervals: Sequence[Interval], holes: Sequence[Interval]) -> list[Interval]:
-    """What is left of spans without the holes; both in order, without overlaps."""
+    """Remove `holes` from `intervals`. Each sequence must be sorted and free of overlaps."""
     remaining: list[Interval] = []
     for start, end in intervals:
         for hole_start, hole_end in holes:
@@ -36,12 +36,11 @@ def subtract_intervals(intervals: Sequence[Interval], holes: Sequence[Interval])
 
 
 def interval_length(interval: Interval) -> Nanos:
-    """How long a span is."""
     return interval[1] - interval[0]
 
 
 def consecutive_ranges(numbers: Iterable[int]) -> list[tuple[int, int]]:
-    """The first and the last of each run of consecutive numbers.
+    """Return the first and last number of each run of consecutive numbers.
 
     >>> consecutive_ranges([0, 1, 3])
     [(0, 1), (3, 3)]

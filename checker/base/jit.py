@@ -1,16 +1,18 @@
-"""One source, two speeds: a kernel runs as plain Python until machine code pays.
+"""Run kernels as plain Python until the work justifies compiling them with Numba.
 
-A *kernel* is an ordinary function over NumPy arrays, whole numbers and named tuples of these. It
-may call other such functions, its *parts*. Neither has a decorator, and only this file knows Numba.
+A *kernel* is an ordinary function over NumPy arrays, integers and named tuples of these. It may
+call other such functions, its *helpers*. Neither needs a decorator, and only this module imports
+Numba.
 
-Whoever calls a kernel says how much *work* the call is: about how many microseconds plain Python
-takes for it, estimated from the size of the input and never from a clock. There is one rule:
-machine code is used once Python has spent as much as it costs to get that code. That is COMPILING
-the first time on a machine, and LOADING after that, which all kernels pay together. Towards
-COMPILING also counts what earlier processes would have saved with the code.
+The caller of a kernel passes the *work* of the call: the approximate number of microseconds that it
+takes in plain Python. Work is estimated from the input size and never measured with a clock. A
+kernel is compiled once the accumulated work equals the cost of obtaining compiled code. That cost
+is COMPILE_COST_US the first time on a machine. Once the code is cached on disk it is LOAD_COST_US,
+which all kernels share. Work that earlier processes would have saved also counts toward
+COMPILE_COST_US.
 
-WEAKLINK_COMPILE=always or =never in the environment takes the place of the rule. Within a process,
-set `COMPILE_MODE`.
+To override this rule, set WEAKLINK_COMPILE to `always` or `never` in the environment, or set
+`COMPILE_MODE` within a process.
 """
 
 from __future__ import annotations
@@ -34,24 +36,26 @@ from weaklink.checker.base.budget import exclude_compile_time
 
 Kernel = Callable[..., Any]
 
-LOAD_COST_US = 400_000  # microseconds to import Numba and to load code that is on disk
-COMPILE_COST_US = 5_000_000  # microseconds to compile a kernel
+LOAD_COST_US = 400_000  # To import Numba and load cached code.
+COMPILE_COST_US = 5_000_000  # To compile one kernel.
 COMPILE_MODE = os.environ.get("WEAKLINK_COMPILE", "")
 
-# what Python has spent in this process, by kernel
+# The work done in plain Python in this process, by kernel.
 _interpreted_us: Counter[Kernel | None] = Counter()
-_loaded_kernels: set[Kernel] = set()  # the kernels that have machine code in this process
+_loaded_kernels: set[Kernel] = set()  # Kernels with compiled code in this process.
 _compile_lock = threading.Lock()
 
 
 def maybe_compile(kernel: Kernel, work_us: int) -> Kernel:
-    """The kernel for a call of so much work: as machine code if that pays, else as plain Python."""
+    """Return the compiled or the plain Python kernel for a call of about `work_us` microseconds."""
     return compile_kernel(kernel) if should_compile(kernel, work_us) else _interpret_kernel(kernel)
 
 
 def should_compile(kernel: Kernel, work_us: int) -> bool:
-    """Whether machine code pays for a call of so much work. If not, Python is taken to do the work,
-    with this kernel or in any other way."""
+    """Return whether to use the compiled kernel for a call of about `work_us` microseconds.
+
+    If not, the work is recorded as done in Python, whether or not the caller uses this kernel.
+    """
     if COMPILE_MODE in ("always", "never"):
         return COMPILE_MODE == "always"
     if kernel in _loaded_kernels:
@@ -65,8 +69,11 @@ def should_compile(kernel: Kernel, work_us: int) -> bool:
 
 
 def may_compile(work_us: int) -> bool:
-    """False if no kernel's machine code pays yet; Python is then taken to do the work. Ask this
-    before you import a kernel, so that a small check does not even wait for NumPy."""
+    """Return whether enough work has accumulated that some kernel may be worth compiling.
+
+    If not, `work_us` is recorded as done in Python. Call this before importing a kernel, so that a
+    small check does not even import NumPy.
+    """
     if COMPILE_MODE in ("always", "never"):
         return COMPILE_MODE == "always"
     if _loaded_kernels or _interpreted_us.total() + work_us >= LOAD_COST_US:
@@ -77,8 +84,10 @@ def may_compile(work_us: int) -> bool:
 
 @cache
 def compile_kernel(kernel: Kernel) -> Kernel:
-    """The kernel as machine code, whether that pays or not. It is loaded or compiled when it is
-    called, once for each combination of the arguments' types."""
+    """Return the compiled form of a kernel, regardless of the JIT threshold.
+
+    The code is loaded or compiled on the first call with each combination of argument types.
+    """
     compiled: Kernel | None = None
 
     def call(*args: Any) -> Any:
@@ -87,8 +96,8 @@ def compile_kernel(kernel: Kernel) -> Kernel:
             try:
                 return compiled(*args)
             except TypeError:
-                pass  # this code is for arguments of other types
-        _find_cache_root()  # while we are still in the working folder
+                pass  # The code was compiled for other argument types.
+        _find_cache_root()  # Resolve relative paths before the working directory changes.
         with _compile_lock, _ignore_local_numba_config():
             compiled = _load_or_compile(kernel, _numba_types(args))
         _loaded_kernels.add(kernel)
@@ -99,17 +108,17 @@ def compile_kernel(kernel: Kernel) -> Kernel:
 
 @cache
 def _interpret_kernel(kernel: Kernel) -> Kernel:
-    """The kernel as plain Python. Numbers wrap around in silence, as they do in machine code."""
+    """Wrap a kernel to run as plain Python, with silent integer overflow as in compiled code."""
     import numpy as np
 
     return lambda *args: np.errstate(over="ignore")(kernel)(*args)
 
 
-# Compiling.
+# Compilation.
 
 
 def _numba_types(args: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Numba's types of the arguments. Every whole number is an int64, so that none is cut short."""
+    """Return the Numba types of the arguments. All integers are int64, to avoid truncation."""
     import numba
     import numpy as np
 
@@ -119,10 +128,11 @@ def _numba_types(args: tuple[Any, ...]) -> tuple[Any, ...]:
 
 @cache
 def _load_or_compile(kernel: Kernel, types: tuple[Any, ...]) -> Kernel:
-    """The kernel's machine code for arguments of these types: from disk, or compiled and saved.
+    """Load a kernel for these argument types from the disk cache, or compile and cache it.
 
-    Each combination of types has its own folder. So processes that compile at the same time write
-    the same files, each of which Numba puts in place whole."""
+    Each combination of types has a separate directory. Processes that compile concurrently
+    therefore write identical files, and Numba replaces each file atomically.
+    """
     import numba
 
     for helper in _find_dependencies(kernel)[0]:
@@ -136,7 +146,7 @@ def _load_or_compile(kernel: Kernel, types: tuple[Any, ...]) -> Kernel:
         try:
             with exclude_compile_time(notify=not _has_compiled_code(directory)):
                 return njit(types, cache=True)(kernel)
-        except Exception:  # a damaged file may raise anything, and a disk may be full
+        except Exception:  # A corrupt file can raise anything, and the disk may be full.
             shutil.rmtree(directory, ignore_errors=True)
         finally:
             config.CACHE_DIR = previous_dir
@@ -146,20 +156,26 @@ def _load_or_compile(kernel: Kernel, types: tuple[Any, ...]) -> Kernel:
 
 @cache
 def _register_helper(helper: Kernel) -> None:
-    """Let machine code call a part. Its code is copied into the caller's, since Numba counts
-    references to every array that a call passes. With calls, a search takes twice as long."""
+    """Make a helper callable from compiled code.
+
+    The helper is inlined, because Numba updates the reference count of every array passed in a
+    call. Without inlining, a search takes twice as long.
+    """
     from numba.extending import register_jitable
 
     register_jitable(forceinline=True)(helper)
 
 
 def _ignore_local_numba_config() -> Any:
-    """Numba obeys a file in the working folder, which may be a stranger's and can name code to run.
-    Where there is such a file, we leave the folder while Numba works."""
+    """Return a context that hides any `.numba_config.yaml` in the working directory from Numba.
+
+    The file may be untrusted and can name code to run. If it exists, the context changes the
+    working directory temporarily.
+    """
     return chdir(os.sep) if os.path.exists(".numba_config.yaml") else nullcontext()
 
 
-# Keeping machine code on disk.
+# The disk cache.
 
 
 @cache
@@ -170,7 +186,7 @@ def _is_cached(kernel: Kernel) -> bool:
 
 @cache
 def _load_past_work(kernel: Kernel) -> int:
-    """What earlier processes would have saved if the kernel's code had been on disk."""
+    """Return the microseconds that earlier processes would have saved with a cached kernel."""
     with suppress(OSError, ValueError):
         if directory := _kernel_cache_dir(kernel):
             return sum(map(int, (directory / "work").read_text().split()))
@@ -197,16 +213,22 @@ def _has_compiled_code(directory: Path) -> bool:
 
 
 def _kernel_cache_dir(kernel: Kernel) -> Path | None:
-    """Where a kernel's code is kept. Numba notices only a change to the kernel's own file, so the
-    folder is named after everything that the kernel reaches."""
+    """Return the cache directory of a kernel, or None if there is no usable cache.
+
+    Numba only detects changes to the file that defines the kernel, so the directory name includes a
+    digest of all dependencies.
+    """
     root = _find_cache_root()
     return root and root / f"{kernel.__name__}-{_find_dependencies(kernel)[1]}"
 
 
 @cache
 def _find_cache_root() -> Path | None:
-    """The first place that we can write to and nobody else can, since what is kept there is run:
-    in NUMBA_CACHE_DIR, beside the sources, or in the user's cache. None if there is none."""
+    """Return the first cache location that only this user can write to, or None.
+
+    The location must be private because cached code is executed. The candidates are
+    NUMBA_CACHE_DIR, this package's `__pycache__`, and the user's cache directory.
+    """
     from weaklink.harness.base.path_permissions import is_private_path
 
     user_cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
@@ -228,7 +250,7 @@ def _find_cache_root() -> Path | None:
 
 @cache
 def _find_dependencies(kernel: Kernel) -> tuple[list[Kernel], str]:
-    """The kernel's parts, and a digest of its and their source files and constants."""
+    """Return a kernel's helpers, and a digest of all source files and constants that it uses."""
     functions, constants = [kernel], [sys.version]
     for function in functions:
         for value in _referenced_globals(function):
@@ -243,7 +265,7 @@ def _find_dependencies(kernel: Kernel) -> tuple[list[Kernel], str]:
 
 
 def _referenced_globals(function: Kernel) -> Iterator[Any]:
-    """The global values that a function names, directly or as members of our own modules."""
+    """Yield the globals that a function references, directly or through a Weaklink module."""
     names = function.__code__.co_names
     namespaces = [function.__globals__]
     for namespace in namespaces:

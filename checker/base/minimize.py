@@ -1,4 +1,4 @@
-"""The one minimizer: it leaves things out as long as the rest is still enough."""
+"""Generic minimization of a list by bisection, similar to delta debugging."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ T = TypeVar("T")
 def minimize_subset(
     items: Sequence[T], is_sufficient: Callable[[list[T]], bool], max_chunks: float = inf
 ) -> list[T]:
-    """Few of the items that are still enough, in their order. All of them must be enough.
+    """Return a small subsequence of `items` that still satisfies `is_sufficient`.
 
-    Every part that must stay is halved. Its first half is left out if the rest is enough, or else
-    its second half. It stops once more than `max_chunks` parts must stay. What it returns is always
-    enough, so `is_sufficient` may say no where it is unsure.
+    The full sequence must be sufficient. Each chunk that must stay is split in two. The first half
+    is dropped if the rest is sufficient; otherwise the second half is tried. The search stops once
+    more than `max_chunks` chunks must stay. The result is always sufficient, so `is_sufficient` may
+    return False when it cannot decide.
 
     >>> minimize_subset(range(100), lambda kept: 7 in kept and max(kept) > 98)
     [7, 99]

@@ -1,4 +1,4 @@
-"""The operations of a history as checkers need them: picked, grouped, sorted, or found unfit."""
+"""Helpers that filter, group, sort and inspect the operations of a history."""
 
 from __future__ import annotations
 
@@ -19,8 +19,12 @@ C = TypeVar("C", bound=Call)
 
 
 class MalformedHistoryError(Exception):
-    """A history has something that means nothing to its checker, so the verdict is unknown. `position` is
-    the place of that line among the history's ops, unless the message names it."""
+    """A checker cannot interpret part of a history, so the verdict is unknown.
+
+    Attributes:
+        position: The position of the offending op in `history.ops`, or -1 if the message identifies
+            it.
+    """
 
     def __init__(self, message: str, position: int = -1) -> None:
         super().__init__(message)
@@ -35,32 +39,31 @@ class MalformedHistoryError(Exception):
 
 
 def filter_calls(calls: Iterable[Call], *op_names: str) -> list[Call]:
-    """The calls of these operations."""
+    """Return the calls whose `f` is one of `op_names`."""
     return [call for call in calls if call.invoke.f in op_names]
 
 
 def ok_calls(calls: Iterable[Call], *op_names: str) -> list[Call]:
-    """The calls of these operations that came out ok."""
+    """Return the successful calls whose `f` is one of `op_names`."""
     return [call for call in calls if call.invoke.f in op_names and call.is_ok]
 
 
 def sort_by_completion(calls: Iterable[C]) -> list[C]:
-    """The calls in the order in which they were over."""
     return sorted(calls, key=lambda call: call.end_time)
 
 
 def invocation_order(call: Call) -> tuple[int, int]:
-    """Sorts calls in the order in which they were made."""
+    """Return a sort key that orders calls by invocation time."""
     return call.invoke.time, call.invoke.index
 
 
 def completion_order(call: Call) -> tuple[int, int]:
-    """Sorts calls in the order in which they were over."""
+    """Return a sort key that orders calls by completion time."""
     return call.end_time, call.invoke.index
 
 
 def group_by(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
-    """The items by their `key`. Groups and their members keep the order in which they came.
+    """Group items by `key`, preserving the order of groups and of their members.
 
     >>> group_by(["a", "bc", "d"], len)
     {1: ['a', 'd'], 2: ['bc']}
@@ -72,22 +75,22 @@ def group_by(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
 
 
 def count_sorted(names: Iterable[str]) -> dict[str, int]:
-    """How often each name comes, in the order of the names."""
+    """Count the occurrences of each name, and sort the result by name."""
     return dict(sorted(Counter(names).items()))
 
 
 def group_by_key(calls: Iterable[Call]) -> list[list[Call]]:
-    """The calls on each key."""
+    """Return one list of calls for each key."""
     return list(group_by(calls, lambda call: value_key(call.invoke.key)).values())
 
 
 def value_key(value: Any) -> Hashable:
-    """Equal for two keys or values exactly if they are the same: 1 is not "1", nor true."""
+    """Return a hashable identity for a key or value, under which 1, "1" and True differ."""
     return value if type(value) in (int, str) else strict_key(freeze(value))
 
 
 def running_max(items: Iterable[T], key: Callable[[T], int]) -> list[T]:
-    """For each item, the first with the greatest `key` up to there.
+    """Return the maximum by `key` of each prefix of `items`. The earlier item wins a tie.
 
     >>> running_max(["a", "bc", "d", "ef"], len)
     ['a', 'bc', 'bc', 'bc']
@@ -96,7 +99,7 @@ def running_max(items: Iterable[T], key: Callable[[T], int]) -> list[T]:
 
 
 def find_regressions(items: Iterable[T], key: Callable[[T], int]) -> Iterator[tuple[T, T]]:
-    """Where keys that should only grow go back: the last greatest item so far, and the lower one.
+    """Yield `(highest so far, item)` for each item whose key is lower than an earlier one.
 
     >>> list(find_regressions(["ab", "cd", "e", "fgh"], len))
     [('cd', 'e')]
@@ -110,8 +113,10 @@ def find_regressions(items: Iterable[T], key: Callable[[T], int]) -> Iterator[tu
 
 
 def index_max_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[Call], C | None]:
-    """For an operation, of these calls that had returned before it was called, the one with the
-    greatest `key`; None where none had."""
+    """Build a lookup for the call with the greatest `key` that completed before a given call began.
+
+    The lookup returns None if none of `calls` had completed by then.
+    """
     ordered = sort_by_completion(calls)
     end_times = [call.end_time for call in ordered]
     maxima = running_max(ordered, key)
@@ -124,7 +129,10 @@ def index_max_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[C
 
 
 def index_first_at_least(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[int], C | None]:
-    """For a number, of the calls whose `key` is at least that, the first that returned."""
+    """Build a lookup for the first call to complete whose `key` is at least a given number.
+
+    The lookup returns None if there is no such call.
+    """
     ordered = sorted(calls, key=key)
     keys = [key(call) for call in ordered]
     earliest = running_max(reversed(ordered), lambda call: -call.end_time)[::-1]
@@ -137,25 +145,25 @@ def index_first_at_least(calls: Iterable[C], key: Callable[[C], int]) -> Callabl
 
 
 def call_zxid(call: Call | None) -> int:
-    """The zxid of a call's completion; 0 where there is none."""
+    """Return the zxid of a call's completion, or 0 if it has none."""
     return (call and call.position) or 0
 
 
 def is_list(value: Any, length: int | None = None) -> bool:
-    """Whether this is a list or a tuple, of that length if one is given."""
+    """Return whether `value` is a list or tuple, with exactly `length` items if given."""
     return isinstance(value, (list, tuple)) and (length is None or len(value) == length)
 
 
 def result_list(call: Call) -> Sequence[Any]:
-    """The list that a call returned with its ok; empty where there is none."""
+    """Return the list that a successful call returned, or an empty sequence."""
     return call.result if call.is_ok and is_list(call.result) else ()
 
 
 def as_int(value: Any) -> int | None:
-    """The value if it is a whole number, else None."""
+    """Return `value` if it is an integer and not a bool, otherwise None."""
     return value if type(value) is int else None
 
 
 def result_int_field(call: Call, field: str) -> int | None:
-    """The whole number that an answer has under this name, else None."""
+    """Return an integer field of a call's result, or None if there is no such integer."""
     return as_int(call.result.get(field)) if isinstance(call.result, dict) else None

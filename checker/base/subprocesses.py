@@ -1,4 +1,4 @@
-"""Processes beside this one: how they are started and ended."""
+"""Start and stop the checker's worker processes."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ from contextlib import contextmanager
 
 
 def spawn_module(module: str) -> subprocess.Popen[bytes]:
-    """A Python of its own that runs the `main` of a module and imports what this one can; its
-    standard input and output are pipes. Ctrl-C is for the one that asks, which ends it."""
+    """Start a Python process that runs `module.main()`, with piped stdin and stdout.
+
+    The child inherits `sys.path`. It runs in a new session, so Ctrl-C reaches only the parent,
+    which is responsible for stopping it.
+    """
     python_path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
     return subprocess.Popen(
         [sys.executable, "-c", f"from {module} import main; main()"],
@@ -24,7 +27,7 @@ def spawn_module(module: str) -> subprocess.Popen[bytes]:
 
 @contextmanager
 def running_worker(stdin_data: bytes, module: str) -> Iterator[subprocess.Popen[bytes]]:
-    """The process of a module that has been given its order; it ends with the block."""
+    """Run `module.main()` in a subprocess with the given stdin, and kill it on exit."""
     worker = spawn_module(module)
     assert worker.stdin is not None and worker.stdout is not None
     try:
@@ -32,7 +35,7 @@ def running_worker(stdin_data: bytes, module: str) -> Iterator[subprocess.Popen[
             worker.stdin.write(stdin_data)
             worker.stdin.close()
         except BrokenPipeError:
-            pass  # it has ended; whoever listens to it hears so
+            pass  # The worker has exited. The reader of its stdout will see EOF.
         yield worker
     finally:
         worker.kill()

@@ -1,8 +1,9 @@
-"""How a checker says what broke.
+"""Shared types and helpers with which checkers report violations.
 
-It names a `ConsistencyRule`, with its headline, beside the code that looks for it. Where the rule is broken it
-makes a `Violation`. `result_from_violations` turns violations into the verdict, and `build_anomaly` draws each.
-Linearizability is the exception: its anomalies are made in checker/linearizability/explain.
+A checker defines each `ConsistencyRule` next to the code that tests it, and creates a `Violation`
+when the rule is broken. `result_from_violations` turns violations into a result, and
+`build_anomaly` prepares each one for plotting. The linearizability checker is the exception: it
+builds its anomalies in checker/linearizability/explain.
 """
 
 from __future__ import annotations
@@ -29,12 +30,12 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 
-MAX_PLOTTED_VIOLATIONS = 5  # violations that get a picture, of a checker that finds many
-MAX_WINDOW_OPS = 400  # of a window, nearest to the operation that is wrong
+MAX_PLOTTED_VIOLATIONS = 5  # For checkers that can find many.
+MAX_WINDOW_OPS = 400  # The operations nearest to the offending one are kept.
 
 
 class ConsistencyRule(Struct, frozen=True):
-    """A way in which a history can be wrong.
+    """A rule that a history can violate.
 
     Attributes:
         code: The code of the findings for this rule.
@@ -50,14 +51,23 @@ class ConsistencyRule(Struct, frozen=True):
 
 
 class Violation(Struct, frozen=True):
-    """A broken rule, and what happened in `message`.
+    """One violation of a consistency rule.
 
-    `culprit` is the operation that cannot be right; without one there is no picture. `related` are the
-    other operations that show it, and `edges` say why each comes before another. `detected_at` is the
-    place in the history at which it was complete, where that matters: a watch event there is drawn
-    too. `lost_write` is an operation that was acknowledged and left no trace. Operations on the key of
-    `culprit` are drawn around it, or those on `all_keys`. `fields` are added to the finding. The
-    other attributes are those of `Anomaly`.
+    Attributes:
+        rule: The violated rule.
+        message: A description of what happened.
+        culprit: The offending operation. A violation without one is not plotted.
+        related: The other operations that demonstrate the violation.
+        edges: The ordering constraints between these operations.
+        detected_at: The position in `history.ops` at which the violation became evident, or -1. A
+            watch event at this position is plotted too.
+        notes: See `Anomaly.notes`.
+        lost_write: An acknowledged operation whose effect was lost.
+        all_keys: Whether the plot shows operations on all keys, not only the culprit's.
+        places: See `Anomaly.position_labels`.
+        alike: See `Anomaly.similar_ops`.
+        kind: See `Anomaly.kind`.
+        fields: Additional fields for the finding.
     """
 
     rule: ConsistencyRule
@@ -82,7 +92,7 @@ class Violation(Struct, frozen=True):
 
     @property
     def with_rule_name(self) -> Violation:
-        """The same, with the rule's name before its words."""
+        """A copy whose message is prefixed with the name of the rule."""
         return replace(self, message=f"{self.rule.name}: {self.message}")
 
 
@@ -105,10 +115,10 @@ def result_from_violations(
     cause: str = "",
     headline: str = "",
 ) -> CheckResult:
-    """Invalid if there are violations, else unknown if the history `unknown_reason` something, else valid.
+    """Build a result: invalid if there are violations, else unknown given a reason, else valid.
 
-    Each violation is drawn if it has an operation. The first one gives the `cause` and the
-    `headline`, unless they are given.
+    Each violation with a culprit becomes an anomaly. `cause` and `headline` default to those of the
+    first violation.
     """
     if not violations:
         return (
@@ -139,8 +149,11 @@ def result_with_counts(
     data: dict[str, Any],
     unknown_reason: Finding | None = None,
 ) -> CheckResult:
-    """As `result_from_violations` with the violation whose operation was over first. All are counted, by the
-    names of their rules, in `data["broken"]`."""
+    """Build a result that reports the earliest violation and counts all of them.
+
+    Violations are ordered by the completion of their culprits. The counts by rule name are stored
+    in `data["broken"]`. See `result_from_violations` for the verdict.
+    """
     ordered = sorted(
         violations,
         key=lambda violation: completion_order(violation.culprit) if violation.culprit else (),
@@ -157,7 +170,7 @@ def result_with_counts(
 def result_for_invalid_keys(
     anomalies: Sequence[Anomaly], key_count: int, data: dict[str, Any]
 ) -> CheckResult:
-    """An invalid result with the anomalies of the first of so many keys that are wrong."""
+    """Build an invalid result from the anomalies of the first few of `key_count` invalid keys."""
     headline = anomalies[0].headline + keys_suffix(anomalies[0].key, key_count)
     findings = tuple(anomaly.finding for anomaly in anomalies if anomaly.finding)
     result = CheckResult(Verdict.INVALID, None, data, tuple(anomalies), headline, findings=findings)
@@ -167,8 +180,10 @@ def result_for_invalid_keys(
 def with_remaining_count(
     result: CheckResult, count: int, singular: str, plural: str
 ) -> CheckResult:
-    """An invalid result whose cause is the sentence of its first picture, and how many violations
-    there are besides. These are called `singular`, or `plural`."""
+    """Set the cause to the first anomaly's description, followed by "(and N more ...)".
+
+    `count` is N, and `singular` and `plural` are the forms of the noun. A count of 0 adds nothing.
+    """
     suffix = f" (and {count:,} more {singular if count == 1 else plural})" if count else ""
     return replace(result, cause=result.anomalies[0].description + suffix)
 
@@ -176,8 +191,10 @@ def with_remaining_count(
 def build_anomaly(
     history: History, violation: Violation, faults: Sequence[FaultInterval]
 ) -> Anomaly:
-    """The picture of a violation that has an operation. Its sentence ends with the one of the
-    `faults` that was in force, if one was."""
+    """Convert a violation that has a culprit to an anomaly for plotting.
+
+    If one of `faults` was active at the time, the description ends by naming it.
+    """
     culprit, detected_at = violation.culprit, violation.detected_at
     assert culprit is not None
     calls = [*violation.related, culprit]
@@ -232,41 +249,39 @@ def build_anomaly(
 def _describe_acknowledgement(
     lost_write: Call, faults: Sequence[FaultInterval], *, timed: bool
 ) -> tuple[str, Nanos | None]:
-    """The end of a sentence about what was lost, and when the next fault began."""
+    """Return a suffix on when a lost write was acknowledged, and the next fault's start time."""
     node = lost_write.last_op.node
     fault_text, until = format_faults_around_ack(faults, lost_write.end_time, node)
     node_text = "" if node is UNSET else f" through {node}"
     time_text = f" at {format_duration(lost_write.end_time)}{fault_text}" if timed else ""
-    return (
-        f"; {formatting.describe_call(lost_write).request_text} was acknowledged{node_text}{time_text}",
-        until,
-    )
+    request_text = formatting.describe_call(lost_write).request_text
+    return f"; {request_text} was acknowledged{node_text}{time_text}", until
 
 
 def make_edge(source: Call, target: Call, kind: str, label: str = "") -> DependencyEdge:
-    """An edge: one operation must come before another, and why."""
+    """Create an edge stating that `source` must precede `target`."""
     return DependencyEdge(source.invoke.index, target.invoke.index, kind, label)
 
 
 def zxid_edge(first: Call, second: Call, kind: str = "order") -> DependencyEdge:
-    """An edge to an operation with a later zxid."""
+    """Create an edge from an operation to one with a later zxid, labeled with both zxids."""
     return make_edge(
         first, second, kind, f"{format_zxid(first.position)}, then {format_zxid(second.position)}"
     )
 
 
 def format_at_zxid(call: Call) -> str:
-    """Where an operation took effect, for a sentence."""
+    """Return "at zxid ..." for the zxid at which a call took effect."""
     return f"at zxid {format_zxid(call.position)}"
 
 
 def format_process(call: Call) -> str:
-    """The process, for a sentence."""
+    """Return "process N" for the process that made a call."""
     return f"process {call.invoke.process}"
 
 
 def keys_suffix(first_key: Any, count: int) -> str:
-    """Which keys are wrong, for the end of a headline; nothing where there is only one object.
+    """Return a headline suffix that names the invalid keys, or "" for a history without keys.
 
     >>> keys_suffix("a", 1), keys_suffix(7, 3), keys_suffix(None, 1)
     (' (key "a")', ' (key 7 and 2 other keys)', '')
@@ -278,7 +293,7 @@ def keys_suffix(first_key: Any, count: int) -> str:
 
 
 def total_suffix(count: int, label: str) -> str:
-    """How many there are, for the end of a sentence about the first.
+    """Return a suffix with the total count, or "" if there is at most one.
 
     >>> total_suffix(3, "such reads"), total_suffix(1, "such reads")
     (' (3 such reads)', '')

@@ -1,4 +1,4 @@
-"""Linearizability: is there one order of all operations that a single copy could have given?"""
+"""The linearizability checker: could a single copy of the object have produced this history?"""
 
 from __future__ import annotations
 
@@ -44,23 +44,33 @@ from weaklink.harness.history.formats.import_assumptions import detect_echoed_in
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 
-KeyProgressCallback = Callable[[int, int], None]  # keys decided, and keys in all
+# Takes the numbers of decided keys and of all keys.
+KeyProgressCallback = Callable[[int, int], None]
 
-MAX_EXPLAINED_KEYS = 5  # at most so many invalid keys get a picture; the rest are counted
+MAX_EXPLAINED_KEYS = 5  # Further invalid keys are only counted.
 
 
 class LinearizabilityChecker:
-    """The checker `linearizable`.
+    """Checks whether a history is linearizable with respect to a model.
 
-    `split="key"` judges each key by itself, which is right where every operation touches one key;
-    None takes all as one object. `memory_limit` is in bytes, counted by what the searches remember.
-    `explain=False` leaves out why an invalid history is invalid: the verdict is there sooner, and
-    has no anomalies. `unique=True` says that no value is written to a key twice: a history in which
-    one is, is not what it should be, and its verdict unknown. `cas_mismatch=True` says that every
-    compare-and-set that failed without a reason met another value; otherwise it says nothing of the
-    value. `foreign=True` is for histories of others, whose increments may be answered with what was
-    added instead of the new number: where that alone explains them, it counts. Keys that are not
-    decided soon are decided in `jobs` processes; `on_progress` is told how many are decided, of how many.
+    See Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects" (TOPLAS
+    1990). In plans, this checker is named `linearizable`.
+
+    Args:
+        model: A Model, or any object with `initial` and `step` methods.
+        split: "key" checks each key independently, which is sound if every operation touches one
+            key. None treats all keys as one object.
+        memory_limit: The limit on the estimated size of the search state, in bytes.
+        explain: Whether to find counterexamples. If False, the verdict is reached sooner and the
+            result has no anomalies.
+        require_unique_values: Whether to return unknown if a value is written to a key twice.
+        cas_mismatch: Whether a compare-and-set that failed without a reason implies that the value
+            differed. If False, such a failure implies nothing about the value.
+        imported: Whether the history comes from another tool, whose increments may return the
+            amount added instead of the new total. That interpretation is used if only it explains
+            the history.
+        jobs: The number of worker processes for keys that are not decided quickly.
+        on_progress: Called with the number of decided keys and the total number of keys.
     """
 
     name = "linearizable"
@@ -89,9 +99,18 @@ class LinearizabilityChecker:
         self.on_progress = on_progress
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Valid, invalid with an anomaly for each of the first bad keys, or unknown with what was
-        decided."""
-        with gc_paused():  # what a check makes is in no cycles, but there is much of it
+        """Check whether a history is linearizable.
+
+        Args:
+            history: The history to check.
+            budget: The time and memory limits.
+
+        Returns:
+            The result. An invalid result has an anomaly for each of the first few invalid keys. If
+                a limit was reached, the result is unknown and reports the progress on each
+                undecided key.
+        """
+        with gc_paused():  # A check allocates many objects, but creates no reference cycles.
             return self._check(history, budget)
 
     def _check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -108,7 +127,8 @@ class LinearizabilityChecker:
         result = self._check_with_model(history, model, split, budget)
         if echoes_amounts is None and result.verdict == Verdict.VALID:
             cause = (
-                "increments were answered with what was added, or else one was lost: no read tells"
+                "either increments return the amount added instead of the new total, or an "
+                "increment was lost; no read distinguishes the two"
             )
             return CheckResult.unknown(FindingCode.AMBIGUOUS_HISTORY.finding(cause))
         return replace(result, data=dict(result.data) | {"repeats_amounts": True})
@@ -164,8 +184,12 @@ class LinearizabilityChecker:
     def _decide_keys(
         self, model: Model, ops_by_key: Sequence[OperationTable], budget: CheckBudget
     ) -> tuple[dict[int, KeyVerdict], dict[int, KeyProgress], Finding | None]:
-        """The verdicts by the place of their key, how far the other keys came, and why there are
-        others. Easy keys come first."""
+        """Decide as many keys as the budget allows, easy keys first.
+
+        Returns:
+            The verdicts by key index, the progress on undecided keys by key index, and the reason
+                why keys were left undecided, if any.
+        """
         verdicts: dict[int, KeyVerdict] = {}
 
         def on_verdict(i: int, verdict: KeyVerdict) -> None:
@@ -203,8 +227,15 @@ class LinearizabilityChecker:
         return verdicts, scheduler.undecided, scheduler.stop_reason
 
     def create_online_checker(self, *, in_subprocess: bool) -> Any:
-        """What judges by the same terms while a history is recorded
-        (checker/linearizability/online.py); `in_subprocess` in a process of its own."""
+        """Create a checker with the same model that checks a history as it is recorded.
+
+        Args:
+            in_subprocess: Whether to check in a separate process, so as not to delay a live run.
+
+        Returns:
+            An object with the methods `feed(op)` and `close()`. Its `alarm` attribute is set when a
+                violation is found.
+        """
         from weaklink.checker.linearizability.online import OnlineLinearizabilityChecker
 
         checker = OnlineLinearizabilityChecker(self.model, self.split)
@@ -216,12 +247,12 @@ class LinearizabilityChecker:
 
 
 def _violation_time(history: History, op_id: int) -> tuple[int, int]:
-    """When the violation at this operation was complete."""
+    """Return a sort key that orders violations by the completion time of operation `op_id`."""
     return history.ops[history.partner[op_id]].time, op_id
 
 
 def _assume_cas_mismatch(model: Model) -> Any:
-    """Copy the model so that it takes a refusal without a reason as a failed comparison."""
+    """Copy the model so that it treats a failure without a reason as a failed comparison."""
     if PRECONDITION_FAILED not in model.informative_errors:
         return model
     copied = copy(model)
@@ -230,22 +261,28 @@ def _assume_cas_mismatch(model: Model) -> Any:
 
 
 def _validate_step_result(model: Model, encoded: EncodedHistory) -> None:
-    """Raises Unfit where a model returns (legal, state), as other checkers have it: as a state,
-    each would be legal, and nothing ever accused."""
+    """Raise MalformedHistoryError if a custom model's `step` returns `(legal, state)`.
+
+    Other checkers use that convention. Here the pair would be taken for a state, so every operation
+    would be legal and no violation would ever be reported.
+    """
     if is_bundled(model) or not (encoded.ops_by_key and encoded.ops_by_key[0]):
         return
     initial, op = model.initial(), encoded.ops_by_key[0][0]
     next_state = model.step(initial, op.f, op.value, op.result)
     if _is_legal_state_pair(next_state, initial):
         raise MalformedHistoryError(
-            f"the model's step returned {next_state!r}: it should return the state alone, or None where "
-            "the operation is not legal"
+            f"the model's step returned {next_state!r}: it should return only the next state, or "
+            "None if the operation is not legal"
         )
 
 
 def _is_legal_state_pair(step_result: Any, initial: Any) -> bool:
-    """Whether this is (legal, state), and no state of a model that begins with `initial`: the (value,
-    version) of a register may hold true."""
+    """Return whether `step_result` looks like `(legal, state)` and not like a state.
+
+    `initial` shows the shape of a state. For example, the `(value, version)` state of a register
+    may also start with a bool.
+    """
     if type(step_result) is not tuple or len(step_result) != 2 or type(step_result[0]) is not bool:
         return False
     if type(initial) is not tuple or len(initial) != 2:
@@ -253,17 +290,14 @@ def _is_legal_state_pair(step_result: Any, initial: Any) -> bool:
     return type(initial[0]) is not bool and type(step_result[1]) is tuple
 
 
-# Whether a history is judged key by key, or all keys as one object.
-
-
 def choose_partitioning(
     history: History, model: Model, split: str | None
 ) -> tuple[Any, str | None]:
-    """The model to judge a history by, and how to split it.
+    """Return the model and the `split` setting with which to check a history.
 
-    A model of many keys judges them as one object, unless every operation has a key and is one of
-    the model of a single key: then each touches one key, and what holds of every key holds of all
-    together (Herlihy and Wing 1990, locality).
+    A multi-key model treats all keys as one object, unless every operation has a key and belongs to
+    the single-key model. Each operation then touches one key, so the history is linearizable if
+    each key's subhistory is (the locality theorem of Herlihy and Wing 1990).
     """
     if not model.multi_key:
         return model, split
@@ -278,14 +312,17 @@ def choose_partitioning(
     return (single, "key") if split and is_single_key else (model, None)
 
 
-# Values that a workload says are written once each: whether they were.
+# Validation of `require_unique_values`.
 
 WRITE_OPS = frozenset({"write", "put", "append", "add", "enqueue", "push", "insert"})
 
 
 def ensure_unique_values(encoded: EncodedHistory) -> None:
-    """Raises Unfit, naming both operations, where a value was written to one key twice. Whether
-    the first took effect is not asked: a workload knows what it asks for, not what comes of it."""
+    """Raise MalformedHistoryError if two operations write the same value to one key.
+
+    It does not matter whether the first took effect, because a workload controls only its requests
+    and not their outcomes.
+    """
     for key, ops in zip(encoded.keys, encoded.ops_by_key, strict=True):
         writer_by_value: dict[Any, int] = {}
         _, _, class_ids, op_ids = ops.as_lists()
@@ -298,6 +335,7 @@ def ensure_unique_values(encoded: EncodedHistory) -> None:
             if first_id != op_id:
                 key_text = "" if key is None else f" to key {formatting.format_value(key)}"
                 raise MalformedHistoryError(
-                    f"operations {first_id} and {op_id} both write {formatting.format_value(value)}{key_text}, where "
-                    "every value should be written once"
+                    f"operations {first_id} and {op_id} both write "
+                    f"{formatting.format_value(value)}{key_text}, but written values must be "
+                    "unique"
                 )

@@ -1,4 +1,4 @@
-"""A first value: an object that does not start empty."""
+"""Support for objects that start with an initial value."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK, Op
 
-# Models whose class takes the first value; and for the others, the operation that puts it in.
+# These models take the initial value as an argument. The others are filled by an operation.
 REGISTER_MODELS = (
     "register",
     "cas-register",
@@ -43,15 +43,20 @@ COLLECTION_INIT_OPS = {
     "priority-queue": "insert",
 }
 MODELS_WITH_INITIAL_VALUE = (*REGISTER_MODELS, *SCALAR_INIT_OPS, *COLLECTION_INIT_OPS)
-MULTI_KEY_MODELS = ("multi-register", "multi-kv")  # these also take a map with a value for each key
+MULTI_KEY_MODELS = ("multi-register", "multi-kv")  # These also accept a map from keys to values.
 
 _STATE_REVEALING_OPS = READ_OPS | {"dequeue", "pop", "extract-min", "write", "put", "cas", "delete"}
 
 
 class PrefilledModel(ModelWrapper):
-    """A model of VALUES or ELEMENTS that holds `value` at first. It is decided and explained as a
-    user's own model is, since the exact algorithms and the headlines take an empty start for
-    granted. Raises ValueError for what it cannot hold."""
+    """A scalar or collection model that initially holds `value`.
+
+    It is checked and explained like a custom model, because the monitors and headlines assume that
+    the object starts empty.
+
+    Raises:
+        ValueError: If the model cannot hold `value`.
+    """
 
     def __init__(self, model: Model, value: Any) -> None:
         name, value = model.name, freeze(value)
@@ -70,16 +75,19 @@ class PrefilledModel(ModelWrapper):
             self._initial_state = model.step(self._initial_state, f, argument, UNKNOWN)
 
     def initial(self) -> Hashable:
-        """The state with the first value in it."""
         return self._initial_state
 
 
 def parse_user_value(text: str, value_format: str = "json") -> Any:
-    """A value that a user has typed, read as a history's `value_format` were: else it would differ from
-    the same one there. What is no JSON is the text itself.
+    """Parse a value that the user typed, in the same way as the values of a history.
 
-    >>> parse_user_value("1.0"), parse_user_value("1.0", "cells"), parse_user_value("1.0", "text"), parse_user_value("a")
-    (1.0, 1, '1.0', 'a')
+    Using the history's `value_format` ensures that equal text gives equal values. Input that is not
+    valid JSON is returned as a string.
+
+    >>> parse_user_value("1.0"), parse_user_value("1.0", "cells")
+    (1.0, 1)
+    >>> parse_user_value("1.0", "text"), parse_user_value("a")
+    ('1.0', 'a')
     """
     if value_format == "cells":
         from weaklink.harness.history.formats.tabular import parse_cell
@@ -94,14 +102,14 @@ def parse_user_value(text: str, value_format: str = "json") -> Any:
 
 
 def create_model_with_initial(name: str, value: Any) -> Any:
-    """The model of TAKE_ONE with this first value. Raises ValueError for what it cannot hold."""
+    """Create the bundled model `name` with an initial value, or raise ValueError."""
     return MODELS[name](value) if name in REGISTER_MODELS else PrefilledModel(MODELS[name](), value)
 
 
 def initial_value_hints(
     history: History, model_spec: str, anomalies: Sequence[Anomaly], budget: CheckBudget
 ) -> list[str]:
-    """How to give a first value, where one would explain the history up to its first anomaly."""
+    """Suggest setting an initial value if one would explain the first anomaly."""
     name, _, argument = model_spec.partition(":")
     if (
         name not in MODELS_WITH_INITIAL_VALUE
@@ -114,7 +122,11 @@ def initial_value_hints(
         is_by_key = (
             name in REGISTER_MODELS and name not in MULTI_KEY_MODELS and f'"{op.key}":' in argument
         )
-        return ["for a first value of each key, use --model multi-kv"] if is_by_key else []
+        return (
+            ["to give each key a different initial value, use --model multi-kv"]
+            if is_by_key
+            else []
+        )
     if end < 0 or history.ops[end].type != OK:
         return []
     earlier_ops = (history.ops[i] for i in reversed(range(anomalies[0].violating_op)))
@@ -122,7 +134,7 @@ def initial_value_hints(
         earlier.type == OK and earlier.key == op.key and earlier.f in _STATE_REVEALING_OPS
         for earlier in earlier_ops
     ):
-        return []  # which spares a long history a second check
+        return []  # This avoids checking a long history again.
     prefix = History([history.ops[i] for i in range(end + 1)], is_timed=history.is_timed)
     initial = _guess_initial_value(prefix, name, op, history.ops[end].value)
     try:
@@ -135,13 +147,14 @@ def initial_value_hints(
         return []
     if name in REGISTER_MODELS and name not in MULTI_KEY_MODELS:
         return [
-            f"if the value was {formatting.format_value(initial)} at first, give it with --initial"
+            f"if the initial value was {formatting.format_value(initial)}, set it with "
+            "--initial-value"
         ]
-    return [f"if the {name} did not start empty, give its first value with --initial"]
+    return [f"if the {name} did not start empty, set its contents with --initial-value"]
 
 
 def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any) -> Any:
-    """The part of what `op` saw that no operation accounts for; None where there is none."""
+    """Return the part of `observed` that no operation in `prefix` accounts for, or None."""
     if model_name in MULTI_KEY_MODELS:
         has_key = op.key is not UNSET and op.f != "txn"
         micro_ops = [(op.f, op.key, observed)] if has_key else observed if op.f == "txn" else ()

@@ -1,14 +1,13 @@
-"""Checking while a run goes on, so that a violation can end it.
+"""Check linearizability during a run, so that a violation can stop the run early.
 
-A history that is cut short stays linearizable if it was: what had not returned may or may not have
-happened. So the beginning of a history can be judged at any time, and once it is not linearizable
-no continuation is. (At any time, not at any line: what is called at the very time at which another
-operation returns counts as called before, so a look waits for the lines of a later time. They must
-come in the order of their times.)
+Linearizability is prefix-closed if pending operations are treated as indeterminate. A prefix can
+therefore be checked at any time, and if it is not linearizable, no extension of it is. The prefix
+must end between two timestamps: a call with the same time as a return counts as earlier, so each
+check waits for an op with a later time. Ops must arrive in time order.
 
-Each key is judged again as soon as it has grown by a small part of what it was (so all looks
-together cost as much as a few dozen at the whole), by whatever decides it at the end. A key that is
-not decided with little work is left for the end.
+A key is rechecked with the regular algorithms whenever its history has grown by a small fraction,
+so all checks together cost as much as a few dozen checks of the whole history. A key that is not
+decided with little work is left for the final check.
 """
 
 from __future__ import annotations
@@ -27,34 +26,38 @@ from weaklink.harness.contracts.checker import ViolationAlarm
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 
-MIN_COMPLETIONS_PER_CHECK = 8  # completions of a key between two looks at it
-GROWTH_DIVISOR = 64  # of what a key has, by which it is to have grown
-SLICES_PER_CHECK = 64  # of work for one look
-MEMORY_LIMIT_BYTES = 256 << 20  # that a look may remember
+MIN_COMPLETIONS_PER_CHECK = 8  # Per key.
+GROWTH_DIVISOR = 64  # A key is rechecked after growing by 1/GROWTH_DIVISOR.
+SLICES_PER_CHECK = 64
+MEMORY_LIMIT_BYTES = 256 << 20  # Per check.
 
 
 class _KeyBuffer(Struct):
-    """The lines of a key, and how many more completions it takes until it is looked at."""
+    """The recorded ops of one key, and the countdown to its next check."""
 
     ops: list[Op]
     completions_until_check: int
 
 
 class OnlineLinearizabilityChecker:
-    """Judges a history as it is recorded: `feed` it every line. `alarm` is there once some key is
-    not linearizable; `undecided_count` counts the looks at a key that took too long."""
+    """Checks a history while it is recorded. Pass every op to `feed`.
+
+    Attributes:
+        alarm: The first violation found, or None.
+        undecided_count: The number of checks that ran out of work.
+    """
 
     def __init__(self, model: Model, split: str | None = "key") -> None:
         self._model = model
-        self._split = None if model.multi_key else split  # all keys are one object
+        self._split = None if model.multi_key else split  # A multi-key model is one object.
         self._buffers: dict[Hashable, _KeyBuffer] = {}
-        self._key_by_process: dict[int, Hashable] = {}  # by process: the key of what it has open
-        self._due: dict[Hashable, Nanos] = {}  # keys to be looked at, and their last completion
+        self._key_by_process: dict[int, Hashable] = {}  # The key of each pending operation.
+        self._due: dict[Hashable, Nanos] = {}  # Keys to check, with their last completion time.
         self.alarm: ViolationAlarm | None = None
         self.undecided_count = 0
 
     def feed(self, op: Op) -> None:
-        """Take the next line of the history."""
+        """Record the next op of the history, and run any checks that are due."""
         if self._due and op.time > next(iter(self._due.values())):
             for key, time in self._due.items():
                 self.alarm = self.alarm or self._check_key(self._buffers[key], time)
@@ -73,10 +76,10 @@ class OnlineLinearizabilityChecker:
                 self._due[key] = op.time
 
     def close(self) -> None:
-        """Nothing is left to do: keys are judged as their lines come."""
+        """Do nothing, because this checker holds no resources."""
 
     def _check_key(self, buffer: _KeyBuffer, time: Nanos) -> ViolationAlarm | None:
-        """Judge a key's history up to this time."""
+        """Check a key's history up to `time`, and return an alarm if it is not linearizable."""
         history = History(buffer.ops)
         buffer.completions_until_check = max(
             MIN_COMPLETIONS_PER_CHECK, len(buffer.ops) // (2 * GROWTH_DIVISOR)
@@ -84,7 +87,7 @@ class OnlineLinearizabilityChecker:
         try:
             encoded = encode_history(history, self._model, self._split)
         except MalformedHistoryError:
-            return None  # which is said at the end
+            return None  # The final check reports this.
         if not encoded.ops_by_key:
             return None
         verdict, _ = decide_bounded(

@@ -1,4 +1,4 @@
-"""A process that checks a live run while it goes on, so that the checking delays nobody in it."""
+"""Run the online checker in a subprocess, so that it does not delay a live run."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from weaklink.harness.contracts.checker import ViolationAlarm
 from weaklink.harness.history.history import encode_jsonl_line
 from weaklink.harness.history.op import Op
 
-PIPE_CHUNK_BYTES = 1 << 16  # bytes
+PIPE_CHUNK_BYTES = 1 << 16
 
 
 class OnlineCheckerProcess:
-    """Feeds every line to a process, and hears its alarm; neither ever waits for it.
+    """Sends ops to an online checker in a subprocess and polls for its alarm, without blocking.
 
-    What the process does not take at once is kept here and given to it later. A process that ends
-    by itself raises no alarm: the run is then judged at its end, as any other.
+    Ops that do not fit in the pipe are buffered and sent later. If the subprocess exits
+    unexpectedly, there is no alarm, and the run is checked at its end as usual.
     """
 
     def __init__(self, checker: OnlineLinearizabilityChecker) -> None:
@@ -40,7 +40,7 @@ class OnlineCheckerProcess:
         self._is_finished = False
 
     def feed(self, op: Op) -> None:
-        """Send the next line to the process."""
+        """Send the next op to the subprocess, and poll for an alarm."""
         if self._is_finished:
             return
         self._unsent += encode_jsonl_line(op)
@@ -48,18 +48,18 @@ class OnlineCheckerProcess:
             while self._unsent:
                 del self._unsent[: os.write(self._stdin_fd, self._unsent[:PIPE_CHUNK_BYTES])]
         except BlockingIOError:
-            pass  # it is busy judging
+            pass  # The subprocess is busy checking.
         except BrokenPipeError:
             self._is_finished = True
         self.poll_alarm()
 
     def close(self) -> None:
-        """End the process."""
-        with self._process:  # which closes its pipes, and waits for it
+        """Kill the subprocess."""
+        with self._process:  # Closes the pipes and waits for the process.
             self._process.kill()
 
     def poll_alarm(self) -> None:
-        """Take the alarm, if there is one by now."""
+        """Set `alarm` if the subprocess has reported a violation."""
         try:
             self._received += os.read(self._stdout_fd, PIPE_CHUNK_BYTES)
         except BlockingIOError:
@@ -70,8 +70,7 @@ class OnlineCheckerProcess:
 
 
 def main() -> None:
-    """Judge a history while it is recorded, in the process that a Watcher feeds: the standard input
-    says what to judge by, and then one op a line; the alarm goes to the standard output."""
+    """Read a pickled checker and then JSON ops from stdin, and write any alarm to stdout."""
     checker: OnlineLinearizabilityChecker = pickle.load(sys.stdin.buffer)
     decoder = msgspec.json.Decoder(Op)
     for line in sys.stdin.buffer:

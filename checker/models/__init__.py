@@ -1,4 +1,4 @@
-"""The bundled models, a family a file, by the names that users give them."""
+"""The bundled models. `MODELS` maps the name of each one to its class."""
 
 from __future__ import annotations
 

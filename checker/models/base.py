@@ -1,4 +1,4 @@
-"""Models: what a correct single copy of the object would do, one operation at a time."""
+"""The Model interface, a sequential specification of an object, and helpers for values."""
 
 from __future__ import annotations
 
@@ -7,95 +7,187 @@ from typing import Any
 
 from weaklink.harness.history import formatting
 
-UPDATE = 0  # may change the state, or is legal only in some states
-OBSERVER = 1  # never changes the state where it is legal
-BLIND = 2  # legal in every state, and the state after it is always the same
+UPDATE = 0  # May change the state, or is legal only in some states.
+OBSERVER = 1  # Never changes the state.
+BLIND = 2  # Is legal in every state, and always leads to the same state.
 
-PRECONDITION_FAILED = "precondition-failed"  # the value was compared, and was another
+PRECONDITION_FAILED = "precondition-failed"  # The value differed from the expected one.
 READ_OPS = frozenset({"read", "get"})
 
-OpClass = tuple[str, Any, Any]  # an operation as a model sees it: f, value, result
+OpClass = tuple[str, Any, Any]  # An operation as a model sees it: (f, value, result).
 
 
 class _UnknownResult:
-    """Stands for a result that nobody saw."""
+    """The type of UNKNOWN, the result of an operation that has no response."""
 
     def __repr__(self) -> str:
         return "UNKNOWN"
 
     def __reduce__(self) -> str:
-        return "UNKNOWN"  # there is one, in every process
+        return "UNKNOWN"  # Unpickle to the singleton.
 
 
 UNKNOWN = _UnknownResult()
 
 
 class Model:
-    """An object as a state machine. Define `initial` and `step`. The rest has defaults.
+    """The sequential specification of an object, as a state machine.
 
-    States are hashable. Lists in values and results arrive as tuples.
+    Subclasses must define `initial` and `step`; everything else has a default. States must be
+    hashable and must not be None. Lists in values and results are passed as tuples.
+
+    Attributes:
+        name: The name of the model in plans and on the command line.
+        state_noun: The noun for the state in messages.
+        operations: The supported operations. Any other makes the verdict unknown. None allows all.
+        aliases: Maps alternative operation names to those in `operations`.
+        informative_errors: The errors for which `interpret_failure` is called.
+        takes_process: Whether values are passed as `(process, value)`.
+        multi_key: Whether all keys form one object. Values and results are then passed as `(key,
+            value)` and `(key, result)`.
+        single_key_model: For a multi-key model, the model to use if each operation touches one key.
+        string_ops: Operations whose argument must be a string, or two strings for `cas`. Otherwise
+            the verdict is unknown.
+        echo_ops: Operations whose argument and result must be equal, unless one is None. Otherwise
+            the verdict is unknown.
+        increment_ops: Operations that add a number.
+        ignored_result_ops: Operations whose results only repeat the argument, and are ignored.
     """
 
     name = ""
-    state_noun = "value"  # what sentences call its state
-    operations: Set[str] | None = None  # its operations: any other one makes the verdict unknown
-    aliases: Mapping[str, str] = {}  # other words for them
-    # the errors that `refused` is asked about
+    state_noun = "value"
+    operations: Set[str] | None = None
+    aliases: Mapping[str, str] = {}
     informative_errors: Set[str | None] = frozenset({PRECONDITION_FAILED})
-    takes_process = False  # whether values arrive as (process, value)
-    multi_key = False  # whether all keys are one object: (key, value) and (key, result) arrive
-    # if keyed: the model of one key, for operations on one key each
+    takes_process = False
+    multi_key = False
     single_key_model: Model | None = None
 
-    # Operations of a known shape. The verdict is unknown where one has another shape.
-    string_ops: Set[str] = frozenset()  # called with a string, or two
-    echo_ops: Set[str] = frozenset()  # value and answer are the same, unless one of them is None
-    increment_ops: Set[str] = frozenset()  # add a number
-    # their answers only repeat their value, and are ignored
+    string_ops: Set[str] = frozenset()
+    echo_ops: Set[str] = frozenset()
+    increment_ops: Set[str] = frozenset()
     ignored_result_ops: Set[str] = frozenset()
 
     def initial(self) -> Any:
-        """The state before anything has happened."""
+        """Return the initial state."""
         raise NotImplementedError
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The state after this operation gave this result, or None if it cannot have. `result` is
-        UNKNOWN where nobody saw it: then any result will do."""
+        """Apply one operation to a state.
+
+        Args:
+            state: The state before the operation. It must not be modified.
+            f: The name of the operation, with aliases resolved.
+            value: The argument.
+            result: The recorded result. UNKNOWN means that there was no response, and any result
+                must be accepted.
+
+        Returns:
+            The next state, or None if the operation cannot return `result` in `state`.
+        """
         raise NotImplementedError
 
     def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
-        """The operation that a refusal amounts to, or None if it tells nothing."""
+        """Translate a failure with one of the `informative_errors` into an operation.
+
+        Args:
+            f: The name of the failed operation.
+            value: Its argument.
+            observed: The value that it observed, or UNKNOWN.
+
+        Returns:
+            The `(f, value, result)` to pass to `step`, or None if the failure implies nothing about
+                the state.
+        """
         return None
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Why an operation means nothing here, in words: the verdict is then unknown."""
+        """Check that an operation is well formed. A malformed one makes the verdict unknown.
+
+        Args:
+            f: The name of the operation.
+            value: The argument.
+            result: The result, or UNKNOWN.
+
+        Returns:
+            A message that describes the problem, or None if there is none.
+        """
         return None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """UPDATE, OBSERVER or BLIND. It must hold in every state. Unless a model defines this, a
-        search finds the kinds by trying all states, if they are few."""
+        """Classify an operation, so that searches can prune.
+
+        The classification must hold in every state. If a model does not override this method and
+        has few states, searches infer the kinds by trying all states.
+
+        Args:
+            f: The name of the operation.
+            value: The argument.
+            result: The result, or UNKNOWN.
+
+        Returns:
+            OBSERVER if the operation never changes the state, BLIND if it is always legal and
+                always leads to the same state, and otherwise UPDATE.
+        """
         return UPDATE
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """The one state that an UPDATE leads to, or None if there are several."""
+        """Return the state that an UPDATE leads to whenever it is legal.
+
+        Args:
+            f: The name of the operation.
+            value: The argument.
+            result: The result, or UNKNOWN.
+
+        Returns:
+            That state, or None if it depends on the previous state.
+        """
         return None
 
     def required_state(self, f: str, value: Any, result: Any) -> Any:
-        """The one state in which an operation is legal, or None. Beside `kind`, it lets an
-        explanation begin in the middle of a history whose states grow."""
+        """Return the only state in which an operation is legal.
+
+        Together with `kind`, this lets a counterexample start in the middle of a history whose
+        states keep growing.
+
+        Args:
+            f: The name of the operation.
+            value: The argument.
+            result: The result, or UNKNOWN.
+
+        Returns:
+            That state, or None if there is no unique one.
+        """
         return None
 
     def specialize(self, op_names: Iterable[str]) -> Model:
-        """The plainest model for a key on which only these operations were done."""
+        """Return the simplest equivalent model for a key that uses only some operations.
+
+        Args:
+            op_names: The names of the operations on the key.
+        """
         return self
 
     def relax(self, op_classes: Sequence[OpClass]) -> tuple[Model, list[OpClass | None]] | None:
-        """An easier model, and each head as it has it (None: left out), such that every order here
-        is an order there. None if there is no such model."""
+        """Return a relaxed model that is easier to search.
+
+        Every linearization under this model must also be one under the relaxed model.
+
+        Args:
+            op_classes: The distinct `(f, value, result)` tuples of a key.
+
+        Returns:
+            The relaxed model and the translation of each class (None drops its operations), or None
+                if there is no relaxation.
+        """
         return None
 
     def format_state(self, state: Any) -> str:
-        """A state in words."""
+        """Format a state for messages and plots.
+
+        Args:
+            state: A state of this model.
+        """
         if isinstance(state, Set):
             return "{" + format_elements(state) + "}"
         return formatting.format_value(
@@ -103,11 +195,25 @@ class Model:
         )
 
     def explain_illegal(self, state: Any, f: str, value: Any, result: Any) -> str | None:
-        """Why an operation is not legal in a state; None leaves that to a general sentence."""
+        """Explain why an operation is illegal in a state.
+
+        Args:
+            state: The state in which `step` returned None.
+            f: The name of the operation.
+            value: The argument.
+            result: The result, or UNKNOWN.
+
+        Returns:
+            The explanation, or None to use a generic one.
+        """
         return None
 
     def overrides(self, method: Callable[..., Any]) -> bool:
-        """Whether it has a method of its own in place of a default, such as `Model.kind`."""
+        """Return whether this model overrides a default method.
+
+        Args:
+            method: A method of Model, such as `Model.kind`.
+        """
         return getattr(getattr(self, method.__name__), "__func__", None) is not method
 
 
@@ -117,13 +223,15 @@ MODEL_MEMBERS = tuple(
 
 
 def format_elements(state: Iterable[Any]) -> str:
-    """The first dozen elements of a state that has no order, in words."""
+    """Format the first twelve elements of an unordered state."""
     return formatting.join_truncated(map(formatting.format_value, sorted(state, key=repr)), 12)
 
 
 class ModelWrapper(Model):
-    """A model that borrows these `members` of another object, unless its own class has them. It has
-    the defaults for the rest."""
+    """A model that delegates the named `members` to another object.
+
+    Members that a subclass defines take precedence. All others keep the defaults of Model.
+    """
 
     def __init__(
         self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "resulting_state")
@@ -131,34 +239,37 @@ class ModelWrapper(Model):
         self.model = model
         for name in members:
             default, member = vars(Model)[name], getattr(model, name, None)
-            # Another model's default is left out: its `of` would return that other model.
+            # Skip inherited defaults: a bound `specialize` would return the wrapped model.
             is_custom = member is not None and getattr(member, "__func__", member) is not default
             if is_custom and getattr(type(self), name) is default:
                 setattr(self, name, member)
 
     def overrides(self, method: Callable[..., Any]) -> bool:
-        """False also where the wrapped model has only the default."""
+        """Return whether `method` is overridden, both here and in the wrapped Model."""
         is_default = isinstance(self.model, Model) and not self.model.overrides(method)
         return not is_default and super().overrides(method)
 
 
 def as_model(model: Any) -> Model:
-    """A model, or any object with `initial` and `step`, as a Model."""
+    """Return a Model unchanged, or wrap any other object that has `initial` and `step`."""
     if isinstance(model, Model):
         return model
     return ModelWrapper(model, MODEL_MEMBERS)
 
 
 def is_bundled(model: Model) -> bool:
-    """Whether a model is ours, and no user's."""
+    """Return whether a model is part of Weaklink and not user-defined."""
     return type(model) is not ModelWrapper and type(model).__module__.startswith(
         "weaklink.checker."
     )
 
 
 def step_ignoring_result(model: Model, state: Any, f: str, value: Any) -> Any:
-    """The state after an operation whatever it was answered, or None. A model of one's own may not
-    know UNKNOWN, where its histories have no operation without an answer; then it is None, too."""
+    """Apply an operation with an UNKNOWN result, and return the next state or None.
+
+    Exceptions also give None, because a custom model need not handle UNKNOWN if its histories have
+    no indeterminate operations.
+    """
     try:
         return model.step(state, f, value, UNKNOWN)
     except Exception:
@@ -166,12 +277,12 @@ def step_ignoring_result(model: Model, state: Any, f: str, value: Any) -> Any:
 
 
 def find_invalid_op(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, str] | None:
-    """The place of the first head that the model says means nothing, and why."""
+    """Return the index of the first malformed operation class and the reason, or None."""
     for i, (f, value, _) in enumerate(op_classes if model.string_ops else ()):
         if f in model.string_ops and not all(
             type(argument) is str for argument in (value if f == "cas" else [value])
         ):
-            return i, f"{f} takes strings"
+            return i, f"the argument of {f} must consist of strings"
     for i, op_class in enumerate(op_classes if model.overrides(Model.validate_op) else ()):
         if reason := model.validate_op(*op_class):
             return i, reason
@@ -179,13 +290,13 @@ def find_invalid_op(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, s
 
 
 class FrozenMap(tuple[Any, ...]):
-    """A map as its pairs; not the same value as a list of such pairs."""
+    """A map stored as a tuple of pairs. `strict_key` distinguishes it from a list of pairs."""
 
     __slots__ = ()
 
 
 def freeze(value: Any) -> Any:
-    """A value as something hashable: lists as tuples, maps as tuples of pairs in key order.
+    """Make a value hashable: lists become tuples, and maps become sorted tuples of pairs.
 
     >>> freeze([1, [2, {"b": 1, "a": [2]}]])
     (1, (2, (('a', (2,)), ('b', 1))))
@@ -205,19 +316,21 @@ def freeze(value: Any) -> Any:
     return _NAN if value_type is float and value != value else value
 
 
-_SELF_KEYED_TYPES = frozenset([int, str, type(None)])  # equal only if they are the same value
-_NAN = float("nan")  # is equal to nothing, not even itself, but the same value
+_SELF_KEYED_TYPES = frozenset([int, str, type(None)])  # For these types, == is already strict.
+_NAN = float("nan")  # One shared NaN, so that identity makes all NaNs the same value.
 
 
 def strict_key(value: Any) -> Hashable:
-    """Something that is equal for two frozen values exactly if they are the same value: Python
-    holds True, 1 and 1.0 for equal, a history does not.
+    """Return a key that is equal for two frozen values exactly if they are the same value.
 
-    >>> strict_key(1) == strict_key(True), strict_key((1,)) == strict_key((1.0,)), strict_key("a") == strict_key("a")
-    (False, False, True)
+    Python considers True, 1 and 1.0 equal, but a history does not. A value for which == is already
+    strict is its own key. All other keys start with a type, which no such value does, so the two
+    forms never collide.
 
-    What is equal only to the same value is its own tag. All other tags begin with a type, which no
-    such value does, so they differ from those.
+    >>> strict_key(1) == strict_key(True), strict_key("a") == strict_key("a")
+    (False, True)
+    >>> strict_key((1,)) == strict_key((1.0,))
+    False
     """
     value_type: Any = type(value)
     if value_type is int or value_type is str or value is None:
@@ -230,10 +343,10 @@ def strict_key(value: Any) -> Hashable:
         return (value_type, *map(strict_key, value))
     if value_type is frozenset:
         return (value_type, frozenset(map(strict_key, value)))
-    # NaN is not equal to itself
+    # NaN is not equal to itself.
     return (value_type, value) if value == value else (value_type, None)
 
 
 def strict_equal(a: Any, b: Any) -> bool:
-    """Whether two frozen values are the same value (True is not 1)."""
+    """Return whether two frozen values are the same, treating True, 1 and 1.0 as different."""
     return a is b or ((a == b or a != a) and strict_key(a) == strict_key(b))

@@ -1,7 +1,8 @@
-"""Queues, stacks and priority queues: what is put in and taken out one by one.
+"""Models of queues, stacks, priority queues, lists and sets.
 
-A take that found nothing is answered ok with None, or refused with the error `empty`: both say that
-the object was empty at one point of the order. So None cannot be put in.
+A take (dequeue, pop or extract-min) from an empty collection either returns None or fails with the
+error `empty`. Both imply that the collection was empty at the linearization point. None is
+therefore not a valid element of a queue or stack.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from weaklink.harness.history import formatting
 
 
 class CollectionModel(Model):
-    """What the three have in common. The state is a tuple of what is inside."""
+    """The base class of queues and stacks. The state is a tuple of the elements."""
 
     state_noun = "queue"
     put_op = ""
@@ -29,27 +30,23 @@ class CollectionModel(Model):
     informative_errors = frozenset({"empty"})
 
     def initial(self) -> Any:
-        """Nothing is inside."""
         return ()
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Only a take that found nothing leaves the state as it is."""
         return OBSERVER if f == self.take_op and result is None else UPDATE
 
     def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
-        """A take that was refused because there was nothing to take says that."""
+        """Treat a take that failed with `empty` as one that returned None."""
         return (f, value, None) if f == self.take_op else None
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """None cannot be put in: a take that returned it would say "empty"."""
+        """Reject putting None, because a take returns None to indicate an empty collection."""
         if f == self.put_op and value is None:
-            return (
-                f"{f} takes a value, not nothing: a {self.take_op} that returns nothing says empty"
-            )
+            return f"cannot {f} null, because {self.take_op} returns null to mean empty"
         return None
 
     def format_state(self, state: Any) -> str:
-        """A list, also where it has one element."""
+        """Format the state as a list, even if it has one element."""
         return (
             formatting.format_value(state)
             if isinstance(state, tuple)
@@ -58,13 +55,12 @@ class CollectionModel(Model):
 
 
 class _SequenceModel(CollectionModel):
-    """What is put in stands in a line, oldest first, and is taken from one end of it."""
+    """A sequence, oldest element first, from one end of which elements are taken."""
 
-    take_index = 0  # the place of what is taken
-    remainder = slice(1, None)  # what is left then
+    take_index = 0  # The index of the element to take.
+    remainder = slice(1, None)  # The elements that remain after a take.
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The line after a value was put in last, or one was taken from the end."""
         if f == self.put_op:
             return (*state, value)
         if result is UNKNOWN:
@@ -79,7 +75,12 @@ class _SequenceModel(CollectionModel):
 
 
 class FifoQueueModel(_SequenceModel):
-    """A queue, first in, first out: `enqueue` a value, `dequeue` returns the oldest."""
+    """A first-in, first-out queue, initially empty.
+
+    - `enqueue` adds a value other than null.
+    - `dequeue` removes and returns the oldest value. If the queue is empty, it returns null or
+      fails with the error `empty`.
+    """
 
     name = "fifo-queue"
     operations = frozenset({"enqueue", "dequeue"})
@@ -87,7 +88,12 @@ class FifoQueueModel(_SequenceModel):
 
 
 class StackModel(_SequenceModel):
-    """A stack, last in, first out: `push` a value, `pop` returns the newest."""
+    """A last-in, first-out stack, initially empty.
+
+    - `push` adds a value other than null.
+    - `pop` removes and returns the newest value. If the stack is empty, it returns null or fails
+      with the error `empty`.
+    """
 
     name = state_noun = "stack"
     operations = frozenset({"push", "pop"})
@@ -96,10 +102,13 @@ class StackModel(_SequenceModel):
 
 
 class PriorityQueueModel(CollectionModel):
-    """A priority queue: `insert` a value, `extract-min` returns one of the least priority.
+    """A priority queue, initially empty.
 
-    A value is a pair [priority, item], or a priority alone. Priorities are numbers, or texts, which
-    come after all numbers. Of values of equal priority any may come out first.
+    - `insert` adds a value, which is a pair [priority, item] or just a priority.
+    - `extract-min` removes and returns any value with the lowest priority. If the queue is empty,
+      it returns null or fails with the error `empty`.
+
+    Priorities are numbers or strings. Strings sort after all numbers.
     """
 
     name = "priority-queue"
@@ -107,8 +116,11 @@ class PriorityQueueModel(CollectionModel):
     put_op, take_op = "insert", "extract-min"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The values by priority; where an extraction that nobody saw may have taken one of
-        several, a frozenset of all that may be left."""
+        """Return the elements sorted by priority, or None if the operation is illegal.
+
+        If an indeterminate extraction may have removed one of several values, the state is a
+        frozenset of all possible contents.
+        """
         states: dict[Any, tuple[Any, ...]] = {}
         for contents in state if isinstance(state, frozenset) else (state,):
             for next_state in _next_contents(contents, f, value, result):
@@ -118,17 +130,17 @@ class PriorityQueueModel(CollectionModel):
         return next(iter(states.values()), None)
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """A priority has to be comparable with the others."""
+        """Require a priority to be a number or a string."""
         reason = super().validate_op(f, value, result)
         if reason is None and f == "insert" and not _is_valid_priority(get_priority(value)):
-            return f"a priority is a number or a text, not {get_priority(value)!r}"
+            return f"a priority must be a number or a string, not {get_priority(value)!r}"
         return reason
 
 
 def _next_contents(
     contents: tuple[Any, ...], f: str, value: Any, result: Any
 ) -> list[tuple[Any, ...]]:
-    """What may be inside after an operation, from what is; nothing where it is not legal."""
+    """List the possible contents of a priority queue after an operation; empty if it is illegal."""
     if f == "insert":
         return [tuple(sorted((*contents, value), key=_sort_key))]
     if not contents:
@@ -142,7 +154,7 @@ def _next_contents(
 
 
 def get_priority(value: Any) -> Any:
-    """The priority of a value: the first of a pair, or the value itself.
+    """Return the first element of a pair, or otherwise the value itself.
 
     >>> get_priority((3, "x")), get_priority(3)
     (3, 3)
@@ -151,8 +163,10 @@ def get_priority(value: Any) -> Any:
 
 
 def priority_key(value: Any) -> tuple[int, Any]:
-    """What values are ordered by: numbers first, then texts; last what is no priority, which may
-    be taken out (wrongly) but not put in."""
+    """Return the sort key of a value's priority: numbers first, then strings, then the rest.
+
+    Invalid priorities cannot be inserted, but a faulty system may return them.
+    """
     key = get_priority(value)
     if isinstance(key, str):
         return 1, key
@@ -160,8 +174,7 @@ def priority_key(value: Any) -> tuple[int, Any]:
 
 
 def _sort_key(value: Any) -> tuple[int, Any, str]:
-    """The order of values inside: by priority, and equal ones by their text, so that each state is
-    written in one way only."""
+    """Order by priority and then by `repr`, so that each state has one representation."""
     return (*priority_key(value), repr(value))
 
 
@@ -169,16 +182,14 @@ def _is_valid_priority(value: Any) -> bool:
     return isinstance(value, str) or (type(value) in (int, float) and value == value)
 
 
-# Collections: what elements are put into.
+# Lists and sets.
 
 
 class AppendListModel(Model):
-    """A list.
+    """An append-only list, initially empty.
 
-    - `append` of an element, at the end;
-    - `read` (or `get`), answered the list, or null for an empty one.
-
-    Empty at first.
+    - `append` adds an element at the end.
+    - `read` (or `get`) returns the list. Null stands for an empty list.
     """
 
     name = "append-list"
@@ -188,31 +199,34 @@ class AppendListModel(Model):
     aliases = {"get": "read"}
 
     def initial(self) -> Any:
-        """The empty list."""
+        """Return the empty list, as a tuple."""
         return ()
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The list after a read or an append."""
+        """Return the list after a read or append, or None if the operation is illegal."""
         if f == "append":
             return (*state, value)
         observed = () if result is None else result
         return state if result is UNKNOWN or strict_equal(state, observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Reads observe; an append needs the state."""
+        """Classify an append as UPDATE and a read as OBSERVER."""
         return UPDATE if f == "append" else OBSERVER
 
     def format_state(self, state: Any) -> str:
-        """A list, also where it has one element."""
+        """Format the state as a list, even if it has one element."""
         return formatting.format_value(state)
 
 
 class SetModel(Model):
-    """A set: `add` and `remove` an element, `read` all, `contains` one.
+    """A set, initially empty.
 
-    Adding what is there and removing what is not changes nothing and is answered ok; a system may
-    also refuse it, with the error `present` or `absent`, which says just that. A read returns a
-    list in any order (None for an empty one), in which no element comes twice.
+    - `add` and `remove` take an element.
+    - `contains` takes an element and returns true or false.
+    - `read` returns the elements in any order, without duplicates. Null stands for an empty set.
+
+    Adding a present element or removing an absent one has no effect. It may succeed, or fail with
+    the error `present` or `absent`, which counts as an observation.
     """
 
     name = state_noun = "set"
@@ -220,11 +234,11 @@ class SetModel(Model):
     informative_errors = frozenset({"present", "absent"})
 
     def initial(self) -> Any:
-        """The empty set."""
+        """Return the empty set. A state holds the `strict_key` of each element."""
         return frozenset()
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The tags of the elements after an operation."""
+        """Return the set after an operation, or None if the operation is illegal."""
         if f == "add":
             return state | {strict_key(value)}
         if f == "remove":
@@ -237,24 +251,24 @@ class SetModel(Model):
         return state if len(observed) == len(state) and state == frozenset(observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Reads of the whole and of one element observe."""
+        """Classify `read` and `contains` as OBSERVER, and other operations as UPDATE."""
         return OBSERVER if f in ("read", "contains") else UPDATE
 
     def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
-        """An add was refused as the element was there, a remove as it was not."""
+        """Treat a failed add as finding the element, and a failed remove as not finding it."""
         return ("contains", value, f == "add") if f in ("add", "remove") else None
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """A read returns a list, contains yes or no."""
+        """Require `read` to return a list, and `contains` to return a boolean."""
         if result is UNKNOWN:
             return None
         if f == "contains" and type(result) is not bool:
-            return f"contains returns true or false, not {result!r}"
+            return f"contains must return true or false, not {result!r}"
         if f == "read" and result is not None and type(result) not in (tuple, frozenset):
-            return f"a read of a set returns a list, not {result!r}"
+            return f"a read of a set must return a list, not {result!r}"
         return None
 
 
 def element_keys(result: Any) -> list[Any]:
-    """The tags of what a read of a set returned."""
+    """Return the `strict_key` of each element in the result of a set read."""
     return [strict_key(element) for element in result or ()]

@@ -1,4 +1,4 @@
-"""Numbers: those that count, and those that are given out once."""
+"""Models of counters and unique ID generators."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from weaklink.checker.models.base import (
 
 
 class CounterModel(Model):
-    """A number.
+    """A counter, initially 0.
 
-    - `increment` (or `add`) by an amount, answered the new number, or null where it is not told;
-    - `read` (or `get`), answered the number, or null for 0.
+    - `increment` (or `add`) adds a finite amount, and returns the new total or null.
+    - `read` (or `get`) returns the total. Null stands for 0.
 
-    0 at first. Whole numbers are exact, of any size; others are floating point, in which what is
-    too large is infinite. An amount is finite, and nothing is NaN. 1 and 1.0 are the same answer:
-    JavaScript and spreadsheets cannot tell them apart.
+    Integers are exact at any size. Other numbers are floats, which overflow to infinity. NaN is not
+    allowed. The results 1 and 1.0 are equal, because JavaScript and spreadsheets cannot distinguish
+    them.
     """
 
     name = state_noun = "counter"
@@ -32,19 +32,19 @@ class CounterModel(Model):
     increment_ops = frozenset({"increment", "add"})
 
     def initial(self) -> Any:
-        """Zero."""
+        """Return the initial total, 0."""
         return 0
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Amounts and answers must be numbers."""
+        """Require amounts and results to be numbers."""
         if f == "increment" and not _is_finite(value):
-            return f"an increment takes a number, not {value!r}"
+            return f"an increment must be a number, not {value!r}"
         if result is UNKNOWN or result is None or _is_number(result):
             return None
-        return f"{f} is answered a number, not {result!r}"
+        return f"{f} must return a number, not {result!r}"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The number after a read or an increment."""
+        """Return the total after a read or increment, or None if the operation is illegal."""
         if f == "increment":
             next_state = add_numbers(state, value)
             if result is UNKNOWN or result is None:
@@ -54,57 +54,54 @@ class CounterModel(Model):
         return state if result is UNKNOWN or is_same_number(observed, state) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Reads observe; an increment needs the state, also by 0.0, which may round it."""
+        """Classify an operation. Adding 0 is an OBSERVER, but adding 0.0 may round the total."""
         is_update = f == "increment" and (value != 0 or type(value) is float)
         return UPDATE if is_update else OBSERVER
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """An increment whose answer is known leads to that number."""
+        """Return the result of an increment if it is known, and otherwise None."""
         return None if f != "increment" or result is UNKNOWN else result
 
 
 class UniqueIdsModel(Model):
-    """Something that gives out ids, none of them twice.
-
-    - `generate`, answered an id.
-    """
+    """An ID generator, whose `generate` operation never returns the same ID twice."""
 
     name = "unique-ids"
     state_noun = "ids"
     operations = frozenset({"generate"})
 
     def initial(self) -> Any:
-        """None is given out."""
+        """Return the empty set of issued IDs."""
         return frozenset()
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """An answer must be an id: neither null nor NaN, which does not even equal itself."""
+        """Reject null and NaN as IDs."""
         if result is UNKNOWN or (result is not None and result == result):
             return None
-        return f"a {f} is answered an id, not {result!r}"
+        return f"{f} must return an ID, not {result!r}"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Give out an id; which one is unknown where there was no answer."""
+        """Add the returned ID to the issued IDs, or return None if it was already issued."""
         if result is UNKNOWN:
             return state
         return None if strict_key(result) in state else state | {strict_key(result)}
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """An id that nobody was told changes nothing."""
+        """Classify an operation as OBSERVER if its ID is unknown, and otherwise as UPDATE."""
         return OBSERVER if result is UNKNOWN else UPDATE
 
     def format_state(self, state: Any) -> str:
-        """The ids that are given out."""
+        """List the issued IDs."""
         return f"given out: {format_elements(state)}" if state else "all free"
 
 
 def is_same_number(a: Any, b: Any) -> bool:
-    """Whether both are numbers, and equal: 1 is 1.0, but not true."""
+    """Return whether both values are numbers and are equal. 1 equals 1.0, but not True."""
     return _is_number(a) and _is_number(b) and bool(a == b)
 
 
 def add_numbers(number: Any, amount: Any) -> Any:
-    """What adding an amount to a number gives; None where one of them is no number.
+    """Add two numbers, overflowing to infinity. Return None if either is not a number.
 
     >>> add_numbers(1.5, -(10**400)), add_numbers(1, 1.5), add_numbers("1", 1)
     (-inf, 2.5, None)
@@ -113,7 +110,7 @@ def add_numbers(number: Any, amount: Any) -> Any:
         return None
     try:
         return number + amount
-    except OverflowError:  # one is whole, and too large for the other's floating point
+    except OverflowError:  # An integer is too large to convert to a float.
         integer, other = (number, amount) if isinstance(number, int) else (amount, number)
         return other if isinf(other) else inf if integer > 0 else -inf
 

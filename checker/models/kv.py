@@ -1,4 +1,4 @@
-"""What a key-value store does with one key."""
+"""Models of key-value stores, for a single key and for several keys as one object."""
 
 from __future__ import annotations
 
@@ -25,15 +25,14 @@ from weaklink.harness.history import formatting
 
 
 class KvAppendModel(Model):
-    """One key of a store of strings.
+    """One key of a string store, initially the empty string.
 
-    - `get` (or `read`), answered the string;
-    - `put` (or `write`) of a string; `append` of a string to what is there;
-    - `cas` of [old, new]: the string was old, and is new;
-    - `delete`: nothing is there.
+    - `get` (or `read`) returns the string. Null stands for the empty string.
+    - `put` (or `write`) replaces the string, and `append` extends it.
+    - `cas` takes [old, new], and replaces old with new.
+    - `delete` resets the key to the empty string.
 
-    The empty string is there at first, and after a delete; a get is answered null as well as the
-    empty string then. A refused compare-and-set is as a register's.
+    A failed compare-and-set is interpreted as in CasRegisterModel.
     """
 
     name = "kv-append"
@@ -44,11 +43,11 @@ class KvAppendModel(Model):
     aliases = {"read": "get", "write": "put"}
 
     def initial(self) -> Any:
-        """The empty string."""
+        """Return the empty string."""
         return ""
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The string after an operation."""
+        """Return the string after an operation, or None if the operation is illegal."""
         if f == "put":
             return value
         if f == "append":
@@ -63,7 +62,7 @@ class KvAppendModel(Model):
         return state if result is UNKNOWN or strict_equal(state, observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Gets observe; puts and deletes are blind; appends need the state."""
+        """Classify puts and deletes as BLIND, and operations without effect as OBSERVER."""
         if f in ("put", "delete"):
             return BLIND
         if f == "cas":
@@ -71,11 +70,11 @@ class KvAppendModel(Model):
         return UPDATE if f == "append" and value != "" else OBSERVER
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """A compare-and-set leads to its new string."""
+        """Return the new string of a compare-and-set, or None for other operations."""
         return value[1] if f == "cas" else None
 
     def required_state(self, f: str, value: Any, result: Any) -> Any:
-        """A get needs the string that it was answered, a compare-and-set its old one."""
+        """Return the result of a get or the expected string of a compare-and-set, else None."""
         if f == "cas":
             return value[0]
         if f != "get" or result is UNKNOWN:
@@ -84,22 +83,25 @@ class KvAppendModel(Model):
 
 
 class _IncrementedState(tuple[Any, ...]):
-    """The state of a key after an increment. Nobody knows whether the store has 1 or 1.0 then."""
+    """The state of a key after an increment, when the store may hold either 1 or 1.0."""
 
 
 class KvModel(CasRegisterModel):
-    """One key of a store.
+    """One key of a general key-value store.
 
-    - `read` (or `get`), answered the value, null where there is none;
-    - `write` (or `put`) of a value;
-    - `cas` of [old, new]: the value was old, and is new;
-    - `delete`: there is none;
-    - `append` of an element to a list: none counts as an empty one;
-    - `increment` by an amount, answered the new number, or null: none counts as 0. As in a
-      counter, the sum 1 is the same as 1.0.
+    - `read` (or `get`) returns the value, or null if there is none.
+    - `write` (or `put`) sets the value.
+    - `cas` takes [old, new], and replaces old with new.
+    - `delete` removes the value.
+    - `append` adds an element to a list. A missing value counts as an empty list.
+    - `increment` adds an amount, and returns the new total or null. A missing value counts as 0. As
+      in CounterModel, the totals 1 and 1.0 are equal.
 
-    A key is judged as the plainest thing that has its operations: a register, a list or a counter,
-    which is fast (see `specialize`). A refused compare-and-set is as a register's.
+    For speed, a key is checked as a register, list or counter if its operations allow it (see
+    `specialize`). A failed compare-and-set is interpreted as in CasRegisterModel.
+
+    Args:
+        initial: The value before any write.
     """
 
     name = "kv"
@@ -109,7 +111,7 @@ class KvModel(CasRegisterModel):
     _counter = CounterModel()
 
     def specialize(self, op_names: Iterable[str]) -> Model:
-        """The plainest model for a key on which only these operations were done."""
+        """Return a register, list or counter model if one fits `op_names`, else `self`."""
         requested = set(op_names)
         if self._initial is None:
             if requested <= CasRegisterModel.operations | {"refused"}:
@@ -120,11 +122,11 @@ class KvModel(CasRegisterModel):
         return self
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Increments are judged as a counter's are."""
+        """Validate increments as CounterModel does."""
         return self._counter.validate_op(f, value, result) if f == "increment" else None
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The key's value after an operation: None counts as an empty list, and as 0."""
+        """Return the key's state after an operation, or None if the operation is illegal."""
         current = state[0]
         if f == "append":
             is_list = current is None or type(current) is tuple
@@ -141,25 +143,25 @@ class KvModel(CasRegisterModel):
         return super().step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Writes and deletes are blind; reads observe; all else needs the state."""
+        """Classify deletes as BLIND, appends and increments as UPDATE, and others as a register."""
         if f == "delete":
             return BLIND
         return UPDATE if f in ("append", "increment") else super().kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """A compare-and-set leads to its new value, an increment to its answer."""
+        """Return the state after a cas or an increment with a known result, else None."""
         if f == "increment":
             return None if result is UNKNOWN or result is None else _IncrementedState((result,))
         return super().resulting_state(f, value, result)
 
 
-# Many keys as one object, for operations that touch several at once.
+# Several keys as one object, for operations that touch more than one key.
 
-TXN_OP_ALIASES = {"r": "read", "w": "write"}  # as Jepsen's transactions write them
+TXN_OP_ALIASES = {"r": "read", "w": "write"}  # As in Jepsen's transactions.
 
 
 class KeyAccess(NamedTuple):
-    """What an operation does with one key, of this `key`."""
+    """The part of an operation that accesses one key. `key` is its `strict_key`."""
 
     key: Hashable
     f: str
@@ -168,8 +170,10 @@ class KeyAccess(NamedTuple):
 
 
 class MultiKeyState:
-    """The states of many keys, by name; hashed and compared by their tags, since a search holds
-    hundreds of thousands."""
+    """The states of several keys, compared by their `strict_key`.
+
+    The hash is precomputed, because a search holds hundreds of thousands of these.
+    """
 
     __slots__ = ("_hash", "states", "strict_keys")
 
@@ -188,24 +192,26 @@ class MultiKeyState:
         return self._hash
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return MultiKeyState, (self.states, self.strict_keys)  # hashes of texts are a process's own
+        return MultiKeyState, (self.states, self.strict_keys)  # String hashes differ by process.
 
     def __repr__(self) -> str:
         return f"MultiKeyState({self.states})"
 
 
 class MultiKeyModel(Model):
-    """Every key is one `single_key_model` object; an operation does something with one of them, or with
-    several at one moment.
+    """Several keys as one object, with operations that access one or more keys atomically.
 
-    - any operation of the single model, of the key that the history gives it as `key`;
-    - any of them, without a key, of a map {key: value}, answered a map {key: answer};
-    - `txn` of [[f, key, value], ...], answered the same list with the answers of reads (and of
-      whatever else is answered) filled in; `r` stands for read and `w` for write. The parts happen
-      one after the other, with nothing in between. One that was refused did nothing.
+    - Any operation of `key_model` applies to the key in the op's `key` field.
+    - Without a key, such an operation takes a map {key: value} and returns a map {key: result}.
+    - `txn` takes [[f, key, value], ...] and returns the same list with the results filled in. `r`
+      stands for read and `w` for write. The micro-operations execute in order and atomically. A
+      failed transaction has no effect.
 
-    `start` has the states of keys at first; another is as the single model is at first. Where no
-    operation touches several keys, each is judged by itself.
+    If no operation touches several keys, each key is checked independently.
+
+    Args:
+        key_model: The model of each key.
+        initial_states: The initial states of specific keys. Others start as in `key_model`.
     """
 
     state_noun = "keys"
@@ -213,7 +219,7 @@ class MultiKeyModel(Model):
 
     def __init__(self, key_model: Model, initial_states: Mapping[Any, Any] | None = None) -> None:
         self._key_model = key_model
-        self.single_key_model = None if initial_states else key_model  # of a key by itself
+        self.single_key_model = None if initial_states else key_model
         self._key_operations = key_model.operations or frozenset()
         self.operations = self._key_operations | {"txn"}
         self.aliases, self.increment_ops = key_model.aliases, key_model.increment_ops
@@ -223,12 +229,11 @@ class MultiKeyModel(Model):
         self._access_cache: dict[tuple[str, int, int], tuple[Any, Any, list[KeyAccess]]] = {}
 
     def initial(self) -> Any:
-        """No key differs from what it is at first."""
+        """Return the empty state. A state stores only the keys that have changed."""
         return MultiKeyState({}, {})
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """All keys after an operation; in a state are those that differ from what they are at
-        first."""
+        """Apply an operation to each key that it accesses, or return None if it is illegal."""
         states: dict[Hashable, Any] = state.states
         for key, access_f, argument, response in self.key_accesses(f, value, result):
             initial = self._initial_states.get(key, self._default_state)
@@ -245,7 +250,7 @@ class MultiKeyModel(Model):
         return state if states is state.states else MultiKeyState(states, strict_keys)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """What only looks at keys observes; all else needs the state, since the other keys stay."""
+        """Classify read-only operations as OBSERVER. None is BLIND, because other keys persist."""
         is_read_only = all(
             self._key_model.kind(*access[1:]) == OBSERVER
             for access in self.key_accesses(f, value, result)
@@ -253,11 +258,11 @@ class MultiKeyModel(Model):
         return OBSERVER if is_read_only else UPDATE
 
     def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
-        """What a refusal tells of one key."""
+        """Interpret a failure with the model of one key. A failed transaction implies nothing."""
         return None if f == "txn" else self._key_model.interpret_failure(f, value, observed)
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Parts are [f, key, value], and each is right for the single model."""
+        """Validate the shape of an operation and each of its single-key accesses."""
         op_key, argument = value
         if f == "txn" and not _is_txn(argument):
             return "a txn takes [[f, key, value], ...]"
@@ -266,11 +271,14 @@ class MultiKeyModel(Model):
         response = UNKNOWN if result is UNKNOWN else result[1]
         is_txn = f == "txn" or (op_key is None and _is_txn(argument))
         if is_txn and response not in (UNKNOWN, None) and not _is_txn_result(argument, response):
-            return f"a {f} of [[f, key, value], ...] is answered the same, with what was read"
+            return (
+                f"a {f} of [[f, key, value], ...] must return the same list, with the results "
+                "filled in"
+            )
         for access in self.key_accesses(f, value, result):
             if access.f not in self._key_operations and access.f != "refused":
                 known = ", ".join(sorted(self._key_operations))
-                return f"there is no {access.f!r} in a txn; it knows {known}"
+                return f"a txn cannot contain {access.f!r}; it supports {known}"
             if access.f == "cas" and not is_pair(access.value):
                 return "a cas takes [old, new]"
             if reason := self._key_model.validate_op(*access[1:]):
@@ -278,17 +286,19 @@ class MultiKeyModel(Model):
         return None
 
     def format_state(self, state: Any) -> str:
-        """The keys that differ from what they were at first."""
+        """Format the keys that differ from their initial state."""
         format_one = super().format_state
         entries = [
             f"{formatting.format_value(key)} = {format_one(key_state)}"
             for key, key_state in state.states.items()
         ]
-        return "{" + ", ".join(sorted(entries)) + "}" if entries else "as at first"
+        return "{" + ", ".join(sorted(entries)) + "}" if entries else "unchanged"
 
     def key_accesses(self, f: str, value: Any, result: Any) -> list[KeyAccess]:
-        """What an operation does with each key, in order; remembered, as it is asked for again in
-        every state."""
+        """Split an operation into its accesses to single keys, in order.
+
+        The result is cached, because a search applies the same operation in many states.
+        """
         cached = self._access_cache.get((f, id(value), id(result)))
         if cached is None or cached[0] is not value or cached[1] is not result:
             cached = value, result, self._split_by_key(f, value, result)
@@ -325,8 +335,15 @@ class MultiKeyModel(Model):
 
 
 class MultiRegisterModel(MultiKeyModel):
-    """Registers with compare-and-set, a key each, as one object. `initial` is what reads see at
-    first: a map of keys to their values, where the others see null, or one value for all keys."""
+    """Several compare-and-set registers as one object, with atomic multi-key operations.
+
+    An operation accesses the key in its `key` field, or the keys in a map {key: value}. `txn` takes
+    [[f, key, value], ...] and returns the same list with the results filled in.
+
+    Args:
+        initial: One initial value for all keys, or a map from keys to values. Keys that are not in
+            the map start as null.
+    """
 
     name = "multi-register"
 
@@ -335,9 +352,15 @@ class MultiRegisterModel(MultiKeyModel):
 
 
 class MultiKvModel(MultiKeyModel):
-    """A store with many keys as one object: each is as in the model kv, but that a read of what was
-    never written, or was deleted, is answered null, whatever else is done with that key. `initial`
-    is as in MultiRegister."""
+    """A key-value store as one object, with atomic multi-key operations as in MultiRegisterModel.
+
+    Each key behaves as in KvModel, except that reading an unwritten or deleted key always returns
+    null, even if the key is used as a list or counter.
+
+    Args:
+        initial: One initial value for all keys, or a map from keys to values. Keys that are not in
+            the map start as null.
+    """
 
     name = "multi-kv"
 
@@ -346,10 +369,10 @@ class MultiKvModel(MultiKeyModel):
 
 
 class _UntypedKvModel(KvModel):
-    """One key of a store, of which nobody knows beforehand that it is a list or a counter."""
+    """A KvModel that never specializes to a list or counter, so a missing value reads as null."""
 
     def specialize(self, op_names: Iterable[str]) -> Model:
-        """A register where only its operations are asked for."""
+        """Return a register model if it supports all of `op_names`, and otherwise `self`."""
         return (
             super().specialize(op_names)
             if set(op_names) <= CasRegisterModel.operations | {"refused"}
@@ -358,10 +381,10 @@ class _UntypedKvModel(KvModel):
 
 
 def _split_initial_value(model_class: Any, initial: Any) -> tuple[Any, dict[Any, Any]]:
-    """The model of one key, and the states of keys that have a first value of their own."""
+    """Return the model of one key, and the initial states of keys that `initial` lists."""
     if not isinstance(initial, Mapping):
         return model_class(initial), {}
-    # In JSON the keys of a map are text, also where the history has numbers.
+    # JSON map keys are always strings, but the history may use integers.
     int_keyed = {
         int(key): value for key, value in initial.items() if re.fullmatch(r"-?\d+", str(key))
     }
@@ -377,7 +400,7 @@ def _is_txn(value: Any) -> bool:
 
 
 def _is_map(f: str, value: Any) -> bool:
-    """Whether it is a map of keys, or a read that does not say which."""
+    """Return whether `value` is a map of keys, or the null argument of a read."""
     return type(value) is FrozenMap or (f == "read" and value is None)
 
 

@@ -1,7 +1,7 @@
-"""Locks: who may go in, one at a time or a few.
+"""Models of locks and semaphores.
 
-That an acquire or a release was refused says nothing here: a lock may refuse for many reasons (it
-is held, it was held a moment ago, the lease ran out), and a history does not say which.
+A failed acquire or release implies nothing about the state. It can fail for many reasons, such as a
+current or recent holder or an expired lease, and a history does not record which.
 """
 
 from __future__ import annotations
@@ -13,86 +13,90 @@ from weaklink.harness.history import formatting
 
 
 class _LockModel(Model):
-    """What all locks have in common."""
+    """The base class of lock models."""
 
     state_noun = "lock"
     operations = frozenset({"acquire", "release"})
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Acquire and release both depend on the state."""
         return UPDATE
 
     def format_state(self, state: Any) -> str:
-        """The state as it is."""
         return str(state)
 
 
 class MutexModel(_LockModel):
-    """A lock that does not say who holds it.
+    """A lock without an owner, initially free.
 
-    - `acquire`: it was free, and is held;
-    - `release`: it was held, and is free.
+    - `acquire` requires the lock to be free.
+    - `release` requires the lock to be held, by any process.
 
-    Free at first. Neither has an argument or an answer.
+    Neither has an argument or a result.
     """
 
     name = "mutex"
 
     def initial(self) -> Any:
-        """Free."""
+        """Return the state "free"."""
         return "free"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Held after an acquire of a free lock, free after a release of a held one."""
+        """Return "held" after an acquire and "free" after a release, or None if it is illegal."""
         if f == "acquire":
             return "held" if state == "free" else None
         return "free" if state == "held" else None
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """An acquire always leads to a held lock, a release to a free one."""
+        """Return "held" for an acquire and "free" for a release."""
         return "held" if f == "acquire" else "free"
 
 
 class OwnerMutexModel(_LockModel):
-    """A lock that only its holder may release.
+    """A lock that only its holder may release, initially free.
 
-    - `acquire`: it was free, and this process holds it;
-    - `release`: this process held it, and it is free.
+    - `acquire` requires the lock to be free.
+    - `release` requires the caller to hold the lock.
 
-    Free at first. The holder is the operation's process, or what the operation's value names as
-    `client` where that is a map, as Jepsen's tests of Hazelcast write it.
+    The caller is the operation's process, or the `client` field if its value is a map, as in
+    Jepsen's Hazelcast tests.
     """
 
     name = "owner-mutex"
     takes_process = True
 
     def initial(self) -> Any:
-        """Free: nobody's."""
+        """Return the free state. A state is the tuple `(holder,)`."""
         return (None,)
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Held by whoever acquires it while it is free."""
+        """Return the holder after an acquire or release, or None if the operation is illegal."""
         client = get_client(value, result)
         if f == "acquire":
             return client if state == (None,) else None
         return (None,) if state == client else None
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """An acquire always leads to a lock held by its process, a release to a free one."""
+        """Return the caller for an acquire, and the free state for a release."""
         return get_client(value, result) if f == "acquire" else (None,)
 
     def format_state(self, state: Any) -> str:
-        """Who holds it."""
+        """Describe the lock as free, or name its holder."""
         return _format_owner(state)
 
 
 class ReentrantMutexModel(_LockModel):
-    """A lock that its holder may acquire again, and must release as often.
+    """A lock that its holder may acquire repeatedly, and must release equally often.
 
-    - `acquire`: it was free or this process's, and is this process's once more;
-    - `release`: this process held it, and holds it once less.
+    - `acquire` requires the lock to be free or held by the caller.
+    - `release` requires the caller to hold the lock.
 
-    Free at first. `most` is how often it may be held at once. The holder is as in OwnerMutex.
+    The lock is initially free. The caller is identified as in OwnerMutexModel.
+
+    Args:
+        max_holds: The maximum hold count, or None for no limit.
+
+    Raises:
+        ValueError: If `max_holds` is neither None nor a positive integer.
     """
 
     name = "reentrant-mutex"
@@ -100,15 +104,17 @@ class ReentrantMutexModel(_LockModel):
 
     def __init__(self, max_holds: int | None = None) -> None:
         if max_holds is not None and (type(max_holds) is not int or max_holds < 1):
-            raise ValueError(f"expected how often it may be held, from 1, got {max_holds!r}")
+            raise ValueError(
+                f"the maximum hold count must be a positive integer, got {max_holds!r}"
+            )
         self._max_holds = max_holds
 
     def initial(self) -> Any:
-        """Free: nobody's, held no times."""
+        """Return the free state. A state is `((holder,), hold count)`."""
         return (None,), 0
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Held once more, or once less."""
+        """Increment or decrement the hold count, or return None if the operation is illegal."""
         client = get_client(value, result)
         owner, hold_count = state
         if f == "acquire":
@@ -121,41 +127,43 @@ class ReentrantMutexModel(_LockModel):
         return (client, hold_count - 1) if hold_count > 1 else self.initial()
 
     def format_state(self, state: Any) -> str:
-        """Who holds it, and how often."""
+        """Describe the holder and the hold count."""
         owner, hold_count = state
         return _format_owner(owner) + (f", {hold_count} times" if hold_count > 1 else "")
 
 
 class FencedLockModel(_LockModel):
-    """A lock that answers each acquire with a token, a whole number greater than all before it.
+    """A lock that issues strictly increasing integer fencing tokens.
 
-    - `acquire`, answered the token (null: it was not told): it was free, and is this process's;
-    - `release`, of the token, or of null: this process held it, with that token; it is free.
+    - `acquire` requires the lock to be free. It returns the token, or null if that is unknown.
+    - `release` takes the token or null, and requires the caller to hold the lock with that token.
 
-    Free at first, before token 0. The holder is as in OwnerMutex; a value that is a map has the
-    token as `get_fencing_token`. An acquire without an answer took some token, the next one at the least: of
-    all that it can have taken that one forbids the least later on.
+    The lock is initially free, and tokens must be greater than 0. The caller is identified as in
+    OwnerMutexModel. If a value is a map, the token is its `fence` field. An acquire with an unknown
+    token is assumed to take at least the next one, which constrains later operations the least.
     """
 
     name = "fenced-lock"
     takes_process = True
-    can_expire = False  # whether it may become free by itself
+    can_expire = False  # Whether the lock can become free without a release.
 
     def initial(self) -> Any:
-        """Nobody's; the highest token so far is 0, and it is known."""
+        """Return the free state. A state is `((holder,), highest token, whether it is exact)`."""
         return (None,), 0, True
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Tokens must be whole numbers."""
+        """Require tokens to be integers."""
         token = _raw_token(result if f == "acquire" else value[1])
         if token is None or token is UNKNOWN or type(token) is int:
             return None
-        prefix = "an acquire is answered" if f == "acquire" else "a release takes"
-        return f"{prefix} a token, a whole number, not {token!r}"
+        prefix = "an acquire must return" if f == "acquire" else "a release must take"
+        return f"{prefix} an integer token, not {token!r}"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Held with a new token, or free again. A token that was not told is at least the number
-        in the state."""
+        """Return the state after an acquire or release, or None if the operation is illegal.
+
+        After an acquire with an unknown token, the token in the state is only a lower bound.
+        """
         owner, highest, is_exact = state
         client = get_client(value, result)
         if f == "acquire":
@@ -174,25 +182,25 @@ class FencedLockModel(_LockModel):
         return ((None,), token, True) if token_matches else None
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """The state after an operation whose token is known; else None."""
+        """Return the state after an operation whose token is known, and otherwise None."""
         token = get_fencing_token(result) if f == "acquire" else get_fencing_token(value[1])
         owner = get_client(value, result) if f == "acquire" else (None,)
         return None if token is None else (owner, token, True)
 
     def format_state(self, state: Any) -> str:
-        """Who holds it, and the last token."""
+        """Describe the holder and the latest token."""
         owner, token, is_exact = state
         return f"{_format_owner(owner)}, after {'' if is_exact else 'at least '}token {token}"
 
 
 class LeasedLockModel(FencedLockModel):
-    """A fenced lock whose lease may run out at any time: then it is free, though its holder has not
-    released it, and may not know.
+    """A fenced lock whose lease may expire at any time, without the holder's knowledge.
 
-    - `acquire`, answered the token: greater than all before it;
-    - `release`, of the token, or of null: nobody else had acquired it since.
+    - `acquire` returns a token that is greater than all earlier ones.
+    - `release` takes the token or null, and requires that no other client has acquired the lock
+      since the caller did.
 
-    So tokens are all that keeps two holders apart.
+    Only the tokens therefore protect against two concurrent holders.
     """
 
     name = "leased-lock"
@@ -200,12 +208,18 @@ class LeasedLockModel(FencedLockModel):
 
 
 class SemaphoreModel(_LockModel):
-    """A number of permits, taken and given back by anybody.
+    """A counting semaphore, whose permits any process may acquire or release.
 
-    - `acquire` of n permits (null: of 1): there were so many left;
-    - `release` of n permits (null: of 1): so many were taken.
+    - `acquire` takes a count n, and requires n permits to be available.
+    - `release` takes a count n, and requires n permits to be in use.
 
-    `permits` is how many there are; all are left at first.
+    A count of null stands for 1.
+
+    Args:
+        permits: The total number of permits. All are initially available.
+
+    Raises:
+        ValueError: If `permits` is not a positive integer.
     """
 
     name = "semaphore"
@@ -213,21 +227,21 @@ class SemaphoreModel(_LockModel):
 
     def __init__(self, permits: int = 1) -> None:
         if type(permits) is not int or permits < 1:
-            raise ValueError(f"expected a number of permits from 1, got {permits!r}")
+            raise ValueError(f"the number of permits must be a positive integer, got {permits!r}")
         self._permits = permits
 
     def initial(self) -> Any:
-        """None is taken."""
+        """Return 0. The state is the number of permits in use."""
         return 0
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Permits must be whole numbers from 1."""
+        """Require the count to be a positive integer or null."""
         if value is None or (type(value) is int and value > 0):
             return None
-        return f"{f} takes a number of permits from 1, or null for 1, not {value!r}"
+        return f"{f} takes a positive number of permits, or null for 1, not {value!r}"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Take or give back permits, as long as there are enough."""
+        """Return the number of permits in use after an operation, or None if it is illegal."""
         count = 1 if value is None else value
         taken = state + count if f == "acquire" else state - count
         return taken if 0 <= taken <= self._permits else None
@@ -238,8 +252,11 @@ def _format_owner(owner: tuple[Any]) -> str:
 
 
 def get_client(value: Any, result: Any) -> Any:
-    """Who an operation of an `owned` model is by: its client if its answer or its argument names
-    one, else its process; in a tuple, so that it is never mistaken for nobody."""
+    """Return `(client,)` for the caller of a lock operation whose value is `(process, argument)`.
+
+    The caller is the `client` field of the result or argument if there is one, and otherwise the
+    process. The tuple keeps the value from being confused with None, which means illegal.
+    """
     process, argument = value
     for source in (result, argument):
         if type(source) is FrozenMap and (client := dict(source).get("client")) is not None:
@@ -248,7 +265,7 @@ def get_client(value: Any, result: Any) -> Any:
 
 
 def get_fencing_token(value: Any) -> int | None:
-    """The token in an answer or an argument, None where there is none."""
+    """Return the integer token in a result or argument, or None if there is none."""
     token = _raw_token(value)
     return token if type(token) is int else None
 

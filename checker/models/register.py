@@ -1,4 +1,4 @@
-"""Registers: one value that is read, written, and set where it is as expected."""
+"""Models of read/write, compare-and-set and versioned registers."""
 
 from __future__ import annotations
 
@@ -19,12 +19,13 @@ from weaklink.harness.history import formatting
 
 
 class RegisterModel(Model):
-    """One value.
+    """A read/write register.
 
-    - `read` (or `get`), answered the value;
-    - `write` (or `put`) of a value; its answer does not matter.
+    - `read` (or `get`) returns the value.
+    - `write` (or `put`) sets the value.
 
-    `initial` is what a read sees before any write.
+    Args:
+        initial: The value before any write.
     """
 
     name = "register"
@@ -36,34 +37,40 @@ class RegisterModel(Model):
         self._initial = freeze(initial)
 
     def initial(self) -> Any:
-        """The value before any write, in a tuple so that a register can hold None."""
+        """Return the initial value, wrapped in a tuple so that a register can hold None."""
         return (self._initial,)
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The register after a read or a write."""
+        """Return the state after a read or write, or None if the operation is illegal."""
         if f == "write":
             return (value,)
         return state if result is UNKNOWN or strict_equal(state[0], result) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Reads observe; writes are blind."""
+        """Classify a write as BLIND and a read as OBSERVER."""
         return BLIND if f == "write" else OBSERVER
 
 
 def interpret_failed_cas(model: Model, f: str, value: Any, observed: Any) -> OpClass | None:
-    """What a refusal tells where only a cas is refused by a comparison: what was there, or at least
-    what was not."""
+    """Translate a failed `cas` into a "refused" operation, and ignore other failures.
+
+    A "refused" operation observes that the state differs from the expected value, and that it
+    equals `observed` if that is known.
+    """
     return ("refused", value, observed) if f == "cas" else None
 
 
 class CasRegisterModel(RegisterModel):
     """A register with compare-and-set.
 
-    - `read` and `write` as of a register;
-    - `cas` of [old, new]: the value was old, and is new; its answer does not matter.
+    - `read` and `write` are as in RegisterModel.
+    - `cas` takes [old, new], and replaces old with new.
 
-    A compare-and-set that was refused because the value differed is `interpret_failure`, a read of what it
-    observed, or of "not old" where that is not recorded.
+    A compare-and-set that failed because the value differed counts as a read of the value that it
+    observed, or of "anything but old" if that was not recorded.
+
+    Args:
+        initial: The value before any write.
     """
 
     name = "cas-register"
@@ -71,7 +78,7 @@ class CasRegisterModel(RegisterModel):
     interpret_failure = interpret_failed_cas
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The register after a read, a write, a cas, or a refused cas."""
+        """Return the state after a read, write, cas or failed cas, or None if it is illegal."""
         if f == "cas":
             old, new = value
             return (new,) if strict_equal(state[0], old) else None
@@ -82,18 +89,20 @@ class CasRegisterModel(RegisterModel):
         return super().step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """A compare-and-set of a value to itself only observes."""
+        """Classify an operation. A compare-and-set from a value to itself is an OBSERVER."""
         if f == "cas":
             return OBSERVER if strict_equal(value[0], value[1]) else UPDATE
         return super().kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """A compare-and-set leads to its new value."""
+        """Return the state after a compare-and-set, or None for other operations."""
         return (value[1],) if f == "cas" else None
 
     def relax(self, op_classes: Sequence[OpClass]) -> tuple[Model, list[OpClass | None]] | None:
-        """A register, in which a cas writes, whatever it finds, and a refused one does nothing.
-        None for a model made of this one, of which that need not be so."""
+        """Relax to a plain register, in which a cas always writes and a failed cas is dropped.
+
+        Returns None for subclasses, for which this relaxation may be unsound.
+        """
         if type(self) is not CasRegisterModel:
             return None
         relaxed_classes: list[OpClass | None] = []
@@ -104,16 +113,19 @@ class CasRegisterModel(RegisterModel):
 
 
 class VersionedRegisterModel(Model):
-    """One value and its version, a number that each change makes greater by one.
+    """A register with a version number that each update increases by one.
 
-    - `read` (or `get`), answered [value, version];
-    - `write` (or `put`) of a value, answered the version that it made, or [value, version], or null
-      where it is not told;
-    - `cas` of [version, new]: the version was that one, and the value is new; answered as a write.
+    - `read` (or `get`) returns [value, version].
+    - `write` (or `put`) sets the value, and returns the new version, [value, version] or null.
+    - `cas` takes [version, new], and sets the value if the version matches. It returns the same as
+      a write.
 
-    A compare-and-set that was refused because of the version is `interpret_failure`: a read of "not that
-    version", or of the version, or [value, version], that it observed. `initial` is the value at
-    first, `version` its version.
+    A compare-and-set that failed because the version differed counts as a read of the version or
+    [value, version] that it observed, or otherwise of "any other version".
+
+    Args:
+        initial: The value before any write.
+        version: The version of the initial value.
     """
 
     name = "versioned-register"
@@ -126,11 +138,11 @@ class VersionedRegisterModel(Model):
         self._initial = (freeze(initial), version)
 
     def initial(self) -> Any:
-        """The value and its version, before anything is written."""
+        """Return the initial `(value, version)`."""
         return self._initial
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The value and its version after an operation."""
+        """Return `(value, version)` after an operation, or None if the operation is illegal."""
         version = state[1]
         if f == "read":
             return state if result is UNKNOWN or strict_equal(state, result) else None
@@ -143,18 +155,18 @@ class VersionedRegisterModel(Model):
         return next_state if is_consistent_result(next_state, result) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Reads and refusals observe; what changes the value makes the next version."""
+        """Classify reads and failed compare-and-sets as OBSERVER, and others as UPDATE."""
         return OBSERVER if f in ("read", "refused") else UPDATE
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """A compare-and-set leads to the next version, a write to the version it was answered."""
+        """Return the state after a compare-and-set or a write with a known version, else None."""
         if f == "cas":
             return value[1], value[0] + 1
         version = get_version(result)
         return None if f != "write" or version is None else (value, version)
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Versions are whole numbers, and a read is answered a value with its version."""
+        """Require versions to be integers, and reads to return [value, version]."""
         if f in ("cas", "refused") and not (is_pair(value) and type(value[0]) is int):
             return "a cas takes [version, new]"
         if result is UNKNOWN or (result is None and f != "read"):
@@ -164,22 +176,22 @@ class VersionedRegisterModel(Model):
         if is_pair(result) and type(result[1]) is int:
             return None
         option = "" if f == "read" else "the version or "
-        return f"a {f} is answered {option}[value, version]"
+        return f"a {f} must return {option}[value, version]"
 
     def format_state(self, state: Any) -> str:
-        """ "7 at version 2"."""
+        """Format a state as in "7 at version 2"."""
         return f"{formatting.format_value(state[0])} at version {state[1]}"
 
 
 def is_consistent_result(state: Any, result: Any) -> bool:
-    """Whether a change or a refusal may be answered so where this is the value and its version."""
+    """Return whether the result of an update or failed cas matches the `(value, version)` state."""
     if result is UNKNOWN or result is None:
         return True
     return strict_equal(state, result) if is_pair(result) else bool(state[1] == result)
 
 
 def get_version(result: Any) -> int | None:
-    """The version in an answer, None where it is not told."""
+    """Return the version in a result, or None if it has none."""
     if result is UNKNOWN or result is None:
         return None
     version: int = result[1] if is_pair(result) else result
@@ -187,5 +199,5 @@ def get_version(result: Any) -> int | None:
 
 
 def is_pair(value: Any) -> bool:
-    """Whether it is a list of two."""
+    """Return whether `value` is a tuple of two elements."""
     return type(value) is tuple and len(value) == 2

@@ -1,1 +1,1 @@
-"""Deciding keys: which algorithm gets a key, in which order, and in which process."""
+"""Selects an algorithm for each key, and schedules the keys over time and processes."""

@@ -1,5 +1,7 @@
-"""The short keys of a store of strings, decided in one call of a kernel. To call the kernels for
-each key from Python takes ten times as long as what they do."""
+"""Decide many short keys of a string store in one kernel call.
+
+Calling the kernels from Python for each key would take ten times as long as the search itself.
+"""
 
 from __future__ import annotations
 
@@ -35,8 +37,8 @@ from weaklink.checker.models.base import Model
 from weaklink.checker.models.kv import KvAppendModel
 from weaklink.harness.contracts.checker import CheckBudget
 
-KEY_COST_US = 100  # microseconds that it takes to decide a short key by itself
-OPS_PER_BATCH = 20_000  # of the keys that are decided between two looks at the budget
+KEY_COST_US = 100  # To decide one short key without batching.
+OPS_PER_BATCH = 20_000  # The budget is polled between batches.
 UNDECIDED, VALID = -2, -1
 _VALID_VERDICT = KeyVerdict(True, JIT_ALGORITHM)
 
@@ -47,7 +49,11 @@ def decide_keys_in_batches(
     on_verdict: Callable[[int, KeyVerdict], None],
     budget: CheckBudget,
 ) -> None:
-    """Decide the keys that a short dive decides, and report them by their places."""
+    """Decide the keys for which a brief depth-first search suffices, and skip the others.
+
+    Calls `on_verdict` with the index and verdict of each decided key. Does nothing unless the model
+    is KvAppendModel and the work justifies compilation.
+    """
     if type(model) is not KvAppendModel or not isinstance(keys, OperationsByKey):
         return
     if (
@@ -75,8 +81,11 @@ def decide_keys_in_batches(
 
 
 def _search_keys(columns: Any, start: int, end: int, names: Any, chars: Any, bounds: Any) -> Any:
-    """Dive for a slice over each key from `start` to `end` of a Sorted. Returns a row for each:
-    VALID or UNDECIDED first, or the `end` and `at` of a KeyVerdict."""
+    """Run one slice of depth-first search on each key with an index in [start, end).
+
+    `columns` is a PartitionedColumns. Returns an array of shape (end - start, 2). Each row either
+    starts with VALID or UNDECIDED, or holds the `end_rank` and `op_id` of an invalid KeyVerdict.
+    """
     outcomes = np.zeros((end - start, 2), np.int64)
     rows = columns.rows.reshape((-1, CLASS_ROW_WIDTH))
     for k in range(start, end):

@@ -1,8 +1,8 @@
-"""Deciding one key.
+"""Select and run the algorithms that decide one key.
 
-An exact algorithm decides it where one fits. Otherwise two searches in Python take turns, since one
-is slow where the other is fast. The compiled search takes their place as soon as machine code pays
-(checker/base/jit.py), if the key has so few states that they fit into a table.
+A specialized monitor is used if one applies. Otherwise two Python searches are interleaved, because
+each is fast where the other is slow. The compiled search replaces them once the JIT threshold is
+reached (checker/base/jit.py), provided that the key's states fit in a table.
 """
 
 from __future__ import annotations
@@ -38,16 +38,22 @@ from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIE
 from weaklink.checker.models.base import Model, as_model
 from weaklink.checker.models.collections import StackModel
 
-JIT_ALGORITHM = "frontier kernel"  # what results call the compiled search
+JIT_ALGORITHM = "frontier kernel"  # The name of the compiled search in results.
 
-# Microseconds that Python takes: to search a task of an easy key, for a turn of both searches, and
-# to ask a model for an entry of its table.
+# Estimated costs in plain Python: searching one operation of an easy key, one turn of both
+# searches, and computing one entry of a model's transition table.
 OP_COST_US, TURN_COST_US, TABLE_ENTRY_COST_US = 24, 10_000, 3
 
 
 class KeyVerdict(Struct, frozen=True):
-    """A key's verdict, by which algorithm. Where it is invalid, `end_rank` is the rank of the return
-    that ends a violating prefix, and `op_id` the place in the history of the task that returns."""
+    """The verdict for one key.
+
+    Attributes:
+        valid: Whether the key's history is linearizable.
+        algorithm: The name of the algorithm that decided it.
+        end_rank: The rank of the return that ends a non-linearizable prefix, or -1 if valid.
+        op_id: The ID of the operation that returns at `end_rank`, or -1 if valid.
+    """
 
     valid: bool
     algorithm: str
@@ -55,7 +61,7 @@ class KeyVerdict(Struct, frozen=True):
     op_id: int = -1
 
 
-KeyDecision = Generator[None, None, KeyVerdict]  # yields now and then, returns what it found
+KeyDecision = Generator[None, None, KeyVerdict]  # Yields after each slice of work.
 
 
 def decide_key(
@@ -64,8 +70,11 @@ def decide_key(
     meter: MemoryMeter,
     progress: SearchProgress | None = None,
 ) -> KeyDecision:
-    """Decide one key; `progress` is told how far it has come. Stop it at any yield by closing
-    it."""
+    """Decide whether the operations on one key are linearizable.
+
+    This generator yields after each slice of work, updates `progress`, and returns the verdict.
+    Close it to cancel the search.
+    """
     progress = progress or SearchProgress()
     ops = as_op_table(ops)
     if model.overrides(Model.specialize):
@@ -81,8 +90,11 @@ def decide_key(
 def _search_collection(
     model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
 ) -> KeyDecision:
-    """A queue, a stack or a list, which have too many states for a table. Only a stack can have
-    too many places for the search by answers, so another search takes turns with that."""
+    """Search the history of a queue, stack or list, which has too many states for a table.
+
+    Only for a stack can the lazy-insert search have too many insertion points, so it is then
+    interleaved with the stack-DAG search.
+    """
     searches = {"by answers": lazy_insert_search(LazyInsertScan(model, ops), progress)}
     if type(model) is StackModel:
         searches["all stacks"] = stack_dag_search(EventScan(model, ops), progress)
@@ -92,8 +104,11 @@ def _search_collection(
 def _search_generic(
     model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
 ) -> KeyDecision:
-    """Any other model. Its table is asked for only when that takes less than the searches in
-    Python: at once for a long key whose operations repeat, else after some turns."""
+    """Search the history of any model, switching to the compiled search when that is worthwhile.
+
+    The transition table is built only if it costs less than the Python searches: immediately for a
+    long history with repeated operations, and otherwise after some turns.
+    """
     spent_us = OP_COST_US * len(ops)
     max_entries = spent_us // TABLE_ENTRY_COST_US if 2 * len(ops.classes) <= len(ops) else 0
     if _should_compile_search(spent_us) and (
@@ -106,7 +121,7 @@ def _search_generic(
         "depth-first": depth_first_search(scan, progress),
     }
     with closing(_interleave_searches(searches, ops, meter)) as turns:
-        # turns without progress: a search that is stuck tends to stay so as long again
+        # A search that has stalled for n turns tends to stall for n more.
         stalled_turns = 0
         while (
             not _should_compile_search(TURN_COST_US * stalled_turns)
@@ -124,7 +139,7 @@ def _search_generic(
 
 
 def _should_compile_search(work_us: int) -> bool:
-    """Whether the compiled search pays; it always begins with `lay_out`."""
+    """Return whether to compile the search, based on `layout_kernel`, which always runs first."""
     if not may_compile(work_us):
         return False
     from weaklink.checker.linearizability.search.native.tables import layout_kernel
@@ -139,7 +154,7 @@ def _start_compiled_search(
     progress: SearchProgress,
     max_entries: int,
 ) -> KeyDecision | None:
-    """The compiled search; None if the key has too many states for it."""
+    """Start the compiled search, or return None if its table would exceed `max_entries`."""
     from weaklink.checker.linearizability.search.native.beam import beam_search
     from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 
@@ -153,8 +168,11 @@ def _start_compiled_search(
 def _interleave_searches(
     searches: dict[str, ResumableSearch], ops: OperationTable, meter: MemoryMeter
 ) -> KeyDecision:
-    """Searches by their names, in turn, a slice each. The meter counts what they hold. When memory
-    is short the first goes on alone."""
+    """Run the named searches round-robin, one slice each, until one reaches a verdict.
+
+    Their memory usage is charged to `meter`. When it is full, searches are dropped from the end
+    until only the first remains.
+    """
     usage = dict.fromkeys(searches, 0)
     try:
         while True:
@@ -175,14 +193,14 @@ def _interleave_searches(
 
 
 def make_key_verdict(ops: OperationTable, end_rank: int | None, algorithm: str) -> KeyVerdict:
-    """The verdict of an algorithm that found the rank which ends a violating prefix, or None."""
+    """Build a verdict from the rank that ends a non-linearizable prefix; None means valid."""
     if end_rank is None:
         return KeyVerdict(True, algorithm)
     return KeyVerdict(False, algorithm, end_rank, ops.op_returning_at(end_rank).op_id)
 
 
 def _run_slice(decision: KeyDecision) -> KeyVerdict | None:
-    """Do a slice of the work; its verdict, if it has come to one."""
+    """Run one slice of work, and return the verdict if it was reached."""
     try:
         next(decision)
     except StopIteration as stop:
@@ -194,8 +212,11 @@ def _run_slice(decision: KeyDecision) -> KeyVerdict | None:
 def decide_bounded(
     model: Model, ops: Sequence[Operation], max_slices: int, memory_limit: int = 1 << 40
 ) -> tuple[KeyVerdict | None, int]:
-    """Decide within so many slices of work, or None; and how many it took. `memory_limit` is in bytes,
-    counted by what the searches remember."""
+    """Decide one key within `max_slices` slices of work and `memory_limit` bytes.
+
+    Returns:
+        The verdict, or None if the work ran out, and the number of slices used.
+    """
     with closing(decide_key(model, ops, MemoryMeter(memory_limit))) as decision:
         for slices_used in range(max_slices):
             if verdict := _run_slice(decision):

@@ -1,4 +1,4 @@
-"""Keys in rounds, each of which gives every key more work than the last: easy ones come first."""
+"""Schedule keys in rounds of increasing work, so that easy keys are decided first."""
 
 from __future__ import annotations
 
@@ -17,27 +17,35 @@ from weaklink.checker.models.base import Model
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.contracts.findings import Finding
 
-FIRST_ROUND_SLICES = 8  # slices of work for a key
-ROUND_GROWTH_FACTOR = 4  # of a round over the one before
+FIRST_ROUND_SLICES = 8  # Slices of work per key.
+ROUND_GROWTH_FACTOR = 4
 
 T = TypeVar("T")
-KeyJob = Callable[[MemoryMeter, SearchProgress], Generator[None, None, T]]  # decides one key
+KeyJob = Callable[[MemoryMeter, SearchProgress], Generator[None, None, T]]  # Decides one key.
 
 
 class KeyProgress(Struct, frozen=True):
-    """How far a key came that is not decided: the rank of the last event up to which it is proved
-    linearizable (-1: of none), and the places of the operations that made it hard."""
+    """The progress on an undecided key.
+
+    Attributes:
+        proved_rank: The rank of the last event of the prefix that is proved linearizable, or -1.
+        hard_op_ids: The operations that made the search expensive.
+    """
 
     proved_rank: int
     hard_op_ids: tuple[int, ...]
 
 
 class KeyScheduler(Generic[T]):
-    """Decides keys, within a budget.
+    """Decides keys within a budget, giving each one slices of work in turn.
 
-    `report(place, result)` is called for every key that is decided; `undecided` says how far the
-    others came, and `stop_reason` why there are others. `memory_limit` is in bytes, counted by what the
-    searches remember.
+    Args:
+        jobs: The job for each key, by key index.
+        memory_limit: The limit on the estimated size of the search state, in bytes.
+        on_result: Called with the index and result of each key that is decided.
+
+    Attributes:
+        stop_reason: The limit that left keys undecided, or None.
     """
 
     def __init__(
@@ -48,21 +56,24 @@ class KeyScheduler(Generic[T]):
             MemoryMeter(memory_limit),
             on_result,
         )
-        # of those that are not decided
+        # Only undecided keys have an entry.
         self._progress = {key_index: SearchProgress() for key_index in jobs}
         self._jobs = {i: job(self._meter, self._progress[i]) for i, job in jobs.items()}
         self.stop_reason: Finding | None = None
 
     @property
     def undecided(self) -> dict[int, KeyProgress]:
-        """How far the keys came that are not decided."""
+        """The progress on each undecided key, by key index."""
         return {
             i: KeyProgress(p.proved_rank, tuple(p.hotspot_ops)) for i, p in self._progress.items()
         }
 
     def run(self, budget: CheckBudget, soft_budget: CheckBudget | None = None) -> None:
-        """Decide keys until the budget is spent, or the patience: then the rest may be decided
-        elsewhere, or here by another call."""
+        """Decide keys until all are done or `budget` expires.
+
+        If `soft_budget` expires first, the remaining jobs stay open. They can be resumed by another
+        call, or decided elsewhere.
+        """
         for key_index in self._schedule_slices():
             if soft_budget and soft_budget.exceeded_limit():
                 return
@@ -73,12 +84,12 @@ class KeyScheduler(Generic[T]):
         self.close()
 
     def close(self) -> None:
-        """Give up what is not decided."""
+        """Cancel the jobs of all undecided keys."""
         while self._jobs:
             self._jobs.popitem()[1].close()
 
     def _schedule_slices(self) -> Iterator[int]:
-        """The key that gets each slice of work."""
+        """Yield the index of the key that gets each successive slice of work."""
         slices = FIRST_ROUND_SLICES
         while self._jobs:
             for key_index in list(self._jobs):
@@ -86,7 +97,7 @@ class KeyScheduler(Generic[T]):
             slices *= ROUND_GROWTH_FACTOR
 
     def _advance(self, key_index: int) -> None:
-        """Do a slice of a key's work. That is over once it is decided, or needs too much memory."""
+        """Run one slice of a key's job, and remove the job if it finishes or exhausts memory."""
         try:
             next(self._jobs[key_index])
         except StopIteration as stop:
@@ -101,5 +112,5 @@ class KeyScheduler(Generic[T]):
 def make_key_jobs(
     model: Model, ops_by_key: Mapping[int, Sequence[Operation]]
 ) -> dict[int, KeyJob[KeyVerdict]]:
-    """The work of deciding each key by its place among the history's keys."""
+    """Create a linearizability job for each key, by key index."""
     return {i: partial(decide_key, model, ops) for i, ops in ops_by_key.items()}

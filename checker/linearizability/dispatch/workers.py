@@ -1,10 +1,10 @@
-"""Keys decided in processes of their own.
+"""Decide keys in worker processes.
 
-They are started for what one process has not decided soon: most histories never need them. Each
-runs `main` in a Python of its own, which reads one Job from its standard input: so it has nothing
-of the program that asks, and needs nothing of it but what can be pickled. It writes one Message a
-decided key to its standard output; the last one says how far the others came. It ends by itself at
-the end of its time, or when nobody reads it any more.
+Workers are started only for keys that one process does not decide quickly, so most histories never
+need them. Each worker runs `main` in a fresh interpreter and reads one pickled CheckWorkerJob from
+stdin, so it shares nothing else with its parent. It writes one CheckWorkerMessage to stdout for
+each decided key, and a final one with the progress on the others. It exits when its time is up or
+its parent closes the pipe.
 """
 
 from __future__ import annotations
@@ -42,16 +42,23 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.contracts.findings import Finding, FindingCode
 
-GRACE_PERIOD_S = 5.0  # seconds a worker has beyond the time limit to say how far it came
-POLL_INTERVAL_S = 0.1  # seconds between two looks at the budget
+GRACE_PERIOD_S = 5.0  # Time past the limit for a worker to report its progress.
+POLL_INTERVAL_S = 0.1  # How often the budget is polled.
 NO_LIMIT_NS = 1 << 62
-SINGLE_PROCESS_TIME_LIMIT = SECOND // 2  # how long it is worth waiting for one process alone
+SINGLE_PROCESS_TIME_LIMIT = SECOND // 2  # Workers are started after this time.
 
 
 class CheckWorkerJob(Struct, frozen=True):
-    """What a worker is to do: the tasks of each key by its place, and the model that judges them;
-    of `limit` ns of processor time for each worker, `spent` are gone; `wall_deadline` is when the wall-clock
-    limit is reached; `memory_limit` is in bytes."""
+    """The input of one worker.
+
+    Attributes:
+        model: The model to check against.
+        ops_by_key: The operations of each key, by key index.
+        spent: The part of `limit` that is already used.
+        wall_deadline: The monotonic time at which the wall-clock limit expires.
+        limit: The CPU time limit of each worker.
+        memory_limit: The worker's memory limit, in bytes.
+    """
 
     model: Model
     ops_by_key: dict[int, Sequence[Operation]]
@@ -62,9 +69,16 @@ class CheckWorkerJob(Struct, frozen=True):
 
 
 class CheckWorkerMessage(Struct, frozen=True):
-    """What a worker found: keys that were decided; in the last message how far the others came, and
-    why they are not decided. `error` says why nothing could be done at all, `is_compiling` that a
-    kernel is compiled until the next message."""
+    """A report from a worker to its parent.
+
+    Attributes:
+        verdicts: The newly decided keys, by key index.
+        is_last: Whether this is the worker's final message.
+        undecided: In the final message, the progress on the remaining keys.
+        stop_reason: In the final message, why keys remain.
+        error: Why the worker could not run its job.
+        is_compiling: Whether the worker is compiling a kernel until its next message.
+    """
 
     verdicts: dict[int, KeyVerdict]
     is_last: bool = False
@@ -75,10 +89,13 @@ class CheckWorkerMessage(Struct, frozen=True):
 
 
 class CheckWorkerPool:
-    """Decides keys in `jobs` processes; `report`, `undecided` and `stop_reason` as those of Rounds;
-    `undecided` begins with how far the keys came before.
+    """Decides keys in worker processes, and calls `on_verdict` for each decided key.
 
-    `error` says why it could not be done: what is not decided is then to be decided here.
+    Attributes:
+        undecided: The progress on each undecided key, including progress made earlier.
+        stop_reason: Why keys were left undecided, or None.
+        error: Why the workers could not run, or None. If it is set, the caller should decide the
+            remaining keys in its own process.
     """
 
     def __init__(
@@ -100,7 +117,10 @@ class CheckWorkerPool:
         memory_limit: int,
         budget: CheckBudget,
     ) -> None:
-        """Decide the keys within the budget. The processes share the memory, and none is left."""
+        """Decide the keys within the budget, splitting `memory_limit` evenly among the workers.
+
+        All workers have exited when this returns.
+        """
         spent, wall_deadline, limit = 0, NO_LIMIT_NS, NO_LIMIT_NS
         if isinstance(budget, TimeBudget):
             spent, wall_deadline, limit = budget.spent, budget.wall_deadline, budget.limit
@@ -112,7 +132,7 @@ class CheckWorkerPool:
         ]
         try:
             payloads = [pickle.dumps(job) for job in jobs]
-        except Exception as error:  # pickle raises whatever a model's own code does
+        except Exception as error:  # Pickling runs the model's code, which can raise anything.
             self.error = f"{type(error).__name__}: {error}"
             return
         with ExitStack() as stack:
@@ -129,9 +149,9 @@ class CheckWorkerPool:
     def _collect_results(
         self, workers: Sequence[subprocess.Popen[bytes]], budget: CheckBudget
     ) -> None:
-        """Hear all workers out; those that say nothing long after the budget is spent are left."""
+        """Read messages until all workers finish, or the budget and grace period expire."""
         pipes: dict[Any, Any] = {_open_connection(worker.stdout): worker for worker in workers}
-        compile_scopes = {pipe: ExitStack() for pipe in pipes}  # which this process tells the user
+        compile_scopes = {pipe: ExitStack() for pipe in pipes}  # These notify the compile listener.
         waited_s = 0.0
         while pipes and waited_s < GRACE_PERIOD_S:
             ready: list[Any] = wait(pipes, POLL_INTERVAL_S)
@@ -166,7 +186,7 @@ class CheckWorkerPool:
 def distribute_keys(
     ops_by_key: Mapping[int, Sequence[Operation]], worker_count: int
 ) -> list[dict[int, Sequence[Operation]]]:
-    """The keys in as many parts of about the same number of operations; no part is empty."""
+    """Split the keys into nonempty shards with about equal numbers of operations."""
     shards: list[dict[int, Sequence[Operation]]] = [
         {} for _ in range(min(worker_count, len(ops_by_key)))
     ]
@@ -179,14 +199,14 @@ def distribute_keys(
 
 
 def _open_connection(file: Any) -> Connection:
-    """A pipe that carries whole messages."""
+    """Wrap a pipe in a Connection, which sends and receives whole messages."""
     return Connection(os.dup(file.fileno()))
 
 
 def main() -> None:
-    """Do the job that the standard input holds, and tell of the keys one by one."""
+    """Run the job read from stdin, and report each verdict on stdout."""
     send = _open_connection(sys.stdout).send
-    sys.stdout = sys.stderr  # a model of the user's that prints is not to break the messages
+    sys.stdout = sys.stderr  # Output from a custom model must not corrupt the messages.
     set_compile_listener(
         lambda is_compiling: send(CheckWorkerMessage({}, is_compiling=is_compiling))
     )
@@ -199,14 +219,14 @@ def main() -> None:
         scheduler.run(resume_budget(job.spent, job.wall_deadline, job.limit, job.memory_limit))
         send(CheckWorkerMessage({}, True, scheduler.undecided, scheduler.stop_reason))
     except BrokenPipeError:
-        return  # nobody waits for it any more
+        return  # The parent has stopped reading.
     except MemoryError:
         send(
             CheckWorkerMessage(
                 {},
                 True,
-                stop_reason=FindingCode.OUT_OF_MEMORY.finding("the machine has no more memory"),
+                stop_reason=FindingCode.OUT_OF_MEMORY.finding("the machine ran out of memory"),
             )
         )
-    except Exception as error:  # such as a model that only the other process has
+    except Exception as error:  # For example, a model that only the parent can import.
         send(CheckWorkerMessage({}, True, error=f"{type(error).__name__}: {error}"))

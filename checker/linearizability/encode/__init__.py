@@ -1,1 +1,1 @@
-"""From a history to each key's tasks, which are what a search works on."""
+"""Encodes a history as the per-key operation tables on which the algorithms work."""

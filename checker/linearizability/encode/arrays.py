@@ -1,7 +1,7 @@
-"""What the kernels of `encode` and `exact` work on: lists in Python, arrays in machine code.
+"""Integer columns for encoding and monitor kernels: lists in Python, arrays when compiled.
 
-These kernels only take lengths and single members of what they are given, so either will do. Python
-is four times as fast with a list as with NumPy's array, and a small check never imports NumPy.
+These kernels use only `len` and indexing, so either type works. Plain Python is four times as fast
+with lists as with NumPy arrays, and a small check never needs to import NumPy.
 """
 
 from __future__ import annotations
@@ -11,33 +11,35 @@ from typing import Any, NamedTuple
 
 from weaklink.checker.base.jit import Kernel, compile_kernel, should_compile
 
-IntColumn = Any  # whole numbers: a list, or a flat array
-# mixes a hash, so that no small number in a row cancels another
+IntColumn = Any  # A list or one-dimensional array of integers.
+# Mixes the hash, so that small numbers in a row do not cancel each other.
 HASH_MULTIPLIER = 0x2545F4914F6CDD1D
 
 
 class KernelBackend:
-    """Plain Python or machine code, for a kernel and those that share its arrays. `work` is as in
-    checker/base/jit.py."""
+    """Chooses between plain Python and compiled code for a group of kernels that share arrays.
+
+    The choice is based on `kernel` and `work_us`; see checker/base/jit.py.
+    """
 
     def __init__(self, kernel: Kernel, work_us: int) -> None:
         self.is_compiled = should_compile(kernel, work_us)
         self._np: Any = import_module("numpy") if self.is_compiled else None
 
     def run(self, kernel: Kernel, *args: Any) -> Any:
-        """Call a kernel."""
+        """Call a kernel, compiled or in plain Python as this backend has chosen."""
         return (compile_kernel(kernel) if self.is_compiled else kernel)(*args)
 
     def empty(self, size: int, dtype: str = "int64") -> IntColumn:
-        """Room for so many numbers, which a kernel must write before it reads them."""
+        """Allocate an uninitialized column. Kernels must write each entry before reading it."""
         return self._np.empty(size, dtype) if self.is_compiled else [0] * size
 
     def convert(self, numbers: IntColumn, dtype: str = "int64") -> IntColumn:
-        """Numbers in the form that kernels take at this speed."""
+        """Convert a column to this backend's representation: an array if compiled, else a list."""
         return self._np.asarray(numbers, dtype) if self.is_compiled else as_list(numbers)
 
     def new_row_table(self, max_rows: int, width: int) -> RowTable:
-        """Room for at most so many rows. A kernel must `clear_slots` its spots first."""
+        """Allocate a table for `max_rows` rows. A kernel must call `clear_slots` first."""
         if not self.is_compiled:
             return RowTable({}, [], [])
         return RowTable(
@@ -46,19 +48,19 @@ class KernelBackend:
 
 
 def as_list(numbers: IntColumn) -> list[int]:
-    """Numbers as a list. A list is not copied."""
+    """Convert a column to a list, without copying one that already is a list."""
     return numbers if isinstance(numbers, list) else numbers.tolist()
 
 
 def as_array(numbers: IntColumn, dtype: str = "int64") -> Any:
-    """Numbers as a NumPy array. An array of the right type is not copied."""
+    """Convert a column to a NumPy array, without copying an array of the right type."""
     import numpy as np
 
     return np.asarray(numbers, dtype)
 
 
 def upper_bound(column: IntColumn, low: int, high: int, limit: int) -> int:
-    """The first place from `low` to `high` at which a sorted column is above the limit."""
+    """Return the first index in [low, high) at which a sorted column exceeds `limit`, or `high`."""
     while low < high:
         middle = (low + high) // 2
         if column[middle] <= limit:
@@ -69,9 +71,13 @@ def upper_bound(column: IntColumn, low: int, high: int, limit: int) -> int:
 
 
 class RowTable(NamedTuple):
-    """Distinct rows of numbers, all of one width, numbered as they come. `rows` has them one after
-    the other. Python finds their numbers in the dictionary `id_by_row`. Machine code has None there,
-    and finds them in the hash table `slots`, whose length is a power of two."""
+    """A set of fixed-width integer rows, numbered in insertion order.
+
+    Attributes:
+        id_by_row: The dictionary that plain Python uses for lookups. None in compiled code.
+        rows: The concatenated rows.
+        slots: The hash table that compiled code uses for lookups. Its length is a power of two.
+    """
 
     id_by_row: Any
     rows: IntColumn
@@ -79,7 +85,7 @@ class RowTable(NamedTuple):
 
 
 def clear_slots(slots: IntColumn) -> None:
-    """Make all spots of a new table free."""
+    """Mark all slots of a RowTable's hash table as empty."""
     for slot in range(len(slots)):
         slots[slot] = -1
 
@@ -87,7 +93,7 @@ def clear_slots(slots: IntColumn) -> None:
 def intern_row(
     row: tuple[int, ...], count: int, id_by_row: Any, rows: IntColumn, slots: IntColumn
 ) -> Any:
-    """The number of a row in a table that has `count` rows. It is `count` if the row is new."""
+    """Return the ID of `row` in a RowTable with `count` rows, adding it if it is new."""
     if id_by_row is not None:
         row_id = id_by_row.setdefault(row, count)
         if row_id == count:
@@ -97,7 +103,7 @@ def intern_row(
     for i in range(width):
         row_hash = row_hash * HASH_MULTIPLIER ^ row[i]
     slot, row_id = (row_hash ^ row_hash >> 32) * HASH_MULTIPLIER >> 32, -1
-    while row_id < 0:  # with a `return` in it, Numba would count references in every call
+    while row_id < 0:  # A `return` in this loop would make Numba count references on every call.
         slot = (slot + 1) & mask
         row_id = slots[slot]
         if row_id < 0:

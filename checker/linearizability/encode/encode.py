@@ -1,8 +1,9 @@
-"""From a history to what a search works on: for each key, tasks whose times are event ranks.
+"""Encode a history as per-key operations whose call and return times are event ranks.
 
-The lines become whole numbers (harness/history/integer_encoding.py), unless they were read as such. Two
-kernels sort them into keys and classes (sort.py). This file tells the kernels what the model makes
-of the lines and in which order the events happened, and it says what is unfit.
+A *line* is one entry of `history.ops`. Lines are first encoded as integers
+(harness/history/integer_encoding.py), unless they were loaded in that form. Two kernels in
+partition.py then group them by key and operation class. This module tells the kernels how the model
+interprets each line and in which order the events happened, and it reports malformed operations.
 """
 
 from __future__ import annotations
@@ -60,19 +61,30 @@ from weaklink.harness.history.op import Op
 def encode_history(
     history: History, model: Model, split: str | None, read_slack: int = 0
 ) -> EncodedHistory:
-    """The history's operations as tasks, one list a key. Reads count as called `read_slack` ns before
-    they were. Raises Unfit where an operation means nothing to the model."""
+    """Encode a history as one operation table per key.
+
+    Args:
+        history: The history to encode.
+        model: Determines how operations and failures are interpreted.
+        split: "key" to partition by key, or None to produce a single table.
+        read_slack: The number of nanoseconds by which to backdate the calls of reads.
+
+    Raises:
+        MalformedHistoryError: If the model cannot interpret an operation.
+    """
     try:
         return _encode(history, model, bool(split), read_slack)
     except RecursionError:
-        raise MalformedHistoryError("a value in it is nested too deeply") from None
+        raise MalformedHistoryError("a value in the history is nested too deeply") from None
 
 
 def encode_as_indeterminate(
     history: History, model: Model, op_ids: Iterable[int]
 ) -> dict[int, OpClass]:
-    """What the operations invoked at these places would be to a model if they had no answers.
-    Those that would mean nothing to it are left out."""
+    """Return the `(f, value, UNKNOWN)` that each operation would have if it had no response.
+
+    The result is keyed by operation ID. Operations that the model cannot interpret are omitted.
+    """
     op_classes = {}
     for op_id in op_ids:
         op = history.ops[op_id]
@@ -88,7 +100,7 @@ def encode_as_indeterminate(
 
 
 def attach_key(key: Any, op_class: OpClass) -> OpClass:
-    """An operation for a model that takes those of all keys: its value and result with the key."""
+    """Pair an operation's value and result with its key, as multi-key models expect."""
     f, value, result = op_class
     key = None if key is UNSET else freeze(key)
     return f, (key, value), result if result is UNKNOWN else (key, result)
@@ -136,15 +148,19 @@ def _decode_key(code: int, objects: InternedObjects) -> Any:
     return None if code == ABSENT else decode_value(code, ABSENT, objects)
 
 
-# What lines mean to a model.
+# Interpretation of lines by a model.
 
 
 def _build_semantics(
     coded: EncodedEvents, model: Model, is_split: bool
 ) -> tuple[list[str], list[str], OpSemantics]:
-    """The names of classes, the names after them, and what the kernel needs to know. Those after
-    them are of refusals that the model must be asked about. It is not asked about a register's
-    compare-and-set, since there may be millions."""
+    """Build the tables that tell the partitioning kernel how the model interprets each line.
+
+    Returns:
+        The operation names, the failure names, and the tables. Failure names are numbered after the
+            operation names, and mark failures that must be passed to `Model.interpret_failure`. The
+            failed compare-and-sets of a register bypass that call, because there may be millions.
+    """
     canonical = [model.aliases.get(name, name) for name in coded.f_names]
     names = [
         f for f in dict.fromkeys(canonical) if model.operations is None or f in model.operations
@@ -159,7 +175,7 @@ def _build_semantics(
     for f in canonical:
         string_count = 0 if f not in model.string_ops else 2 if f == "cas" else 1
         op_info += name_ids.get(f, -1), failure_ids.get(f, -1), _result_mode(model, f), string_count
-    error_info = [  # a refusal without a reason is a failed comparison if it says what it saw
+    error_info = [  # A failure with no reason but an observed value is a failed comparison.
         int(reason in model.informative_errors)
         for error in coded.errors
         for reason in (error, PRECONDITION_FAILED if error is None else error)
@@ -183,7 +199,10 @@ def _result_mode(model: Model, f: str) -> int:
 def _decode_classes(
     classes: Any, model: Model, first_failure_id: int, is_multi_key: bool
 ) -> list[OpClass | None]:
-    """A key's Coded classes as the model takes them; None for a refusal that tells nothing."""
+    """Decode a key's OpClassTable into the `(f, value, result)` tuples that the model expects.
+
+    A failure that carries no information becomes None.
+    """
     op_classes = []
     for op_class, f, process, key in zip(
         classes, *map(classes.column, (COL_F, COL_PROCESS, COL_KEY)), strict=True
@@ -198,14 +217,17 @@ def _decode_classes(
     return op_classes
 
 
-# In which order events happened.
+# Event order.
 
 
 def _order_events(
     history: History, coded: EncodedEvents, model: Model, is_split: bool, read_slack: int
 ) -> list[int]:
-    """The lines that may not stand in the order of their events, in that order. At equal times
-    calls come first, then the lines that are `find_sequential_ties`, then returns. Else the file decides."""
+    """Return the lines whose file order may differ from their event order, in event order.
+
+    At equal times, calls come first, then the lines from `find_sequential_ties`, then returns.
+    Remaining ties keep their file order.
+    """
     if not history.is_timed and not read_slack:
         return []
     times = (
@@ -227,7 +249,7 @@ def _order_events(
 def _client_events(
     lines: EventColumns, times: dict[int, int], is_split: bool
 ) -> Iterator[ClientEvent]:
-    """The calls and returns of clients among the lines that have these times."""
+    """Yield the calls and returns among the lines in `times`, which maps each line to its time."""
     for line, time in times.items():
         type_ = lines.type[line]
         if type_ != TYPE_INFO:
@@ -241,14 +263,17 @@ def _client_events(
             )
 
 
-# What is unfit. The kernel only says that something may be: 1 and 1.0 are two values to it.
+# Validation. The kernel only flags possible problems, because it treats 1 and 1.0 as different.
 
 
 def _validate_operations(
     history: History, model: Model, ops_by_key: Sequence[OperationTable], is_single_key: bool
 ) -> None:
-    """Raises Unfit for the first operation that the model does not know or that is answered of
-    another key, and where a model `is_single_key` key and the tasks are of several."""
+    """Raise MalformedHistoryError for an unknown operation or inconsistent keys.
+
+    Keys are inconsistent if a completion has a different key than its invocation, or if
+    `is_single_key` is set and the history has several keys.
+    """
     ops, partner = history.ops, history.partner
     op_ids = {op_id for key_ops in ops_by_key for op_id in key_ops.as_lists()[3]}
     for op_id in history.invocation_indices:
@@ -260,23 +285,29 @@ def _validate_operations(
             and completion.key is not UNSET
             and completion.key != op.key
         ):
-            key_text = "without a key" if op.key is UNSET else f"of key {op.key!r}"
+            key_text = "without a key" if op.key is UNSET else f"with key {op.key!r}"
             raise MalformedHistoryError(
-                f"operation {op_id}: called {key_text}, answered of key {completion.key!r}"
+                f"operation {op_id}: invoked {key_text}, but completed with key {completion.key!r}"
             )
     count = len({strict_key(freeze(ops[op_id].key)) for op_id in op_ids}) if is_single_key else 1
     if count > 1:
         raise MalformedHistoryError(
-            f"the history has {count} keys and the model is of one: split by key"
+            f"the history has {count} keys, but the model describes only one: partition the "
+            "history by key"
         )
 
 
 def _resolve_op_name(model: Model, op_id: int, op: Op) -> str:
-    """The model's name for what an operation does. Raises Unfit if it cannot take the operation."""
+    """Return the model's canonical name for `op.f`.
+
+    Raises:
+        MalformedHistoryError: If the model has no such operation, or a `cas` value is not a pair.
+    """
     f = model.aliases.get(op.f, op.f)
     if model.operations is not None and f not in model.operations:
         raise MalformedHistoryError(
-            f"operation {op_id}: the model has no {op.f!r}; it knows {_format_known_ops(model)}"
+            f"operation {op_id}: the model has no operation {op.f!r}; it supports "
+            f"{_format_known_ops(model)}"
         )
     if f == "cas" and not (type(op.value) in (list, tuple) and len(op.value) == 2):
         raise MalformedHistoryError(
@@ -286,7 +317,7 @@ def _resolve_op_name(model: Model, op_id: int, op: Op) -> str:
 
 
 def _format_known_ops(model: Model) -> str:
-    """The operations that a model knows, in words: "append, read (or get)"."""
+    """List a model's operations with their aliases, as in "append, read (or get)"."""
     aliases: dict[str, list[str]] = {}
     for alias, f in sorted(model.aliases.items()):
         aliases.setdefault(f, []).append(alias)
@@ -297,8 +328,7 @@ def _format_known_ops(model: Model) -> str:
 
 
 def _validate_classes(model: Model, ops_by_key: Sequence[OperationTable]) -> None:
-    """Raises Unfit for an operation that means nothing: its answer is not that of what was asked,
-    or the model says so."""
+    """Raise MalformedHistoryError if the model rejects an operation, or an echoed value differs."""
     for key_ops in ops_by_key:
         problem = _find_echo_mismatch(model, key_ops.classes) or find_invalid_op(
             model, key_ops.classes
@@ -311,8 +341,11 @@ def _validate_classes(model: Model, ops_by_key: Sequence[OperationTable]) -> Non
 
 
 def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, str] | None:
-    """The place of the first head whose answer should echo its argument and does not, and what to
-    say. A read that was called with `[key, nil]`, as jepsen.independent does it, is one."""
+    """Find the first operation class whose result should echo its argument but does not.
+
+    Returns its index and a message, or None. A read invoked with `[key, nil]`, as in
+    jepsen.independent, is also reported.
+    """
     for class_id, (f, value, result) in enumerate(op_classes if model.echo_ops else ()):
         if (
             f not in model.echo_ops
@@ -322,13 +355,16 @@ def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[in
             continue
         may_have_key = f in READ_OPS and type(value) is tuple and len(value) == 2
         if (value != result and value is not result) or (may_have_key and value[1] is None):
-            hint = "; if values are [key, value], split them by key (--split key)" * may_have_key
+            hint = (
+                "; if values are [key, value], partition them by key (--partition-by key)"
+                * may_have_key
+            )
             value_text, result_text = (
                 formatting.format_value(value),
                 formatting.format_value(result),
             )
             return (
                 class_id,
-                f"{f} was called with {value_text} and answered ok with {result_text}{hint}",
+                f"{f} was invoked with {value_text}, but completed with {result_text}{hint}",
             )
     return None

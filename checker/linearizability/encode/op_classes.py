@@ -1,4 +1,8 @@
-"""Classes of operations as rows of codes (harness/history/integer_encoding.py), which kernels can read."""
+"""Operation classes, stored as rows of integers that kernels can read.
+
+An *operation class* is a distinct `(f, argument, result)`. Values are represented by the codes of
+harness/history/integer_encoding.py.
+"""
 
 from __future__ import annotations
 
@@ -17,30 +21,33 @@ from weaklink.harness.history.integer_encoding import (
     object_code,
 )
 
-# A class's row: its f, two codes each of its argument and its result (ABSENT if nobody saw one),
-# its process (ABSENT unless the model asks for it), and its key.
+# The columns of a class's row: its f, two codes for its argument, two for its result (ABSENT if
+# unknown), its process (ABSENT unless the model takes it), and its key.
 COL_F, COL_ARG0, COL_ARG1, COL_RESULT0, COL_RESULT1, COL_PROCESS, COL_KEY = range(7)
 CLASS_ROW_WIDTH = 7
 
 
 def identify_value(value: Any) -> tuple[Hashable, Any]:
-    """An object's identity, and the form in which a model gets it."""
+    """Return a value's strict identity key, and the frozen form that models receive."""
     frozen = freeze(value)
     return strict_key(frozen), frozen
 
 
 class InternedObjects(tuple[Any, ...]):
-    """The values of a history that are neither whole numbers nor null."""
+    """The values in a history that are not encoded inline as an integer or null."""
 
     @cached_property
     def index_by_key(self) -> dict[Hashable, int]:
-        """The place of each, by its tag: every key asks for that of its initial value."""
+        """The index of each value by its `strict_key`, cached because every key needs a lookup."""
         return {strict_key(value): i for i, value in enumerate(self)}
 
     @cached_property
     def packed_strings(self) -> Any:
-        """The texts as UTF-8, uint8. A mark that occurs in no text stands before each, and twice
-        at the end. None where some value is no text, or no mark is left."""
+        """All values as one uint8 array of UTF-8, or None if they cannot be packed.
+
+        A separator that occurs in none of the strings precedes each one, and appears twice at the
+        end. Packing fails if a value is not a string, or if no separator is available.
+        """
         import numpy as np
 
         for separator in map(chr, range(32)):
@@ -54,8 +61,13 @@ class InternedObjects(tuple[Any, ...]):
 
 
 class OpClassTable(Sequence[OpClass]):
-    """Heads (f, argument, result) that are only made where somebody looks at them. `rows` has the
-    row of each, one after the other, in which an f is a place in `names`."""
+    """A sequence of `(f, argument, result)` tuples that are decoded on demand.
+
+    Attributes:
+        names: The operation names. The COL_F column holds indices into it.
+        rows: The concatenated rows, each of length CLASS_ROW_WIDTH.
+        objects: The values to which the codes refer.
+    """
 
     def __init__(self, names: Sequence[str], rows: IntColumn, objects: InternedObjects) -> None:
         self.names, self.rows, self.objects = names, rows, objects
@@ -63,23 +75,23 @@ class OpClassTable(Sequence[OpClass]):
 
     @property
     def columns(self) -> Any:
-        """The rows as an int64 array of shape (WIDTH, n)."""
+        """The rows as an int64 array of shape (CLASS_ROW_WIDTH, number of classes)."""
         return as_array(self.rows, "int64").reshape(-1, CLASS_ROW_WIDTH).T
 
     def column(self, column_index: int) -> list[int]:
-        """One member of each row."""
+        """Return one column of the table, such as COL_F."""
         return as_list(self.rows[column_index::CLASS_ROW_WIDTH])
 
     def op_names(self) -> set[str]:
-        """The names of all that was done."""
+        """Return the names of the operations that occur in the table."""
         return {self.names[f] for f in set(self.column(COL_F))}
 
     def name_ids(self, *names: str) -> tuple[int, ...]:
-        """The places of names; -2 where no operation has one."""
+        """Return the index of each name in `self.names`, or -2 if it is absent."""
         return tuple([self.names.index(f) if f in self.names else -2 for f in names])
 
     def encode_value(self, value: Any) -> int:
-        """The code of a value that is not taken apart. If no row has it, a code that none has."""
+        """Return the code of a whole value, or an unused code if it does not occur."""
         if value is None:
             return NULL
         if type(value) is int and abs(value) < INLINE_INT_LIMIT:
@@ -118,8 +130,11 @@ class OpClassTable(Sequence[OpClass]):
 
 
 def build_class_table(op_classes: Sequence[OpClass]) -> OpClassTable:
-    """The heads of a register or a store as rows. No value is taken apart but the argument of a
-    compare-and-set, so a value has the same code wherever it stands."""
+    """Encode the operation classes of a register or key-value store as a table.
+
+    Only the argument of a compare-and-set is split into two codes, so a value has the same code
+    wherever it appears.
+    """
     name_ids: dict[str, int] = {}
     codes = ValueInterner(lambda value: (strict_key(value), value))
     rows: list[int] = []

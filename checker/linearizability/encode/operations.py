@@ -1,4 +1,4 @@
-"""Tasks: the operations of one key as a search sees them, one by one or in columns."""
+"""The operations of one key as the algorithms see them, as objects or in columns."""
 
 from __future__ import annotations
 
@@ -13,18 +13,25 @@ from weaklink.checker.linearizability.encode.arrays import IntColumn, as_list
 from weaklink.checker.linearizability.encode.op_classes import OpClassTable
 from weaklink.checker.models.base import OpClass, strict_key
 
-FOREVER = 1 << 62  # the return of what may yet take effect
+FOREVER = 1 << 62  # The return rank of an operation that may still take effect.
 
-# what a task is to a register (see Numbers in checker/linearizability/encode/register_values.py)
+# The kinds of register operation; see RegisterClassInfo in register_values.py.
 READ, WRITE, CAS, IMPOSSIBLE_FAILURE, FAILED_CAS, NO_OP = range(6)
 
 
 class Operation(Struct, frozen=True, gc=False):
-    """One operation as a search sees it.
+    """One operation, as the linearizability algorithms see it.
 
-    `call` and `ret` are ranks among the events of its key, which may leave some out: a before b in
-    real time exactly if a.ret < b.call. `ret` is FOREVER, and `is_certain` false, where the outcome is
-    unknown. `op_id` is the place of its invocation in the history's ops.
+    A *rank* is a position in the order of one key's events, possibly with gaps. Operation a
+    precedes b in real time exactly if `a.ret < b.call`.
+
+    Attributes:
+        f: The model's name for the operation.
+        value: The frozen argument.
+        result: The frozen result, or UNKNOWN.
+        call: The rank of the invocation.
+        ret: The rank of the return, or FOREVER if the outcome is indeterminate.
+        op_id: The position of the invocation in `history.ops`.
     """
 
     f: str
@@ -36,31 +43,34 @@ class Operation(Struct, frozen=True, gc=False):
 
     @property
     def is_certain(self) -> bool:
-        """Whether the task certainly took effect."""
+        """Whether the operation definitely took effect."""
         return self.ret != FOREVER
 
     @property
     def written_value(self) -> Any:
-        """The value that a write or a compare-and-set leads to."""
+        """The value that a write or compare-and-set stores."""
         return self.value[1] if self.f == "cas" else self.value
 
 
 def make_optional(op: Operation) -> Operation:
-    """The task as if it might not have happened; if it did, then with the same result."""
+    """Return a copy of `op` that never returns, so it may be omitted. Its result is kept."""
     return Operation(op.f, op.value, op.result, op.call, FOREVER, op.op_id)
 
 
 def as_of_rank(op: Operation, end_rank: int) -> Operation:
-    """The task as it was known at rank `end_rank`."""
+    """Return `op` unchanged if it had returned by `end_rank`, and otherwise an optional copy."""
     return op if op.ret <= end_rank else make_optional(op)
 
 
 class OperationTable(Sequence[Operation]):
-    """The tasks of one key, by call, in columns. A Task is only made when one is asked for.
+    """The operations of one key, sorted by call and stored in columns.
 
-    `columns` are `call` and `ret` (ranks; FOREVER where the outcome is unknown), `class_of` and
-    `at`, as lists or arrays. `classes` are the distinct (f, argument, result). No rank reaches
-    `event_count`, and no two events have the same rank; it is 0 where that is not known.
+    Operation objects are created on demand.
+
+    Attributes:
+        columns: `call`, `ret`, `class_ids` and `op_id`, as lists or arrays. See Operation.
+        classes: The distinct `(f, argument, result)` tuples that `class_ids` refer to.
+        event_count: If nonzero, all ranks other than FOREVER are distinct and less than this.
     """
 
     def __init__(
@@ -76,12 +86,15 @@ class OperationTable(Sequence[Operation]):
         self.columns = call, ret, class_ids, op_id
         self.classes = classes
         self.event_count = event_count
-        self.register_cache: Any = None  # see checker/linearizability/encode/register_values.py
+        self.register_cache: Any = None  # Used by register_values.get_class_info.
         self._ops: list[Operation] | None = None
 
     def dense_ranks(self) -> tuple[IntColumn, IntColumn, Sequence[int]]:
-        """`call` and `ret` in ranks that are all different and leave few out, and for each of these
-        the rank that the tasks have."""
+        """Renumber the events with distinct ranks that have few gaps.
+
+        Returns:
+            The new `call` and `ret` columns, and the original rank of each new rank.
+        """
         call, ret, _, _ = self.columns
         if self.event_count:
             return call, ret, range(self.event_count)
@@ -93,19 +106,19 @@ class OperationTable(Sequence[Operation]):
         return all_ranks[: len(self)], all_ranks[len(self) :], ranks
 
     def as_lists(self) -> tuple[list[int], list[int], list[int], list[int]]:
-        """call, ret, class_of and at as lists."""
+        """Return the columns `call`, `ret`, `class_ids` and `op_id` as lists."""
         call, ret, class_ids, op_id = map(as_list, self.columns)
         return call, ret, class_ids, op_id
 
     def op_names(self) -> set[str]:
-        """The names of all that was done."""
+        """Return the names of the operations that occur in the table."""
         classes = self.classes
         return (
             classes.op_names() if isinstance(classes, OpClassTable) else {f for f, _, _ in classes}
         )
 
     def prefix(self, end_rank: int) -> OperationTable:
-        """The prefix up to and with the event of rank `end_rank`, with the classes that it has."""
+        """Return the history up to and including rank `end_rank`, without unused classes."""
         size = bisect_right(self.columns[0], end_rank)
         call, ret, class_ids, op_id = (as_list(column[:size]) for column in self.columns)
         new_ids: dict[int, int] = {}
@@ -122,8 +135,10 @@ class OperationTable(Sequence[Operation]):
         )
 
     def with_classes(self, op_classes: Sequence[OpClass | None]) -> OperationTable:
-        """The tasks with other classes: of each of `classify_ops` the one that takes its place, None
-        where its tasks are left out."""
+        """Return a copy in which class i is replaced by `op_classes[i]`.
+
+        Operations whose class is replaced by None are dropped.
+        """
         classes, distinct_ids = _intern_classes([op_class for op_class in op_classes if op_class])
         id_iter = iter(distinct_ids)
         new_ids = [next(id_iter) if op_class else -1 for op_class in op_classes]
@@ -136,7 +151,7 @@ class OperationTable(Sequence[Operation]):
         return OperationTable(call, ret, class_ids, op_id, classes, event_count=self.event_count)
 
     def op_returning_at(self, end_rank: int) -> Operation:
-        """The task that returns at this rank."""
+        """Return the operation whose return has rank `end_rank`."""
         candidates = reversed(range(bisect_right(self.columns[0], end_rank)))
         return self[next(i for i in candidates if self.columns[1][i] == end_rank)]
 
@@ -177,8 +192,14 @@ class OperationTable(Sequence[Operation]):
 
 
 class EncodedHistory(Struct, frozen=True):
-    """The tasks of each key, by call; `keys` are as the history has them, None where it has none.
-    `op_count` counts the clients' operations, `ok_count` those of them that were answered ok."""
+    """A history that is partitioned by key and encoded.
+
+    Attributes:
+        keys: The keys as they appear in the history. None stands for no key.
+        ops_by_key: The operations of each key.
+        op_count: The number of client operations.
+        ok_count: The number of client operations that completed with ok.
+    """
 
     keys: tuple[Any, ...]
     ops_by_key: Sequence[OperationTable]
@@ -187,7 +208,7 @@ class EncodedHistory(Struct, frozen=True):
 
 
 def as_op_table(ops: Sequence[Operation]) -> OperationTable:
-    """The tasks in columns, as they are where they are that already. They must be by call."""
+    """Convert operations that are sorted by call to a table, unless they already are one."""
     if isinstance(ops, OperationTable):
         return ops
     op_classes, class_ids = classify_ops(ops)
@@ -196,14 +217,14 @@ def as_op_table(ops: Sequence[Operation]) -> OperationTable:
 
 
 def classify_ops(ops: Iterable[Operation]) -> tuple[Sequence[OpClass], list[int]]:
-    """The distinct (f, argument, result) of tasks, and each task's place among them."""
+    """Return the distinct `(f, argument, result)` tuples, and each operation's index into them."""
     if isinstance(ops, OperationTable):
         return ops.classes, as_list(ops.columns[2])
     return _intern_classes([(op.f, op.value, op.result) for op in ops])
 
 
 def _intern_classes(op_classes: Iterable[OpClass]) -> tuple[list[OpClass], list[int]]:
-    """The distinct heads, and the place of each among them."""
+    """Return the distinct classes, and the index of each input class among them."""
     id_by_key: dict[Any, int] = {}
     distinct: list[OpClass] = []
     class_ids = []
@@ -218,26 +239,30 @@ def _intern_classes(op_classes: Iterable[OpClass]) -> tuple[list[OpClass], list[
 
 
 def take_prefix(ops: Sequence[Operation], end_rank: int) -> Sequence[Operation]:
-    """The prefix of a history up to and with the event of rank `end_rank`: what returned later may have
-    happened or not."""
+    """Return the history up to and including rank `end_rank`.
+
+    Operations that return later become optional.
+    """
     if isinstance(ops, OperationTable):
         return ops.prefix(end_rank)
     return [as_of_rank(op, end_rank) for op in ops if op.call <= end_rank]
 
 
-# What came first at one time of a clock that is too coarse to tell.
+# Ordering events that a coarse clock gave the same timestamp.
 
-ClientEvent = tuple[int, int, Any, Any, bool]  # line, time, key, process, whether it is a call
+ClientEvent = tuple[int, int, Any, Any, bool]  # (line, time, key, process, is_call)
 
 
 def find_sequential_ties(client_events: Iterable[ClientEvent]) -> set[int]:
-    """The lines that stand as they are between the calls and the returns of their time.
+    """Return the lines that keep their file order, between the calls and returns of equal time.
 
-    At equal times calls come before returns: nobody knows which was first. But a process that calls
-    at the time at which its last operation returned did return first. Of each key one such process
-    is taken at a time, with all its lines: what others do still overlaps each of its operations. To
-    take two would say that one of them was done before the other began. `client_events` are those of
-    clients, in the order of the file, without answers that leave an operation open.
+    At equal times, calls are ordered before returns, because the true order is unknown. But if a
+    process makes a call at the time at which its previous operation returned, the return came
+    first. For each key and time, one such process is chosen, with all its lines, so the operations
+    of other processes still overlap each of its operations. Choosing two would imply that one
+    finished before the other began.
+
+    `client_events` must be in file order, and must exclude indeterminate completions.
     """
     client_events = list(client_events)
     last_return: dict[Any, int] = {}

@@ -1,6 +1,7 @@
-"""Coded lines sorted into the tasks of each key, by two kernels.
+"""Partition the integer-encoded lines of a history into the operations of each key.
 
-`classify_events` gives each operation its class and its key. `assign_ranks` gives each event its rank.
+The kernel `classify_events` assigns a class and a key to each operation. The kernel `assign_ranks`
+then assigns a rank to each event.
 """
 
 from __future__ import annotations
@@ -26,27 +27,32 @@ from weaklink.checker.linearizability.encode.operations import FOREVER, Operatio
 from weaklink.harness.history.integer_encoding import ABSENT, COLUMN_TYPECODES, NULL, EventColumns
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, OP_TYPES
 
-EVENT_COST_US = 3  # microseconds that Python takes for a line
+EVENT_COST_US = 3  # Per line, in plain Python.
 TYPE_INVOKE, TYPE_OK, TYPE_FAIL, TYPE_INFO = (OP_TYPES.index(it) for it in (INVOKE, OK, FAIL, INFO))
 
-# How an operation's answer stands to its argument (see `echoes` and `repeats` of a Model).
-RESULT_IGNORED = 0  # the answer tells nothing
-RESULT_ANY = 1  # it may be anything
-RESULT_ECHOES_ARG = 2  # it is the argument, or null
-ARG_PREDICTS_RESULT = 3  # the argument is the answer, or null
+# Result modes: how an operation's result relates to its argument. See `Model.echo_ops` and
+# `Model.ignored_result_ops`.
+RESULT_IGNORED = 0  # The result carries no information.
+RESULT_ANY = 1  # The result may be anything.
+RESULT_ECHOES_ARG = 2  # The result is the argument, or null.
+ARG_PREDICTS_RESULT = 3  # The argument is the result, or null.
 
 NAME_ID, FAILURE_ID, RESULT_MODE, STRING_COUNT = range(4)
 
 
 class OpSemantics(NamedTuple):
-    """What lines mean to a model.
+    """How a model interprets the lines of a history, in a form that kernels can read.
 
-    `op_info` has four numbers for each f of the lines. NAME is the place of the model's name for it (-1:
-    it has none). REFUSED is that of its name if it is refused (-1: that tells nothing). ANSWER is
-    one of the four ways above. TEXTS says how many texts it takes (0: anything).
-
-    `error_info` has two for each error: whether a refusal with it tells anything if it does not say what
-    it saw, and if it does. `cas_id` is the place of that name.
+    Attributes:
+        op_info: Four integers for each f in the history. NAME_ID is the index of the model's name
+            for it, or -1 if there is none. FAILURE_ID is the index of its name if it fails, or -1
+            if a failure carries no information. RESULT_MODE is one of the modes above. STRING_COUNT
+            is the number of strings that it takes, or 0 for any argument.
+        error_info: Two flags for each error: whether a failure with this error is informative
+            without an observed value, and with one.
+        cas_id: The index of the name "cas", or -2.
+        takes_process: 1 if the process is part of an operation's class.
+        is_split: 1 if the history is partitioned by key.
     """
 
     op_info: IntColumn
@@ -57,11 +63,16 @@ class OpSemantics(NamedTuple):
 
 
 class OpClassification(NamedTuple):
-    """What `classify_events` finds. Keys and classes are numbered by their first lines.
+    """The output of `classify_events`. Keys and classes are numbered by first appearance.
 
-    By line, `class_by_line` is the class of an invocation, or -1 if it certainly did nothing. By class,
-    `key_by_class` is its key and `local_class_ids` its number among that key's classes. By key, `class_counts` and `op_counts`
-    count classes and tasks.
+    Attributes:
+        classes: The row of each class.
+        keys: The code of each key.
+        class_by_line: The class of each invocation, or -1 if it definitely had no effect.
+        key_by_class: The key of each class.
+        local_class_ids: The index of each class among the classes of its key.
+        class_counts: The number of classes of each key.
+        op_counts: The number of operations of each key.
     """
 
     classes: RowTable
@@ -74,9 +85,11 @@ class OpClassification(NamedTuple):
 
 
 class PartitionedColumns(NamedTuple):
-    """The columns of Tasks for all keys, one key after the other, and the `rows` of their classes.
-    By key, `event_counts` counts its events, and `op_starts` and `class_starts` say where its tasks and its
-    classes begin. These two end with where the last key's end."""
+    """The OperationTable columns and class `rows` of all keys, concatenated key by key.
+
+    `event_counts` has the number of events of each key. `op_starts` and `class_starts` have the
+    offsets of each key's operations and classes, followed by the end offset of the last key.
+    """
 
     event_counts: IntColumn
     op_starts: IntColumn
@@ -89,7 +102,7 @@ class PartitionedColumns(NamedTuple):
 
 
 class OperationsByKey(Sequence[OperationTable]):
-    """The tasks of each key, made where somebody asks for them. `classes` are those of all keys."""
+    """The operation table of each key, created on demand. `classes` covers all keys."""
 
     def __init__(
         self, columns: PartitionedColumns, names: Sequence[str], objects: InternedObjects
@@ -99,7 +112,7 @@ class OperationsByKey(Sequence[OperationTable]):
         self._cache: dict[int, OperationTable] = {}
 
     def as_arrays(self) -> PartitionedColumns:
-        """The columns as NumPy arrays."""
+        """Return the columns as NumPy arrays."""
         if not isinstance(self.columns.call, list):
             return self.columns
         arrays = PartitionedColumns(*[as_array(column, "int64") for column in self.columns])
@@ -131,8 +144,15 @@ class OperationsByKey(Sequence[OperationTable]):
 
 
 class PartitionResult(NamedTuple):
-    """What `partition_by_key` returns: the tasks, the code of each key, how many operations there are, how many
-    were answered ok, and whether any of them may be unfit."""
+    """The result of `partition_by_key`.
+
+    Attributes:
+        columns: The operations of all keys.
+        key_codes: The integer code of each key.
+        op_count: The number of invocations.
+        ok_count: The number of ok completions.
+        needs_validation: Whether some operation may be malformed.
+    """
 
     columns: PartitionedColumns
     key_codes: list[int]
@@ -144,8 +164,11 @@ class PartitionResult(NamedTuple):
 def partition_by_key(
     lines: EventColumns, semantics: OpSemantics, order: list[int]
 ) -> PartitionResult:
-    """Sort lines into tasks. Events happened in the order of the lines, but the lines in `order`
-    change places so that they come in that order."""
+    """Group the encoded lines of a history into the operations of each key.
+
+    Events are ranked in line order, except that the lines listed in `order` are permuted among
+    themselves to follow that order.
+    """
     size, max_ops = len(lines.type), bytes(lines.type).count(TYPE_INVOKE)
     backend = KernelBackend(classify_events, EVENT_COST_US * size)
     lines = EventColumns(*map(backend.convert, lines, COLUMN_TYPECODES))
@@ -187,8 +210,12 @@ def partition_by_key(
 def classify_events(
     lines: EventColumns, semantics: OpSemantics, classified: OpClassification
 ) -> tuple[int, ...]:
-    """Fill in `classified`. Returns how many operations, ok answers, tasks, classes and keys there are,
-    and whether any operation may be unfit."""
+    """Assign a class and a key to each operation, writing them to `classified`.
+
+    Returns:
+        The numbers of invocations, ok completions, retained operations, classes and keys, and a
+            flag that is 1 if some operation may be malformed.
+    """
     types, f_of, error_of, process_of, key_of, value0, value1, observed0, observed1, partner = lines
     op_info, error_info, cas_id, takes_process, is_split = semantics
     _, _, class_by_line, key_by_class, local_ids, class_counts, op_counts = classified
@@ -252,7 +279,7 @@ def classify_events(
 def _looks_malformed(
     result_mode: int, string_count: int, arg0: int, arg1: int, result0: int, result1: int
 ) -> bool:
-    """Whether an argument (a, b) or a result (c, d) seems not to have the shape that it should."""
+    """Return whether the codes of an argument or result may have the wrong shape for the model."""
     if string_count > 0 and (
         arg0 >= ABSENT or (arg1 >= ABSENT if string_count == 2 else arg1 != ABSENT)
     ):
@@ -260,7 +287,7 @@ def _looks_malformed(
     if result0 == ABSENT or result_mode < RESULT_ECHOES_ARG:
         return False
     if result_mode == ARG_PREDICTS_RESULT and arg1 == NULL:
-        return True  # a read that was called with [key, null]
+        return True  # A read invoked with [key, null].
     is_null = (
         (arg0 == NULL and arg1 == ABSENT)
         if result_mode == ARG_PREDICTS_RESULT
@@ -277,8 +304,11 @@ def assign_ranks(
     op_by_line: IntColumn,
     out: PartitionedColumns,
 ) -> None:
-    """Fill in `out`. Line `order[m]` takes the place of line `moved[m]`; these ascend, and end with
-    one that is no line. `op_by_line` is room for the task of each invocation, by line."""
+    """Rank the events of each key, and write the operation columns to `out`.
+
+    Line `order[m]` is processed in place of line `moved[m]`. `moved` is ascending and ends with a
+    sentinel past the last line. `op_by_line` is scratch space with one entry per line.
+    """
     types, partner, table = lines.type, lines.partner, classified.classes.rows
     _, _, class_by_line, key_by_class, local_ids, class_counts, op_counts = classified
     event_counts, op_starts, class_starts, call, ret, class_ids, op_ids, rows = out
@@ -288,7 +318,7 @@ def assign_ranks(
             op_starts[k] + op_counts[k],
             class_starts[k] + class_counts[k],
         )
-        event_counts[k] = op_counts[k] = 0  # both count again, as events come
+        event_counts[k] = op_counts[k] = 0  # Both are recounted below.
     m = 0
     for line in range(len(types)):
         if line == moved[m]:
@@ -311,7 +341,7 @@ def assign_ranks(
         else:
             ret[op_by_line[i]] = event_counts[k]
         event_counts[k] += 1
-    if len(event_counts) > 1:  # else `rows` are those of the table
+    if len(event_counts) > 1:  # With one key, `rows` already holds the table's rows.
         for class_id in range(class_starts[len(event_counts)]):
             offset = CLASS_ROW_WIDTH * (class_starts[key_by_class[class_id]] + local_ids[class_id])
             for column in range(CLASS_ROW_WIDTH):

@@ -1,4 +1,4 @@
-"""The tasks of a register with their values as small numbers."""
+"""Encode the operations of a register with small integer IDs in place of values."""
 
 from __future__ import annotations
 
@@ -39,17 +39,22 @@ from weaklink.checker.models.base import Model, strict_key
 from weaklink.checker.models.register import is_pair
 from weaklink.harness.history.integer_encoding import ABSENT
 
-INITIAL_VALUE_ID = 0  # the number of the initial value
+INITIAL_VALUE_ID = 0
 REGISTER_OP_NAMES = ("write", "cas", "refused")
-CLASS_COST_US = 2  # microseconds that Python takes for a class
+CLASS_COST_US = 2  # Per operation class, in plain Python.
 
 
 class RegisterClassInfo(Struct, frozen=True):
-    """By class: its `kind`, the value that it read or compared with (`old`, else -1), and the one
-    that it wrote (`new`, else -1). NEVER is a refusal that saw what it compared with, REFUSED one
-    that does not say what it saw, and NOTHING tells nothing.
+    """The kind and value IDs of each operation class of a register.
 
-    There are `value_count` numbers. The first `written_count` are the initial value and those that are written.
+    Attributes:
+        kind: READ, WRITE or CAS; IMPOSSIBLE_FAILURE for a failed compare-and-set that observed its
+            expected value; FAILED_CAS for one without an observed value; or NO_OP for an operation
+            that carries no information.
+        old: The ID of the value that was read or compared with, or -1.
+        new: The ID of the value that was written, or -1.
+        value_count: The number of value IDs.
+        written_count: IDs below this belong to the initial value and the written values.
     """
 
     kind: IntColumn
@@ -60,7 +65,7 @@ class RegisterClassInfo(Struct, frozen=True):
 
 
 class RegisterColumns(NamedTuple):
-    """By task: `call` and `ret`, and `kind`, `old` and `new` as in Numbers."""
+    """Per-operation columns: ranks, and `kind`, `old` and `new` as in RegisterClassInfo."""
 
     call: IntColumn
     ret: IntColumn
@@ -70,11 +75,11 @@ class RegisterColumns(NamedTuple):
 
 
 class UniqueValueRegister(Struct, frozen=True):
-    """The tasks of a register in which no value is written twice.
+    """The operations of a register to which no value is written twice.
 
-    `call`, `ret`, `kind`, `old` and `new` are those of Columns. Their ranks are all different and
-    leave few out: `ranks` has for each the rank that `ops` have. There are `value_count` values.
-    `has_failed_cas` says whether any task is REFUSED.
+    `call`, `ret`, `kind`, `old` and `new` are as in RegisterColumns. The ranks are distinct and
+    have few gaps; `ranks` maps them back to the ranks in `ops`. `value_count` is the number of
+    value IDs, and `has_failed_cas` is whether any operation has the kind FAILED_CAS.
     """
 
     model: Model
@@ -90,7 +95,7 @@ class UniqueValueRegister(Struct, frozen=True):
 
 
 def encode_unique_register(model: Model, ops: Sequence[Operation]) -> UniqueValueRegister | None:
-    """The tasks of a register, or None if a value is written twice."""
+    """Encode the operations of a register, or return None if a value is written twice."""
     ops = as_op_table(ops)
     info = get_class_info(model, ops)
     backend = KernelBackend(expand_classes_to_ops, len(ops.classes))
@@ -112,7 +117,7 @@ def encode_unique_register(model: Model, ops: Sequence[Operation]) -> UniqueValu
 
 
 def get_class_info(model: Model, ops: OperationTable) -> RegisterClassInfo:
-    """The numbers of a register's classes, which are worked out once."""
+    """Return the kinds and value IDs of a register's operation classes, cached on `ops`."""
     initial, classes = model.initial()[0], ops.classes
     if ops.register_cache is None or ops.register_cache[0] != strict_key(initial):
         is_coded = isinstance(classes, OpClassTable) and not is_pair(initial)
@@ -145,11 +150,14 @@ def assign_value_ids(
     old: IntColumn,
     new: IntColumn,
 ) -> tuple[int, int]:
-    """Fill in `kind`, `old` and `new` of Numbers from the rows of Coded, and return `count` and
-    `written`. `name_ids` are the places of NAMES, and `initial_code` is a code.
+    """Fill in `kind`, `old` and `new` of a RegisterClassInfo from the rows of an OpClassTable.
 
-    Both are 0 if a value that is read or written is a list of two. That has two codes there, but
-    one code where a compare-and-set names it.
+    `name_ids` has the indices of REGISTER_OP_NAMES, and `initial_code` is the code of the initial
+    value.
+
+    Returns:
+        `(value_count, written_count)`. Both are 0 if a value that is read or written is a
+            two-element list, because it has two codes there, but only one in a compare-and-set.
     """
     write_id, cas_id, failed_id = name_ids[0], name_ids[1], name_ids[2]
     lookup, codes, slots = table
@@ -203,8 +211,11 @@ def expand_classes_to_ops(
     new: IntColumn,
     is_written: IntColumn,
 ) -> int:
-    """Give each task the numbers of its class. Returns how many are REFUSED, or -1 if a value is
-    written twice. `is_written` is room for each value that is written."""
+    """Copy `kind`, `old` and `new` from each class to its operations.
+
+    `is_written` is scratch space with one entry per written value. Returns the number of FAILED_CAS
+    operations, or -1 if a value is written twice.
+    """
     for value in range(len(is_written)):
         is_written[value] = value == INITIAL_VALUE_ID
     failed_cas_count = 0

@@ -1,1 +1,1 @@
-"""Explanations: the few operations that contradict one another, and one sentence."""
+"""Finds, verifies and describes a minimal counterexample for a non-linearizable key."""

@@ -1,4 +1,4 @@
-"""Trials: asking the algorithms that decide whether some tasks have an order, with bounded work."""
+"""Check candidate counterexamples with the regular algorithms, under a work limit."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ from weaklink.checker.linearizability.search.common import CONFIGS_PER_SLICE
 from weaklink.checker.models.base import BLIND, UPDATE, Model, ModelWrapper
 from weaklink.harness.contracts.checker import CheckBudget
 
-SLICES_PER_CHECK = 15  # of work for one trial
-MAX_UNDECIDED_CHECKS = 12  # trials; where so many take too long, more would, too
+SLICES_PER_CHECK = 15
+MAX_UNDECIDED_CHECKS = 12  # Once this many checks run out of work, further ones probably would too.
 CHOOSE_START_OP = "start from one of the states"
 UNCHOSEN_STATE = ("nowhere yet",)
 
 
 class BoundedChecker:
-    """Trials that may look at `remaining_work` tasks and configurations in all."""
+    """Checks candidate counterexamples under a shared work limit.
+
+    Work is measured in operations and configurations visited.
+    """
 
     def __init__(self, budget: CheckBudget, max_work: int) -> None:
         self._budget = budget
@@ -29,7 +32,7 @@ class BoundedChecker:
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether the work or the time is spent."""
+        """Whether the work limit, the limit on undecided checks or the budget has been reached."""
         return (
             self.remaining_work < 0
             or self._undecided_count >= MAX_UNDECIDED_CHECKS
@@ -37,7 +40,7 @@ class BoundedChecker:
         )
 
     def is_nonlinearizable(self, model: Model, candidate: Counterexample) -> bool | None:
-        """Whether a core has no order from any of its states; None if that takes too long."""
+        """Return whether `candidate` is non-linearizable, or None if that is undecided."""
         verdict, slices_used = decide_bounded(
             *to_checkable_history(abstract_model(model, candidate.ops), candidate), SLICES_PER_CHECK
         )
@@ -47,7 +50,7 @@ class BoundedChecker:
 
 
 def to_checkable_history(model: Model, candidate: Counterexample) -> tuple[Model, list[Operation]]:
-    """A model and tasks that have an order if the core has one."""
+    """Convert a candidate to a model and operations that are linearizable if the candidate is."""
     if not candidate.starts_mid_history:
         return model, candidate.relaxed_ops
     start_ops = [
@@ -58,19 +61,20 @@ def to_checkable_history(model: Model, candidate: Counterexample) -> tuple[Model
 
 
 class AnyStartStateModel(ModelWrapper):
-    """The model of an object that begins in any one of `starts`. It is nowhere until an operation
-    START says in which, or a blind operation makes that indifferent."""
+    """Wraps a model so that the object may start in any of `start_states`.
+
+    The state is UNCHOSEN_STATE until a CHOOSE_START_OP operation selects a start state by its
+    index, or a blind operation makes the choice irrelevant.
+    """
 
     def __init__(self, model: Model, start_states: Sequence[Any]) -> None:
         super().__init__(model)
         self._start_states = start_states
 
     def initial(self) -> Any:
-        """Nowhere yet."""
         return UNCHOSEN_STATE
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The model's step; START chooses the state that the history begins in."""
         if f == CHOOSE_START_OP:
             return self._start_states[value] if state is UNCHOSEN_STATE else None
         if state is not UNCHOSEN_STATE:
@@ -80,11 +84,9 @@ class AnyStartStateModel(ModelWrapper):
         return None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """START changes the state."""
         return UPDATE if f == CHOOSE_START_OP else self.model.kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """START leads to the state that it chooses."""
         return (
             self._start_states[value]
             if f == CHOOSE_START_OP

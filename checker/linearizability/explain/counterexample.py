@@ -1,4 +1,4 @@
-"""A core: the few operations of a violation that contradict one another, whatever others did."""
+"""Types and helpers for counterexamples: a few operations that contradict each other."""
 
 from __future__ import annotations
 
@@ -19,14 +19,22 @@ from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
 from weaklink.harness.contracts.checker import OTHER_VALUE, DependencyEdge, FoldedChain
 from weaklink.harness.contracts.findings import FindingCode
 
-MAX_LISTED_OPS = 20  # operations that an explanation lists
+MAX_LISTED_OPS = 20  # Per explanation.
 
 
 class Counterexample(Struct, frozen=True):
-    """Tasks that have no order from any of `start_states`, the states that the object may begin in. They
-    begin at the rank `start_rank`, perhaps with an `anchor`
-    (checker/linearizability/explain/start_states.py). The `optional_ids` ones (by `at`) may have
-    happened in their time or not."""
+    """Operations that are not linearizable from any of the given start states.
+
+    The same type represents candidates and cuts (see start_states.py), which may be linearizable.
+
+    Attributes:
+        ops: The operations.
+        start_states: The states in which the object may be at `start_rank`.
+        start_rank: The rank at which the counterexample starts, or -1 for the start of the history.
+        anchor: The operation that determines the start state, if any.
+        optional_ids: The IDs of operations that may be omitted. If such an operation takes effect,
+            it does so between its call and its return.
+    """
 
     ops: list[Operation]
     start_states: list[Any]
@@ -36,38 +44,45 @@ class Counterexample(Struct, frozen=True):
 
     @property
     def starts_mid_history(self) -> bool:
-        """Whether it begins in the middle of the history."""
+        """Whether the operations before `start_rank` are summarized by the start states."""
         return self.start_rank >= 0
 
     @property
     def required_ops(self) -> list[Operation]:
-        """The tasks that must take effect."""
+        """The operations that must take effect."""
         return [op for op in self.ops if op.is_certain and op.op_id not in self.optional_ids]
 
     @property
     def relaxed_ops(self) -> list[Operation]:
-        """The tasks, of which the optional ones may take effect at any time after their calls."""
+        """The operations, with the return of each optional one moved to FOREVER."""
         return [make_optional(op) if op.op_id in self.optional_ids else op for op in self.ops]
 
     def starts_before(self, op: Operation) -> bool:
-        """Whether a task certainly comes after its beginning."""
+        """Return whether the start of the counterexample definitely precedes `op`."""
         if self.anchor is None:
             return op.call >= self.start_rank
         return op.op_id == self.anchor.op_id or op.call > self.anchor.ret
 
 
 class LinearizationPath(Struct, frozen=True):
-    """An order, by its last step: `op` came after the order `parent`, and led to `state`. `done_mask`
-    has a bit for each task that the search keeps count of. The empty order has no real task."""
+    """A partial linearization, stored as a linked list from its last step.
+
+    Attributes:
+        state: The state after `op`.
+        done_mask: A bit for each linearized operation that the search tracks.
+        op: The last operation. The empty path has a placeholder.
+        parent: The path without `op`, or None for the empty path.
+        earliest_rank: The earliest rank at which the last step can have taken effect.
+    """
 
     state: Any
     done_mask: int = 0
     op: Operation = Operation("", None, None, -1, FOREVER, -1)
     parent: LinearizationPath | None = None
-    earliest_rank: int = -1  # the earliest rank at which it can have come so far
+    earliest_rank: int = -1
 
     def prefixes(self) -> list[LinearizationPath]:
-        """Its beginnings, from the empty order to itself."""
+        """Return all prefixes of the path, from the empty one to the path itself."""
         chain = [self]
         while (parent := chain[-1].parent) is not None:
             chain.append(parent)
@@ -79,17 +94,17 @@ class _OtherValue:
         return OTHER_VALUE
 
 
-OTHER_STATE = _OtherValue()  # stands for all values that no operation looks for
+OTHER_STATE = _OtherValue()  # Represents all values that no operation observes.
 
 
 def observed_values(op: Operation) -> list[Any]:
-    """The values that a task of a register or a store compares with, or has seen."""
+    """Return the values that a register or key-value operation compared with or read."""
     compared = [op.value[0]] if op.f in ("cas", "refused") else []
     return [*compared, op.result] if op.f in (*READ_OPS, "refused") else compared
 
 
 def make_observer_predicate(model: Model, ops: Sequence[Operation]) -> Callable[[Operation], bool]:
-    """Tells of each of the tasks whether it never changes the state."""
+    """Build a predicate that tests whether one of `ops` never changes the state."""
     if model.overrides(Model.kind):
         return lambda op: model.kind(op.f, op.value, op.result) == OBSERVER
     op_classes, class_ids = classify_ops(ops)
@@ -98,22 +113,31 @@ def make_observer_predicate(model: Model, ops: Sequence[Operation]) -> Callable[
     return lambda op: op.op_id in observers
 
 
-# A story: which tasks contradict one another and how, before it is told as an anomaly.
+# Explanations, the intermediate form between a violation and an Anomaly.
 
-CAS_CHAIN_LABEL = "was replaced"  # the label of an edge from a writer to a compare-and-set of it
-MIN_FOLDED_OPS = 2  # operations between the ends of a chain: fewer are drawn as they are
+CAS_CHAIN_LABEL = "was replaced"  # Labels an edge from a write to the cas that replaced its value.
+MIN_FOLDED_OPS = 2  # Chains with fewer inner operations are plotted in full.
 
 
 class ViolationExplanation(Struct, frozen=True):
-    """What contradicts what: tasks of the core, edges between them by `at`, and the sentence.
+    """The operations, edges and sentence that explain a violation.
 
-    `kind` is the kind of violation. `verified` says whether the core contradicts itself when it is
-    judged alone, from the states `start_states` (none: from the beginning). `omitted_count` tasks belong to it
-    besides the core. `culprit` is the task that the sentence accuses, where that is not the one that
-    returned last; `newer_op` the one that shows what it should have seen.
+    Edges and the ID attributes refer to operations by `op_id`.
 
-    Operations by `at`: those of `optional_ids` may have happened or not. `failed_op_id` failed, though somebody
-    saw what it asked for. `required_ids` are those whose answers it rests on, if that is known already.
+    Attributes:
+        code: The code of the finding.
+        ops: The operations of the counterexample to show.
+        edges: The ordering constraints between them.
+        sentence: The description for the user.
+        kind: The kind of violation.
+        verified: Whether the counterexample is non-linearizable in isolation; None if unknown.
+        start_states: The formatted start states. Empty if it starts at the start of the history.
+        omitted_count: The number of operations of the counterexample that are not in `ops`.
+        culprit: The offending operation, if it is not the one that returned last.
+        newer_op: The operation that shows which value the culprit should have seen.
+        optional_ids: The operations that may or may not have taken effect.
+        failed_op_id: A failed operation whose value was observed nevertheless.
+        required_ids: The operations whose responses the violation depends on, if already known.
     """
 
     code: FindingCode
@@ -138,7 +162,7 @@ def build_explanation(
     sentence: str,
     kind: str,
 ) -> ViolationExplanation:
-    """An explanation whose core are these tasks, each once, in the order of the history."""
+    """Build an explanation, with `ops` deduplicated and sorted in history order."""
     by_id = {op.op_id: op for op in ops}
     return ViolationExplanation(
         code, tuple(by_id[op_id] for op_id in sorted(by_id)), tuple(edges), sentence, kind
@@ -146,12 +170,12 @@ def build_explanation(
 
 
 def real_time_edge(earlier_id: int, later_id: int) -> DependencyEdge:
-    """The edge between two operations (by `at`) of which one returned before the other's call."""
+    """Create an edge stating that one operation returned before another was called."""
     return DependencyEdge(earlier_id, later_id, "rt", "returned before it was called")
 
 
 def real_time_edges(ops: Sequence[Operation]) -> list[DependencyEdge]:
-    """Real time among few operations, without what follows from the rest."""
+    """Return the transitive reduction of the real-time order on a few operations."""
     precedes = {(a.op_id, b.op_id) for a in ops for b in ops if a.ret < b.call}
     op_ids = [op.op_id for op in ops]
     return [
@@ -164,15 +188,17 @@ def real_time_edges(ops: Sequence[Operation]) -> list[DependencyEdge]:
 def fold_cas_chains(
     edges: Sequence[DependencyEdge], keep_id: int
 ) -> tuple[list[DependencyEdge], list[FoldedChain]]:
-    """The edges with every long chain of compare-and-sets as one arrow, which says how many lie
-    between; and these chains. `keep_id` is an operation (by `at`) that no chain may hide."""
+    """Replace each long chain of compare-and-sets with one edge that shows its length.
+
+    The operation with ID `keep_id` is never hidden. Returns the new edges and the folded chains.
+    """
     incoming, outgoing = (
         group_by(edges, lambda edge: edge.target),
         group_by(edges, lambda edge: edge.source),
     )
 
     def is_inner_link(op_id: int) -> bool:
-        """Whether an operation only leads on from one compare-and-set to the next."""
+        """Return whether an operation has only one chain edge in and one chain edge out."""
         labels = (
             [edge.label for edge in adjacent.get(op_id, ())] for adjacent in (incoming, outgoing)
         )

@@ -1,4 +1,4 @@
-"""Explaining an invalid key: the few operations that contradict one another, and one sentence."""
+"""Build the anomaly for a non-linearizable key: a counterexample and its description."""
 
 from __future__ import annotations
 
@@ -59,13 +59,13 @@ from weaklink.harness.contracts.checker import Anomaly, CheckBudget, DependencyE
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 
-MAX_WINDOW_OPS = 500  # of a window, nearest to the failing operation
-# of work to find out whether a violation rests on an answer that was given later
+MAX_WINDOW_OPS = 500  # The operations nearest to the failing one are kept.
+# The work limit for testing whether a violation depends on a later response.
 RECHECK_SLICES = 64
 
 MONITOR_EXPLAINERS: dict[
     str, Callable[[History, Any, Operation], ViolationExplanation]
-] = {  # by exact algorithm
+] = {  # By monitor name.
     "unique values": registers.explain_violation,
     "growing": counters_and_lists.explain_violation,
     "queue monitor": queues.explain_violation,
@@ -86,8 +86,11 @@ def explain_key(
     budget: CheckBudget,
     stale_suffix: str = "",
 ) -> Anomaly:
-    """The anomaly of an invalid key. Where reads may be behind, `stale_suffix` ends the headline of a
-    stale read: ", more than 5 ms earlier"."""
+    """Build the anomaly that explains why the operations on a key are not linearizable.
+
+    `stale_suffix` is appended to the headline of a stale read when some staleness is allowed, as in
+    ", more than 5 ms earlier".
+    """
     original_model, model = model, as_model(model.specialize([op.f for op in ops]))
     ops, end_rank = as_op_table(ops), verdict.end_rank
     explanation, counterexample = _explain_with_monitor(history, model, ops, end_rank)
@@ -138,8 +141,14 @@ def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:
 def _explain_with_monitor(
     history: History, model: Model, ops: OperationTable, end_rank: int
 ) -> tuple[ViolationExplanation | None, Counterexample | None]:
-    """The story of the contradiction that an exact algorithm names, if one does; and the core whose
-    orders may be shown. It is verified if its operations alone have the same kind of violation."""
+    """Explain a violation with the specialized monitor that applies, if there is one.
+
+    The explanation counts as verified if its operations alone have the same kind of violation.
+
+    Returns:
+        The explanation, and the counterexample for which to show partial linearizations. Either may
+            be None.
+    """
     monitor = registry.select_monitor(model, ops)
     if not (
         monitor
@@ -158,7 +167,7 @@ def _explain_with_monitor(
             verified=False,
             optional_ids=frozenset(op.op_id for op in isolated_ops if not op.is_certain),
         )
-        # else a chain is cut short
+        # The values differ if a chain was truncated.
         if all(strict_equal(op.value, value_by_id.get(op.op_id)) for op in isolated_ops):
             counterexample = Counterexample(isolated_ops, [model.initial()])
     else:
@@ -175,17 +184,20 @@ def _explain_with_monitor(
 def _find_detection_rank(
     model: Model, ops: Sequence[Operation], search_end: int, budget: CheckBudget
 ) -> int:
-    """Where the violation is complete for somebody who knows no answer before it is given. The
-    searches know them all, and so may stop at the first of two transactions that each saw what the
-    other wrote, though only the answer of the second tells that something is wrong."""
+    """Return the first rank at which the responses received so far prove the violation.
+
+    Searches know all responses in advance. If two transactions each saw the other's write, a search
+    may stop at the first return, although only the second response reveals the problem. Returns
+    `search_end` if no later rank is established.
+    """
     initial = model.initial()
     pending = [
         op
         for op in ops
         if op.call <= search_end < op.ret < FOREVER
-        and not strict_equal(op.result, op.value)  # which tells nothing
+        and not strict_equal(op.result, op.value)  # An echo carries no information.
         and step_ignoring_result(model, initial, op.f, op.value)
-        not in (None, initial)  # as a read does not
+        not in (None, initial)  # Excludes reads.
     ]
     for end_rank in [search_end, *sorted(op.ret for op in pending)]:
         if not pending or budget.exceeded_limit():
@@ -206,7 +218,7 @@ def _find_detection_rank(
 
 
 def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> Anomaly:
-    """A story as an anomaly, with the window around it and the fault that was in force."""
+    """Convert an explanation to an anomaly, with the surrounding operations and active fault."""
     history, ops, explanation, culprit = (
         context.history,
         context.ops,
@@ -230,7 +242,7 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
     edges, folds = fold_cas_chains(explanation.edges, last_op.op_id)
     hidden = {op_id for fold in folds for op_id in fold.ops}
     optional = explanation.optional_ids
-    if not explanation.start_states:  # of an operation without an answer there is nothing to say
+    if not explanation.start_states:  # Indeterminate operations need not be marked as optional.
         optional &= {op.op_id for op in ops if op.is_certain}
     invocation, completion = events[culprit.op_id], events[partner[culprit.op_id]]
     fault_suffix = format_fault_context(
@@ -269,6 +281,6 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
 def to_history_edges(
     history: History, edges: Sequence[DependencyEdge]
 ) -> tuple[DependencyEdge, ...]:
-    """The edges of a story as an anomaly has them."""
+    """Convert the endpoints of edges from operation IDs to the history's op indices."""
     index = history.op_index
     return tuple(replace(e, source=index(e.source), target=index(e.target)) for e in edges)

@@ -1,4 +1,4 @@
-"""Explaining a violation that a search found: its core, and what the object could have been."""
+"""Explain a violation that a search found, with a counterexample and the possible states."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.history.history import History
 
 PROBE_OP = "look whether it is this"
-MAX_PROBED_STATES = 40  # that are looked for; a sentence has room for fewer
-STATE_SEARCH_SLICES = 8  # of work to find them
-MAX_PROBE_WORK = 40_000  # to try them all
+MAX_PROBED_STATES = 40  # More than a message can list.
+STATE_SEARCH_SLICES = 8  # The work limit for finding the candidate states.
+MAX_PROBE_WORK = 40_000  # The work limit for probing all of them.
 
 
 def explain_search_violation(
@@ -52,7 +52,11 @@ def explain_search_violation(
     responses: ResponseMinimizer,
     budget: CheckBudget,
 ) -> tuple[ViolationExplanation, Counterexample | None]:
-    """The story of a violating prefix, and the core whose orders may be shown, if there is one."""
+    """Explain a non-linearizable prefix that ends with the return of `last_op`.
+
+    Returns:
+        The explanation, and the counterexample for which to show partial linearizations, if any.
+    """
     model, prefix = cuts.model, cuts.ops
     example = minimize_counterexample(cuts, last_op, budget)
     states = find_possible_states(
@@ -87,8 +91,10 @@ def explain_search_violation(
 def _counterexample_from_ids(
     cuts: HistoryCuts, required_ids: set[int], nearby_ops: Sequence[Operation]
 ) -> Counterexample:
-    """The core of the tasks whose answers are `required_ids` (by `at`). As far as there is room it also
-    has the updates `nearby_ops` them, which may have happened or not."""
+    """Build a counterexample from the operations whose IDs are in `required_ids`.
+
+    Updates from `nearby_ops` are added as optional operations, up to a total of MAX_LISTED_OPS.
+    """
     others = [
         make_optional(op)
         for op in nearby_ops
@@ -106,9 +112,12 @@ def _counterexample_from_ids(
 
 
 def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Counterexample | None:
-    """A core with the updates that it leaves out, since an order without them could stop for a
-    false reason: a lock would still be held for want of its release. A register needs only the
-    writes that somebody can see. None if that amounts to the orders of all operations."""
+    """Add the omitted updates to a counterexample, for showing partial linearizations.
+
+    Without them, a linearization could get stuck for a false reason, such as a lock whose release
+    is missing. A register needs only the writes that can be observed. Returns None if the result
+    would amount to linearizing the whole prefix.
+    """
     expanded = cuts.with_all_updates(example)
     original_ids = {op.op_id for op in example.ops}
     if cuts.is_register:
@@ -121,8 +130,10 @@ def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Cou
 
 
 def verify_counterexample(model: Model, example: Counterexample) -> bool | None:
-    """Whether a core has no order, judged alone. If the plainest search takes too long, the relaxed
-    one may still say yes. Else None."""
+    """Return whether a counterexample is non-linearizable in isolation, or None if undecided.
+
+    If the brute-force search takes too long, the relaxed search may still confirm it.
+    """
     verdict = verify.is_nonlinearizable(
         model, example.ops, example.start_states, example.optional_ids
     )
@@ -140,8 +151,11 @@ def verify_counterexample(model: Model, example: Counterexample) -> bool | None:
 def find_possible_states(
     model: Model, example: Counterexample, last_op: Operation, budget: CheckBudget
 ) -> list[Any]:
-    """The states in which `last_op` could have found the object: for each, some order of the core's
-    other tasks passes it while `last_op` is open. Empty if that takes too long to say."""
+    """List the states in which `last_op` could have found the object.
+
+    A state is possible if some linearization of the other operations reaches it while `last_op` is
+    pending. Returns an empty list if this takes too long to determine.
+    """
     if len(example.ops) > verify.MAX_OPS:
         return []
     start_model, ops = to_checkable_history(model, example)
@@ -171,14 +185,12 @@ def find_possible_states(
 
 
 class StateProbeModel(ModelWrapper):
-    """A model with one more operation, PROBE: legal in one state, given by its tag."""
+    """Adds PROBE_OP to a model. It is legal only in the state with the given `strict_key`."""
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Look at the state, or do what the model does."""
         if f == PROBE_OP:
             return state if strict_key(state) == value else None
         return self.model.step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """To look changes nothing."""
         return OBSERVER if f == PROBE_OP else self.model.kind(f, value, result)

@@ -1,4 +1,4 @@
-"""Idle operations: those that may have happened or not, and make no difference either way."""
+"""Remove optional operations that cannot affect whether a history is linearizable."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 from weaklink.checker.linearizability.encode.operations import Operation, classify_ops
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model, strict_key
 
-MAX_OP_CLASSES = 3_000  # distinct operations; the work grows with the square of their number
+MAX_OP_CLASSES = 3_000  # The work is quadratic in the number of classes.
 
 
 def drop_irrelevant_ops(
@@ -17,29 +17,28 @@ def drop_irrelevant_ops(
     start_states: Sequence[Any],
     optional_ids: Collection[int] = (),
 ) -> list[Operation]:
-    """The tasks without those of unknown outcome, or of `optional_ids` (by `at`), that no order from
-    one of `start_states` can gain from. All stay if very many are distinct, or if the model does not say
-    what kinds its operations are of.
+    """Drop the optional operations that cannot help any linearization from `start_states`.
 
-    An operation is optional where its outcome is not known, or not looked at. It may be left out of
-    an order, but leaving it out of a *history* can make a legal one illegal: it may be what
-    explains a read. These can be dropped:
+    An operation is optional if it is indeterminate or its ID is in `optional_ids`. Nothing is
+    dropped if there are too many operation classes, or if the model does not define `kind`.
 
-    Looking    what only observes. Proof: leave it out, and the others find the same states.
-    Impossible what is legal in no state that the object can come to: neither in one that it begins
-               in, nor in the landing of an operation that is blind or legal in another such state
-               (the least set that is closed so). Proof: no order takes it. (A *landing* is the one
-               state that an update leads to.)
-    Unseen     a set U of updates such that whatever is neither blind nor in U, and is legal in the
-               landing of some u of U, had returned before u was called. Proof: where an order takes
-               operations of U, look at what comes next that is not in U. It cannot be one that
-               returned before the last u of that run was called, since it would come before u in
-               real time; and no other is legal there, but for blind ones. So it is blind, or
-               nothing comes. Leave the run out: a blind operation is still legal, and leads to the
-               same state. The largest such set is found by taking out, again and again, whose
-               landing somebody outside can see.
+    An optional operation may be omitted from a linearization, but omitting it from a *history* can
+    make a legal history illegal, because it may explain a read. These can safely be dropped:
 
-    Dropping some may bare others, hence the loop.
+    - Observers. Proof: without one, all other operations find the same states.
+    - Impossible operations, which are legal in no reachable state. The reachable states are the
+      least set that contains the start states, and the resulting state of each operation that is
+      blind or legal in a reachable state. Proof: no linearization contains such an operation.
+    - Unobserved updates: a set U such that any operation that is not blind, is not in U, and is
+      legal in the resulting state of some u in U, returned before u was called. Proof: take a run
+      of operations from U in a linearization, and consider the operation that follows it. It cannot
+      have returned before the last u of the run was called, because it would then precede u in real
+      time. Any other operation that is legal there is blind. So the next operation is blind, or
+      there is none. Without the run, a blind operation is still legal and leads to the same state.
+      The largest such set is found by repeatedly removing updates whose resulting state an
+      operation outside the set can observe.
+
+    Dropping operations can make others irrelevant, so this repeats until nothing changes.
     """
     if not model.overrides(Model.kind) or len(classify_ops(ops)[0]) > MAX_OP_CLASSES:
         return list(ops)
@@ -61,7 +60,7 @@ def _op_kind(model: Model, op: Operation) -> int:
 
 
 def _resulting_state(model: Model, op: Operation) -> Any:
-    """The state that an update leads to, or None where that is not known to be one."""
+    """Return the state that an update always leads to, or None if no such state is known."""
     kind = _op_kind(model, op)
     if kind == BLIND:
         return model.step(model.initial(), op.f, op.value, op.result)
@@ -74,7 +73,7 @@ def _drop_impossible(
     start_states: Sequence[Any],
     optional_ids: Collection[int],
 ) -> Sequence[Operation]:
-    """Leave out the optional tasks that are legal in no state that can be reached."""
+    """Drop the optional operations that are legal in no reachable state."""
     reached = {strict_key(state): state for state in start_states}
     waiting = [op for op in ops if _op_kind(model, op) != OBSERVER]
     unvisited = list(reached.values())
@@ -84,7 +83,7 @@ def _drop_impossible(
             if not _is_legal_in(model, op, state):
                 still_waiting.append(op)
             elif (next_state := _resulting_state(model, op)) is None:
-                return ops  # it may lead anywhere
+                return ops  # The operation could lead to any state.
             elif strict_key(next_state) not in reached:
                 reached[strict_key(next_state)] = next_state
                 unvisited.append(next_state)
@@ -100,9 +99,8 @@ def _is_legal_in(model: Model, op: Operation, state: Any) -> bool:
 def _drop_unobserved(
     model: Model, ops: Sequence[Operation], optional_ids: Collection[int]
 ) -> list[Operation]:
-    """Leave out the optional tasks whose state no task can see: go from the tasks that see back to
-    what they can see."""
-    # a state, and who leads there, the latest first
+    """Drop the optional updates whose resulting state no remaining operation can observe."""
+    # Each resulting state, with the operations that lead to it, latest call first.
     writers_by_state: dict[Any, tuple[Any, list[Operation]]] = {}
     visible = []
     for op in sorted(ops, key=lambda op: -op.call):
@@ -110,7 +108,7 @@ def _drop_unobserved(
             writers_by_state.setdefault(strict_key(state), (state, []))[1].append(op)
         else:
             visible.append(op)
-    for observer in visible:  # it grows
+    for observer in visible:  # The list grows during iteration.
         for state, writers in (
             writers_by_state.values() if _op_kind(model, observer) != BLIND else ()
         ):

@@ -1,14 +1,14 @@
-"""Finding a small core of a violation that a search found.
+"""Find a small counterexample for a violation that a search found.
 
-A core is a cut (checker/linearizability/explain/start_states.py) and a few operations after it that
-are *kept*. Every other update may have happened or not, and other observers are dropped. An order
-of the history is an order of every such core, so a core without an order proves that the history
-has none.
+A candidate consists of a cut (see start_states.py) and a few *kept* operations after it. All other
+updates are optional, and all other observers are dropped. Any linearization of the history yields
+one of the candidate, so a non-linearizable candidate proves that the history is not linearizable.
 
-Keeping more never makes a contradiction go away. So operations are kept until they contradict one
-another, and then `minimize_subset` leaves out those that are not needed. The relaxed search judges first: it
-is quick however many operations overlap, and its orders show what to keep next. It cannot follow an
-object with many states, such as a queue. Then the algorithms that decide are asked, by trial.
+Keeping more operations never removes a contradiction. Operations are therefore added until they
+contradict each other, and `minimize_subset` then removes the unnecessary ones. The relaxed search
+is tried first: it is fast at any concurrency, and its linearizations show which operation to keep
+next. It cannot handle objects with many states, such as queues. For those, each candidate is
+rechecked with the regular algorithms.
 """
 
 from __future__ import annotations
@@ -30,24 +30,27 @@ from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.string_abstraction import drop_unobservable_ops
 from weaklink.harness.contracts.checker import CheckBudget
 
-SHORT_HISTORY_OPS = 300  # tasks of a history that is short enough to be told from its beginning
-MAX_OPS_AFTER_CUT = 3_000  # tasks with an answer after a cut, for the relaxed search
-# tasks that are added to a core, and to one with an anchor
+SHORT_HISTORY_OPS = 300  # Up to this length, a counterexample may start at the beginning.
+MAX_OPS_AFTER_CUT = 3_000  # Completed operations, for the relaxed search.
+# Operations added to a candidate, without and with an anchor.
 MAX_ADDED_OPS, MAX_ADDED_OPS_WITH_ANCHOR = (40, 12)
-MAX_PAIRS = 150  # of operations before the last one, and again of those that overlap it
-MAX_CONFIGURATIONS = 20_000  # configurations looked at for all pairs, and again for all anchors
-MAX_CANDIDATES = 5  # cores, of which the smallest is taken
-SMALL_ENOUGH_OPS = 3  # operations of a core that is small enough
-MAX_RECHECK_WORK = 300_000  # for all trials
+MAX_PAIRS = 150  # Applies separately to operations that precede and that overlap the last one.
+MAX_CONFIGURATIONS = 20_000  # Applies separately to all pairs and to all anchors.
+MAX_CANDIDATES = 5  # The smallest of these is used.
+SMALL_ENOUGH_OPS = 3  # A counterexample of this size ends the search.
+MAX_RECHECK_WORK = 300_000  # For all rechecks together.
 
-# a cut, and the tasks that are kept in any case
+# A cut, and the operations that are always kept.
 SeedCandidate = tuple[Counterexample, list[Operation]]
 
 
 def minimize_counterexample(
     cuts: HistoryCuts, last_op: Operation, budget: CheckBudget
 ) -> Counterexample:
-    """A small core of a violating prefix. `last_op` returns at its end, and is always kept."""
+    """Find a small counterexample in the non-linearizable prefix `cuts.ops`.
+
+    The prefix ends with the return of `last_op`, which is always part of the result.
+    """
     finder = CounterexampleFinder(cuts, last_op, budget)
     example = finder.find_smallest(finder.anchor_seeds(), MAX_ADDED_OPS_WITH_ANCHOR)
     if example is None:
@@ -65,14 +68,17 @@ def _smallest(examples: Iterable[Counterexample | None]) -> Counterexample | Non
 
 
 class CounterexampleFinder:
-    """Looks for cores with the relaxed search."""
+    """Finds counterexamples with the relaxed search."""
 
     def __init__(self, cuts: HistoryCuts, last_op: Operation, budget: CheckBudget) -> None:
         self._cuts, self._last_op, self._budget = cuts, last_op, budget
 
     def pair_seeds(self) -> Iterator[SeedCandidate]:
-        """The last operation with one other: first those that had returned before it was called,
-        then those that overlap it. Of both, the ones that returned last come first."""
+        """Yield candidates that pair the last operation with one other operation.
+
+        Operations that precede it come first, then those that overlap it. Within each group, later
+        returns come first.
+        """
         cuts, last_op = self._cuts, self._last_op
         for offset in (cuts.count_unreturned(last_op.call), 0):
             for op in cuts.by_return[offset : offset + MAX_PAIRS]:
@@ -80,14 +86,17 @@ class CounterexampleFinder:
                     yield cuts.cut_at(min(op.call, last_op.call)), [last_op, op]
 
     def anchor_seeds(self) -> Iterator[SeedCandidate]:
-        """The last operation with an anchor."""
+        """Yield candidates that pair the last operation with each anchor."""
         for cut in self._cuts.anchor_cuts(self._last_op):
             yield cut, [cut.anchor, self._last_op] if cut.anchor else [self._last_op]
 
     def find_smallest(
         self, seeds: Iterable[SeedCandidate], max_added: int
     ) -> Counterexample | None:
-        """The smallest of the first cores that these guesses lead to, with `max_added` tasks more."""
+        """Return the smallest of the first few counterexamples grown from `seeds`, or None.
+
+        At most `max_added` operations are added to each seed.
+        """
         examples: list[Counterexample] = []
         visited = 0
         for cut, seed_ops in seeds:
@@ -112,8 +121,11 @@ class CounterexampleFinder:
         return _smallest(examples)
 
     def search_backwards(self, distance: int) -> Counterexample | None:
-        """The first core that is found by cutting so many calls before the last operation's, and
-        then twice as far back each time."""
+        """Find a counterexample by cutting the history ever earlier, or return None.
+
+        The first cut is `distance` calls before the last operation, and the distance doubles each
+        time.
+        """
         ops, seed_ops = self._cuts.ops, [self._last_op]
         last_index = next(i for i, op in enumerate(ops) if op.op_id == self._last_op.op_id)
         added: list[Operation] = []
@@ -144,8 +156,11 @@ class CounterexampleFinder:
         added: list[Operation],
         max_added: int,
     ) -> bool:
-        """Whether the given and the added tasks come to contradict one another. As long as they
-        have an order, a task that refutes it is added."""
+        """Append operations to `added` until they and `seed_ops` are not linearizable.
+
+        Each step adds an operation that refutes the current linearization. Returns whether a
+        contradiction was reached.
+        """
         while (order := search.find_order(seed_ops + added)) is not None:
             refuting = (
                 search.find_refuting_ops(order, seed_ops + added) if len(added) < max_added else []
@@ -158,8 +173,7 @@ class CounterexampleFinder:
     def _minimize(
         self, search: RelaxedSearch, seed_ops: list[Operation], added: list[Operation]
     ) -> Counterexample:
-        """The core of tasks that contradict one another: as few as can be, cut as late as can
-        be."""
+        """Build a counterexample with as few of `added` and as late a cut as possible."""
         cuts, cut = self._cuts, search.cut
         added = minimize_subset(added, lambda subset: search.is_nonlinearizable(seed_ops + subset))
         start_rank = min(op.call for op in seed_ops + added)
@@ -176,8 +190,11 @@ class CounterexampleFinder:
 def minimize_by_rechecking(
     cuts: HistoryCuts, last_op: Operation, budget: CheckBudget
 ) -> Counterexample:
-    """A core that is found by trial; the whole prefix if none is. The operations that were called
-    last are kept, twice as many each time, until they contradict one another."""
+    """Find a counterexample by rechecking subsets, or return the whole prefix if that fails.
+
+    The most recently called operations are kept, twice as many each time, until they contradict
+    each other. That set is then minimized.
+    """
     checker = BoundedChecker(budget, MAX_RECHECK_WORK)
 
     def is_sufficient(kept: Sequence[Operation]) -> bool:
@@ -199,8 +216,10 @@ def minimize_by_rechecking(
 
 
 def build_counterexample(cuts: HistoryCuts, kept: Sequence[Operation]) -> Counterexample:
-    """The core in which all but the kept tasks are forgotten. It is cut just before the first of
-    them, if the states there are known."""
+    """Build a candidate in which only the `kept` operations are required.
+
+    It is cut just before the first of them if the states at that point are known.
+    """
     cut = cuts.cut_at(min(op.call for op in kept))
     if not cut.start_states or cut.start_rank == cuts.ops[0].call:
         cut = cuts.cut_at(-1)

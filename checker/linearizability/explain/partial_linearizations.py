@@ -1,12 +1,13 @@
-"""Attempts: how far orders of a few operations get, and why nothing can come next.
+"""Find the longest partial linearizations of a counterexample, and why each one is stuck.
 
-The search goes from return to return as the frontier search does, and keeps a short way to every
-configuration. It uses two rules of that search, which any reader can follow. An observer is placed
-as soon as it is legal (R1). Of open operations of one class, the first to return is taken (R2).
+Like the frontier search, this search advances from one return to the next, and it keeps a short
+path to each configuration. It uses two pruning rules of that search that are easy for a reader to
+follow. An observer is linearized as soon as it is legal (R1). Among pending operations of one
+class, the first to return is chosen (R2).
 
-A configuration is also left out if another differs only in that it has used fewer unanswered
-operations. So not all orders are found. But every state is, in which the operation that must come
-next is refused, each with a shortest order that leads there.
+A configuration is also pruned if another differs only in having used fewer indeterminate
+operations. The search therefore does not find all linearizations. It does find every state in which
+the next required operation is illegal, each with a shortest path to it.
 """
 
 from __future__ import annotations
@@ -37,19 +38,19 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.history.history import History
 
-MAX_LINEARIZATIONS = 5  # orders that are told
-MAX_EARLIER_DEAD_ENDS = 50  # of those that stop before the last ones
-MAX_OPS = 2_000  # that are looked at
-COMPARISONS_PER_VISIT = 64  # configurations compared take as long as one is looked at
-BUDGET_POLL_INTERVAL = 100  # configurations between two looks at the budget
-MAX_CONFIGURATIONS = 10_000  # configurations; beyond that nothing is told
-# tasks and configurations of an order of all beside the core's
+MAX_LINEARIZATIONS = 5  # Reported per anomaly.
+MAX_EARLIER_DEAD_ENDS = 50  # Dead ends retained from earlier returns.
+MAX_OPS = 2_000  # Longer prefixes are not searched.
+COMPARISONS_PER_VISIT = 64  # This many comparisons cost as much as visiting one configuration.
+BUDGET_POLL_INTERVAL = 100  # In configurations.
+MAX_CONFIGURATIONS = 10_000  # Beyond this, nothing is reported.
+# Limits for linearizing the full prefix in addition to the counterexample.
 MAX_FULL_PREFIX_OPS, MAX_FULL_PREFIX_CONFIGURATIONS = (300, 2_000)
 MAX_ILLEGAL_OPS = 12
-MAX_SHOWN_STEPS = 60  # of an order, the last ones
+MAX_SHOWN_STEPS = 60  # Only the last steps of a linearization are shown.
 
 
-# a task that must come next, and an order after which it cannot
+# An operation that must come next, and a partial linearization after which it is illegal.
 StuckOrder = tuple[Operation, LinearizationPath]
 
 
@@ -61,13 +62,15 @@ def find_partial_linearizations(
     example: Counterexample | None,
     budget: CheckBudget,
 ) -> tuple[PartialLinearization, ...]:
-    """How far orders get in the violating prefix that ends at rank `end_rank`; none if that takes too
-    long to say.
+    """Return the longest partial linearizations of the prefix that ends at rank `end_rank`.
 
-    Orders of a `example` are easier to follow than those of all operations. It must lack no update
-    that would change why an order stops, or its reasons would be false. A core with one update says
-    too little, since what was there instead is not in it. In a short history the longest order of
-    all operations comes last as well, so that each operation has an answer.
+    Linearizations of `example` are preferred, because they are easier to follow than those of all
+    operations. It must contain every update that affects why a linearization gets stuck, or the
+    reasons would be false. A counterexample with only one update is not used, because it does not
+    show what the value was instead. For a short history, the longest linearization of the full
+    prefix is appended, so that every operation is accounted for.
+
+    Returns an empty tuple if the search takes too long.
     """
     count = bisect_right(ops, end_rank, key=lambda op: op.call)
     linearizations: tuple[PartialLinearization, ...] = ()
@@ -105,7 +108,7 @@ def _count_updates(model: Model, ops: Sequence[Operation]) -> int:
 
 
 class _PartialLinearizationSearch:
-    """The orders of a core. From each of its states at `most` so many are looked at."""
+    """Searches a counterexample, visiting at most `max_visits` configurations per start state."""
 
     def __init__(
         self, model: Model, example: Counterexample, max_visits: int, budget: CheckBudget
@@ -121,7 +124,8 @@ class _PartialLinearizationSearch:
         self._class_by_id = dict(zip((op.op_id for op in ops), classify_ops(ops)[1], strict=True))
         self._bit_by_id = bit = {op.op_id: 1 << i for i, op in enumerate(ops)}
         self._required_mask = sum(bit[op.op_id] for op in ops if op.is_certain)
-        # It is too late for a task once it is done, or one that was called after it had returned.
+        # An operation is unavailable once it is linearized, or once one that follows it in real
+        # time is.
         self._too_late_mask = bit | {
             op.op_id: bit[op.op_id] + sum(bit[other.op_id] for other in ops if other.call > op.ret)
             for op in example.ops
@@ -132,8 +136,10 @@ class _PartialLinearizationSearch:
         self._visits = 0.0
 
     def find_longest(self, history: History) -> tuple[PartialLinearization, ...]:
-        """The longest partial orders, different by where and in which state they stop; none where
-        an order is found, or that takes too long."""
+        """Return the longest partial linearizations, one for each stuck operation and state.
+
+        Returns an empty tuple if a complete linearization exists or the search takes too long.
+        """
         dead_ends: list[StuckOrder] = []
         for start in self._example.start_states:
             if not (found := self._find_dead_ends(start)):
@@ -149,11 +155,13 @@ class _PartialLinearizationSearch:
             for dead_end in [*distinct.values()][:MAX_LINEARIZATIONS]
         )
 
-    # Finding where they stop
+    # Finding dead ends.
 
     def _find_dead_ends(self, start: Any) -> list[StuckOrder]:
-        """Every state that an order cannot go on from, with a short order to it, the last ones
-        first; none where there is an order of all, or too much to look at."""
+        """Return each dead-end state reachable from `start` with a short path to it, latest first.
+
+        Returns an empty list if a complete linearization exists or a limit is reached.
+        """
         self._visits = 0
         frontier = [LinearizationPath(start)]
         dead_ends: list[StuckOrder] = []
@@ -170,13 +178,16 @@ class _PartialLinearizationSearch:
     def _advance_frontier(
         self, goal: Operation, frontier: Sequence[LinearizationPath], open_ops: Sequence[Operation]
     ) -> tuple[list[LinearizationPath], list[LinearizationPath]]:
-        """The orders that have the goal, and those that cannot come to have it."""
+        """Extend the paths in `frontier` until they include `goal`.
+
+        Returns the paths that include it, and the paths from which it cannot be reached.
+        """
         queue: list[LinearizationPath] = []
-        predecessors: dict[int, list[int]] = {}  # by place in the queue: those that lead to it
+        predecessors: dict[int, list[int]] = {}  # By index in `queue`.
         known: dict[Hashable, list[int]] = {}
 
         def enqueue(order: LinearizationPath) -> int:
-            """The place of an order that goes at least as far; this one is added if none does."""
+            """Return the index of a path that subsumes `order`, queuing it if none does."""
             similar = known.setdefault(
                 (order.done_mask & self._required_mask, strict_key(order.state)), []
             )
@@ -193,7 +204,7 @@ class _PartialLinearizationSearch:
         ):
             enqueue(order)
         at_goal = []
-        for i, order in enumerate(queue):  # it grows
+        for i, order in enumerate(queue):  # The list grows during iteration.
             self._visits += 1
             if self._visits > self._max_visits or (
                 i % BUDGET_POLL_INTERVAL == 0 and self._budget.exceeded_limit()
@@ -205,7 +216,7 @@ class _PartialLinearizationSearch:
                 for successor in self._successors(order, open_ops):
                     predecessors.setdefault(enqueue(successor), []).append(i)
         viable, pending = set(at_goal), list(at_goal)
-        for i in pending:  # it grows
+        for i in pending:  # The list grows during iteration.
             pending += set(predecessors.get(i, ())) - viable
             viable.update(predecessors.get(i, ()))
         return [queue[i] for i in at_goal], [
@@ -215,7 +226,7 @@ class _PartialLinearizationSearch:
     def _successors(
         self, order: LinearizationPath, open_ops: Sequence[Operation]
     ) -> Iterator[LinearizationPath]:
-        """The orders that are one update longer."""
+        """Yield each extension of `order` by one update and the observers that it makes legal."""
         first_by_class: dict[int, Operation] = {}
         for op in self._remaining_ops(order, open_ops):
             first_by_class.setdefault(self._class_by_id[op.op_id], op)
@@ -231,7 +242,7 @@ class _PartialLinearizationSearch:
     def _apply_observers(
         self, order: LinearizationPath, open_ops: Sequence[Operation]
     ) -> LinearizationPath:
-        """The order with every observer that is legal where it has come to."""
+        """Extend `order` with every pending observer that is legal in its final state."""
         for op in self._remaining_ops(order, open_ops):
             if self._is_observer(op) and self._step(order.state, op) is not None:
                 order = LinearizationPath(
@@ -245,12 +256,12 @@ class _PartialLinearizationSearch:
     def _step(self, state: Any, op: Operation) -> Any:
         return self._model.step(state, op.f, op.value, op.result)
 
-    # Telling why
+    # Describing dead ends.
 
     def _describe_dead_end(
         self, history: History, goal: Operation, order: LinearizationPath
     ) -> PartialLinearization:
-        """How far an order came, and why it stops there."""
+        """Describe the steps of `order`, and why it cannot be extended to include `goal`."""
         all_prefixes = order.prefixes()
         orders = all_prefixes[-1 - MAX_SHOWN_STEPS :]
         state_texts = [self._model.format_state(order.state) for order in orders]
@@ -280,7 +291,7 @@ class _PartialLinearizationSearch:
     def _explain_next_ops(
         self, goal: Operation, order: LinearizationPath
     ) -> Iterator[tuple[Operation, str]]:
-        """The tasks that could come next, each with why it cannot; the goal comes first."""
+        """Yield each candidate for the next step with the reason why it fails, `goal` first."""
         model, state = self._model, order.state
         others = [
             op
@@ -296,8 +307,10 @@ class _PartialLinearizationSearch:
     def _earlier_illegal_positions(
         self, goal: Operation, orders: Sequence[LinearizationPath]
     ) -> Iterator[int]:
-        """The places of an order where the goal could have come, had the state allowed it: after
-        all that had returned before it was called. One place each time that the state changed."""
+        """Yield the earlier positions at which real time allows `goal`, but the state does not.
+
+        Consecutive positions with the same state are reported once.
+        """
         first = max((i for i, order in enumerate(orders) if order.op.ret < goal.call), default=0)
         for position in range(first, len(orders) - 1):
             is_new = position == first or strict_key(orders[position].state) != strict_key(

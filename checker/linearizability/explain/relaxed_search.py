@@ -1,16 +1,17 @@
-"""Do a few operations contradict one another, whatever all others did while they were open?
+"""A fast search that tests whether a few operations conflict regardless of all others.
 
-Some operations are *kept*: each takes effect once, in its time, and gives its answer. Every other
-update may happen at any time while it was open, any number of times, or never; other observers do
-not count. An order of a history is one of these orders, too, so what has none here has none there.
+Some operations are *kept*: each takes effect once, between its call and its return, with its
+recorded result. Every other update is *free*: it may take effect any number of times while it is
+pending, or never. Other observers are ignored. Any linearization of the history is also a relaxed
+one, so if no relaxed linearization exists, the history is not linearizable.
 
-That makes it quick to decide. The time of an order's end is the latest call in it, and an operation
-may come next if it returned after that. With the same operations done and the same state, an
-earlier time leaves more to choose from: so only the earliest matters, and there are no more
-configurations than states times sets of kept operations.
+The relaxation makes the search fast. The time of a partial linearization is the latest call in it,
+and an operation may come next if it returns after that time. For the same linearized operations and
+state, an earlier time leaves more choices, so only the earliest matters. The number of
+configurations is thus at most the number of states times the number of subsets of kept operations.
 
-An order that is found may be one of the history, or be refuted by an operation that is not kept:
-one that was done twice, or that has no place in the order. That one is worth keeping.
+A relaxed linearization may be a real one, or it may be refuted by an operation that is not kept:
+one that it uses twice, or one that fits nowhere in it. That operation is a good one to keep next.
 """
 
 from __future__ import annotations
@@ -33,16 +34,18 @@ from weaklink.checker.linearizability.explain.string_abstraction import (
 from weaklink.checker.linearizability.search.state_table import TransitionCache
 from weaklink.checker.models.base import Model
 
-MAX_CONFIGURATIONS = 4_000  # configurations looked at
+MAX_CONFIGURATIONS = 4_000  # Per call of `find_order`.
 
 
 class RelaxedSearchLimitError(Exception):
-    """There were too many configurations, or an update that leads to many states."""
+    """The relaxed search reached too many configurations or states."""
 
 
 class RelaxedSearch:
-    """Orders of kept tasks after a cut, whose other updates are free to come. States are known by
-    their numbers."""
+    """Searches for linearizations of kept operations after a cut, with all other updates free.
+
+    States are represented by their IDs in a TransitionCache.
+    """
 
     def __init__(
         self, model: Model, cut: Counterexample, is_observer: Callable[[Operation], bool]
@@ -52,26 +55,29 @@ class RelaxedSearch:
         op_classes, class_ids = classify_ops(cut.ops)
         self._class_by_id = dict(zip((op.op_id for op in cut.ops), class_ids, strict=True))
         self._table = TransitionCache(self._model, op_classes)
-        self.visited = 0  # configurations looked at so far
+        self.visited = 0  # Configurations visited so far.
 
     def is_nonlinearizable(self, kept: Sequence[Operation]) -> bool:
-        """Whether the kept tasks are known to contradict one another."""
+        """Return whether `kept` is proved non-linearizable. Reaching a limit returns False."""
         try:
             return self.find_order(kept) is None
         except RelaxedSearchLimitError:
             return False
 
     def find_order(self, kept: Sequence[Operation]) -> LinearizationPath | None:
-        """An order of the kept tasks among others, or None: they contradict one another. Raises
-        Unsure where that takes too long."""
+        """Return a relaxed linearization of `kept`, or None if there is none.
+
+        Raises:
+            RelaxedSearchLimitError: If there are too many configurations or states.
+        """
         kept, free_updates = sorted(kept, key=_call_rank), self._group_free_updates(kept)
         required_mask = sum(op.is_certain << i for i, op in enumerate(kept))
-        # if each update leads to one state
+        # This bound holds if each update leads to a single state.
         max_states = len(self.cut.start_states) + len(free_updates) + len(kept)
         if isinstance(self._model, AbstractStringModel):
-            max_states = MAX_CONFIGURATIONS  # texts that are looked for, and their beginnings
+            max_states = MAX_CONFIGURATIONS  # The states are all prefixes of observed strings.
         earliest: dict[tuple[int, int], int] = {}
-        # the earliest first, then the furthest
+        # Ordered by earliest time, then by the most kept operations linearized.
         heap: list[tuple[int, int, int, LinearizationPath]] = []
         tiebreak, max_visited = count(), self.visited + MAX_CONFIGURATIONS
 
@@ -105,8 +111,11 @@ class RelaxedSearch:
         return None
 
     def _group_free_updates(self, kept: Sequence[Operation]) -> list[list[Operation]]:
-        """The updates that are not kept, by class. One that is only open while an earlier one of
-        its class is open is left out, so both calls and returns are in order."""
+        """Group the updates that are not kept by operation class.
+
+        An update whose interval lies within that of an earlier one of its class is omitted, so each
+        group is sorted by both call and return.
+        """
         kept_ids = {op.op_id for op in kept}
         others: dict[int, list[Operation]] = {}
         for op in (op for op in self._updates if op.op_id not in kept_ids):
@@ -121,8 +130,9 @@ class RelaxedSearch:
         kept: Sequence[Operation],
         free_updates: Sequence[list[Operation]],
     ) -> list[LinearizationPath]:
-        """The orders that are one task longer."""
-        time, deadline = node.earliest_rank, FOREVER  # until a kept task that is not done returns
+        """Return the extensions of `node` by one kept operation or free update."""
+        # The first return of a pending kept operation.
+        time, deadline = node.earliest_rank, FOREVER
         ready, pending_mask = [], ~node.done_mask
         while (i := (pending_mask & -pending_mask).bit_length() - 1) < len(kept) and kept[
             i
@@ -140,12 +150,13 @@ class RelaxedSearch:
                     )
                 )
                 if op.call <= time and self._is_observer(op):
-                    return nodes[-1:]  # it may as well look now as later
+                    return nodes[-1:]  # Delaying a legal observer never helps.
         for same_class in free_updates:
             if (next_state := self._step(node.state, same_class[0])) in (-1, node.state):
                 continue
             called = bisect_right(same_class, time, key=_call_rank)
-            first = called - (called > 0 and same_class[called - 1].ret > time)  # open now, or next
+            # Pending now, or the next one.
+            first = called - (called > 0 and same_class[called - 1].ret > time)
             if first < len(same_class) and (op := same_class[first]).call < deadline:
                 nodes.append(
                     LinearizationPath(next_state, node.done_mask, op, node, max(time, op.call))
@@ -155,10 +166,10 @@ class RelaxedSearch:
     def find_refuting_ops(
         self, order: LinearizationPath, kept: Sequence[Operation]
     ) -> list[Operation]:
-        """The other tasks after the cut that refute an order: done twice, or without a place."""
+        """Return the operations outside `kept` that `order` uses twice or cannot accommodate."""
         nodes, kept_ids = order.prefixes(), {op.op_id for op in kept}
         use_counts = Counter(node.op.op_id for node in nodes)
-        # for each place, until when all that comes later is still open
+        # For each position, the earliest return among the later steps.
         deadlines = [*accumulate((node.op.ret for node in nodes[:0:-1]), min, initial=FOREVER)][
             ::-1
         ]
@@ -181,7 +192,7 @@ class RelaxedSearch:
         ]
 
     def _can_continue(self, state: int, nodes: Sequence[LinearizationPath]) -> bool:
-        """Whether an order goes on from another state than that of its first step."""
+        """Return whether the steps after `nodes[0]` are still legal if they start from `state`."""
         for previous, node in pairwise(nodes):
             if state in (-1, previous.state):
                 break
@@ -189,7 +200,7 @@ class RelaxedSearch:
         return state >= 0
 
     def _step(self, state: int, op: Operation) -> int:
-        """The state after a task, or -1."""
+        """Return the ID of the state after `op`, or -1 if `op` is illegal."""
         return self._table.next(state, self._class_by_id[op.op_id])
 
 

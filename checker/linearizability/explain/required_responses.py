@@ -1,12 +1,12 @@
-"""Which answers a violation rests on.
+"""Determine which responses a violation depends on.
 
-An answer says that an operation happened or failed, by when, and with what result. Without it the
-operation may have happened at any time after its call, with any result, or not at all. Some answers
-are *enough* if the history has no order even without all the others. Then none of the others
-matters: whatever it is, it only rules out more orders.
+A response says whether an operation succeeded or failed, by when, and with what result. Without it,
+the operation may have taken effect at any time after its call, with any result, or not at all. A
+set of responses is *sufficient* if the history is non-linearizable even without all the others. The
+others are then irrelevant, because they can only rule out more linearizations.
 
-All answers together are enough. `minimize_subset` leaves them out by trial, as long as the checker still
-finds no order. So what remains is always enough, however soon the trials end.
+The set of all responses is sufficient. `minimize_subset` removes responses as long as a recheck
+still finds no linearization. The result is therefore sufficient, however early the rechecks stop.
 """
 
 from __future__ import annotations
@@ -34,17 +34,20 @@ from weaklink.harness.history.formats.import_assumptions import iter_single_key_
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
-MAX_RECHECK_WORK = 40_000  # tasks and configurations that all trials may look at
-# of operations; among more it takes too long to find those that nobody can see
+MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks together.
+# With more operation classes, finding the irrelevant operations takes too long.
 MAX_PRUNED_CLASSES = 100
 OMITTED_RESPONSES_NOTE = (
-    "this may also rest on the answers to other operations{}, which are not shown"
+    "the violation may also depend on the responses to other operations{}, which are not shown"
 )
 
 
 class ResponseMinimizer:
-    """The answers of one key whose violation is complete when `last` returns. Operations are named
-    by `at`. `model` is as the user gave it, since failed operations may change which one fits."""
+    """Minimizes the responses needed for a violation that ends with the return of `last_op`.
+
+    `model` must not be specialized yet, because ignoring the response of a failed operation can
+    change which specialization applies.
+    """
 
     def __init__(
         self,
@@ -65,9 +68,11 @@ class ResponseMinimizer:
     def find_required(
         self, shown_ids: Collection[int], likely_ids: Collection[int] = ()
     ) -> set[int]:
-        """The `shown_ids` operations, and few others, whose answers together are enough. Answers that
-        are not `likely_ids` are left out first, and of both kinds the early ones. More than MOST_NAMED
-        are not reduced any further."""
+        """Return `shown_ids` plus the IDs of a few other operations whose responses are needed.
+
+        Operations outside `likely_ids` are removed first, and earlier ones before later ones.
+        Minimization stops once more than MAX_LISTED_OPS must stay.
+        """
         completed = {
             op_id for op_id, op in self._op_by_id.items() if op.is_certain
         } | self._failed_by_id.keys()
@@ -83,11 +88,11 @@ class ResponseMinimizer:
         return {*shown_ids, *kept_ids}
 
     def _is_sufficient(self, kept_ids: set[int]) -> bool:
-        """Whether it is known that there is no order with only these answers."""
+        """Return whether the responses of `kept_ids` alone prove the history non-linearizable."""
         self._checker.remaining_work -= len(self._op_by_id)
         if self._checker.is_exhausted:
             return False
-        # Which model fits a key depends on what was done with it, and so on what failed.
+        # The specialized model depends on which operations took effect, and thus on which failed.
         kept_names = {self._op_by_id[op_id].f for op_id in kept_ids if op_id in self._op_by_id}
         op_names = self._op_names | {
             op_class[0] for op_id, op_class in self._failed_by_id.items() if op_id not in kept_ids
@@ -111,10 +116,13 @@ class ResponseMinimizer:
         except Exception:
             if is_bundled(model):
                 raise
-            return False  # a user's model need not know UNKNOWN if all operations have answers
+            return False  # A custom model need not handle UNKNOWN if all operations completed.
 
     def _ops_with_responses(self, model: Model, kept_ids: set[int]) -> Iterator[Operation]:
-        """The tasks with only these answers. What only observes is nothing without its answer."""
+        """Yield the operations, treating all outside `kept_ids` as indeterminate.
+
+        Indeterminate observers are dropped, because they constrain nothing.
+        """
         indeterminate = [
             Operation(op.f, op.value, UNKNOWN, op.call, FOREVER, op_id)
             for op_id, op in self._op_by_id.items()
@@ -134,15 +142,15 @@ class ResponseMinimizer:
         )
 
     def _failed_call_rank(self, op_id: int) -> int:
-        """The rank of a failed operation's call: that of the last return before it."""
-        if op_id in self._op_by_id:  # a refusal
+        """Return a rank for the call of a failed operation: that of the last return before it."""
+        if op_id in self._op_by_id:  # An informative failure, which already has a rank.
             return self._op_by_id[op_id].call
         before = bisect_left(self._returns, (self._history.times[op_id],))
         return self._returns[before - 1][1] if before else -1
 
     @cached_property
     def _returns(self) -> list[tuple[int, int]]:
-        """The time and the rank of each return, in order."""
+        """The `(time, rank)` of each return, sorted."""
         times, partner = self._history.times, self._history.partner
         return sorted(
             (times[partner[op.op_id]], op.ret) for op in self._op_by_id.values() if op.is_certain
@@ -150,7 +158,7 @@ class ResponseMinimizer:
 
 
 def _find_failed_ops(history: History, model: Model, last_op: Operation) -> Iterator[int]:
-    """The operations on the same object that failed."""
+    """Yield the IDs of the failed operations on the same object as `last_op`."""
     ops, partner, key = history.ops, history.partner, history.ops[last_op.op_id].key
     if history.columns is None:
         ends = [i for i, op in enumerate(ops) if op.type == FAIL]
@@ -163,8 +171,10 @@ def _find_failed_ops(history: History, model: Model, last_op: Operation) -> Iter
 
 
 def _rerank(ops: list[Operation]) -> list[Operation]:
-    """The tasks by call, with a rank of its own for each event. A call that has the rank of a
-    return comes after it."""
+    """Give each event a distinct rank, and sort the operations by call.
+
+    A call with the same rank as a return is placed after it.
+    """
     events = [(op.call, 1, op.op_id) for op in ops]
     events += [(op.ret, 0, op.op_id) for op in ops if op.is_certain]
     rank = {event[1:]: i for i, event in enumerate(sorted(events))}
@@ -177,15 +187,17 @@ def _rerank(ops: list[Operation]) -> list[Operation]:
     return sorted(ranked, key=lambda op: op.call)
 
 
-# Naming the answers in an anomaly.
+# Adding the required responses to an anomaly.
 
 
 def add_required_responses(
     history: History, anomaly: Anomaly, required_ids: Collection[int], model: Model
 ) -> Anomaly:
-    """The anomaly with every operation (by `at`) whose answer it rests on. Where they are too many
-    to list, a note says of which kinds they are."""
-    if len(required_ids) > MAX_RECHECK_WORK:  # too many even to look at
+    """Add the operations in `required_ids` to the anomaly's counterexample.
+
+    If there are too many to list, a note that names their types is added instead.
+    """
+    if len(required_ids) > MAX_RECHECK_WORK:  # Too many even to summarize.
         return replace(anomaly, optional_ops=(), notes=(OMITTED_RESPONSES_NOTE.format(""),))
     op_ids = sorted({*required_ids, *_find_non_echo_increment(history, model, required_ids)})
     op_by_index = {history.op_index(op_id): history.ops[op_id] for op_id in op_ids}
@@ -213,9 +225,12 @@ def add_required_responses(
 def _find_non_echo_increment(
     history: History, model: Model, required_ids: Collection[int]
 ) -> set[int]:
-    """Where all these increments were answered with their own amounts: one (by `at`) that was not.
-    It shows that answers are the new number, and do not just repeat the amount. It may be a part of
-    a transaction. None is named where all these are in transactions."""
+    """Find an increment that proves that results are new totals and not echoed amounts.
+
+    One is needed only if every required increment returned its own amount, and not all of them are
+    in transactions. The increment that is found may be part of a transaction. Returns a set of at
+    most one operation ID.
+    """
     increment_ops = set(model.increment_ops).difference(model.ignored_result_ops)
 
     def increment_echoes(op_ids: Iterable[int]) -> Iterator[tuple[int, bool]]:
@@ -245,8 +260,10 @@ def _find_non_echo_increment(
 def describe_hidden_results(
     history: History, model: Model, ops: Sequence[Operation], anomaly: Anomaly
 ) -> Iterator[str]:
-    """The numbers, versions and tokens that a row shows as a mere "ok", since they equal the
-    argument."""
+    """Yield a note for each result that the plot shows only as "ok" because it equals the argument.
+
+    This applies to counter values, versions and fencing tokens.
+    """
     shown = set(anomaly.counterexample) - set(anomaly.optional_ops)
     ops_by_model = {
         VersionedRegisterModel: ("write", "cas"),
@@ -262,4 +279,5 @@ def describe_hidden_results(
             invocation, completion = history.ops[op.op_id], history.ops[history.partner[op.op_id]]
             is_hidden = invocation.value == completion.value and invocation.f != "increment"
             if history.op_index(op.op_id) in shown and is_hidden:
-                yield f"{describe_op(history, op)} returned {formatting.format_value(completion.value)}"
+                value_text = formatting.format_value(completion.value)
+                yield f"{describe_op(history, op)} returned {value_text}"

@@ -1,12 +1,13 @@
-"""Cuts: where a core begins, and in which states the object can be there.
+"""Cuts: the points at which a counterexample can start, and the possible states there.
 
-If a history has an order, then so has what comes after any moment, from one of the states that the
-object can be in then. What had returned by that moment is dropped. What was open then may have
-happened before it, so it is optional.
+If a history is linearizable, then so is its suffix after any point, from one of the states that the
+object can be in at that point. Operations that had returned by then are dropped. Operations that
+were pending may already have taken effect, so they are optional.
 
-A text that grows can be in any number of states. Such a history is cut at an *anchor*, an operation
-that says itself what was there before it (`Model.needs`). Every order places the anchor somewhere,
-in that state, and goes on from there. Whatever overlaps the anchor is optional.
+An append-only string can be in arbitrarily many states. Such a history is cut at an *anchor*, an
+operation that determines the state before it (`Model.required_state`). Every linearization places
+the anchor somewhere, in that state, and continues from there. Operations that overlap the anchor
+are optional.
 """
 
 from __future__ import annotations
@@ -32,15 +33,17 @@ from weaklink.checker.linearizability.search.state_table import StateTable
 from weaklink.checker.models.base import BLIND, UNKNOWN, Model, strict_key
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
-EXHAUSTIVE_SEARCH_SLICES = 200  # of work to go through a history in every order
-MAX_STATES_AT_CUT = 64  # states that it passes at one moment
-MAX_ENUMERATED_STATES = 12  # of an object that is said to be in any of its states
+EXHAUSTIVE_SEARCH_SLICES = 200  # The work limit for exploring all linearizations.
+MAX_STATES_AT_CUT = 64
+MAX_ENUMERATED_STATES = 12  # With at most this many states, a cut allows all of them.
 MAX_ANCHORS = 100
 
 
 class HistoryCuts:
-    """The places at which the tasks of one key can be cut. A cut is a Core that has all tasks from
-    there on."""
+    """Creates cuts of one key's history.
+
+    A cut is represented as a Counterexample with all operations from its start onward.
+    """
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
         self.model, self.ops = model, ops
@@ -48,11 +51,12 @@ class HistoryCuts:
         self.by_return = sorted(ops, key=_latest_return_first)
 
     def cut_at(self, rank: int) -> Counterexample:
-        """The cut at a rank; -1 is the beginning. It has no `starts` if they are not known.
+        """Cut the history at `rank`, or at its start if `rank` is -1.
 
-        To a register all values that no task looks for are alike, so one stands for them all. Any
-        other object can be in any of its states, if they are few. Else it is in one of those that
-        its history, tried in every order, passes at that moment.
+        For a register, all unobserved values are equivalent, so one start state represents them.
+        Any other object may start in any of its states if there are few, and otherwise in those
+        that some linearization reaches at this rank. `start_states` is empty if the states are
+        unknown.
         """
         ops = self._ops_since(rank)
         if rank < 0:
@@ -64,8 +68,10 @@ class HistoryCuts:
         return Counterexample(ops, self._states_at(rank), rank)
 
     def anchor_cuts(self, last_op: Operation) -> Iterator[Counterexample]:
-        """The cuts at anchors before `last_op`, the latest first, and then the beginning. There are
-        none if the model does not say what its operations need."""
+        """Yield the cuts at anchors before `last_op`, latest first, and then the whole history.
+
+        Yields nothing unless the model defines `required_state` and `kind`.
+        """
         model = self.model
         if not (model.overrides(Model.required_state) and model.overrides(Model.kind)):
             return
@@ -81,18 +87,20 @@ class HistoryCuts:
         yield self.cut_at(-1)
 
     def count_unreturned(self, rank: int) -> int:
-        """How many tasks had not returned by a moment."""
+        """Count the operations that return at or after `rank`."""
         return bisect_right(self.by_return, -rank, key=_latest_return_first)
 
     def keep_ops(self, cut: Counterexample, kept: Collection[Operation]) -> Counterexample:
-        """The core of a cut that has the `kept` tasks. All other updates are optional."""
+        """Require only `kept`: make other updates optional, and drop other observers."""
         op_ids = {op.op_id for op in kept}
         ops = [op for op in cut.ops if op.op_id in op_ids or not self.is_observer(op)]
         return replace(cut, ops=ops, optional_ids=frozenset(op.op_id for op in ops) - op_ids)
 
     def with_all_updates(self, example: Counterexample) -> Counterexample:
-        """A core with every update since its cut, all as they were answered. Only what may have
-        come before the cut is optional."""
+        """Add all updates since the cut to `example`, with their recorded responses.
+
+        Only operations that may have taken effect before the cut are optional.
+        """
         ops = self.keep_ops(
             replace(example, ops=self._ops_since(example.start_rank)), example.ops
         ).ops
@@ -102,7 +110,7 @@ class HistoryCuts:
     def drop_irrelevant(
         self, example: Counterexample, optional_ids: Collection[int]
     ) -> Counterexample:
-        """A core without those of the `optional_ids` tasks (by `at`) that make no difference."""
+        """Remove the operations in `optional_ids` that cannot affect linearizability."""
         return self._replace_ops(
             example,
             drop_irrelevant_ops(self.model, example.ops, example.start_states, optional_ids),
@@ -122,7 +130,7 @@ class HistoryCuts:
 
     @cached_property
     def is_observer(self) -> Callable[[Operation], bool]:
-        """Tells of each of the tasks whether it never changes the state."""
+        """A predicate that tests whether an operation never changes the state."""
         predicate = make_observer_predicate(self.model, self.ops)
         if (
             self.model.overrides(Model.kind)
@@ -130,7 +138,7 @@ class HistoryCuts:
             or not self._states_by_return
         ):
             return predicate
-        # in the states that were passed
+        # Fall back to the effects in the states that the exhaustive search reached.
         scan, changing = (self._scan, self._scan.table.mutating_classes())
         update_ids = {
             op.op_id for op, c in zip(scan.ops, scan.class_of, strict=True) if c in changing
@@ -148,11 +156,11 @@ class HistoryCuts:
 
     @cached_property
     def _states_by_return(self) -> list[set[int]] | None:
-        """Before each return, the states that any order passes; None if that takes too long."""
+        """The reachable state IDs before each return, or None if the search gives up."""
         return reachable_states_by_step(self._scan, EXHAUSTIVE_SEARCH_SLICES)
 
     def _states_at(self, rank: int) -> list[Any]:
-        """The states at a moment; none where they are too many, or not known."""
+        """Return the reachable states at `rank`, or an empty list if unknown or too many."""
         scan = self._scan
         step = bisect_left(range(len(scan.returns)), rank, key=scan.return_rank)
         states = sorted(self._states_by_return[step]) if self._states_by_return else []
@@ -164,6 +172,6 @@ def _latest_return_first(op: Operation) -> int:
 
 
 def _distinguishable_states(ops: Iterable[Operation]) -> list[Any]:
-    """The states of a register that the tasks can tell apart."""
+    """Return a register state for each value that `ops` observe, and one for all other values."""
     values = (value for op in ops for value in observed_values(op) if value is not UNKNOWN)
     return [*{strict_key(value): (value,) for value in values}.values(), (OTHER_STATE,)]

@@ -1,13 +1,14 @@
-"""A store's texts as far as a few operations tell them apart: all others are *dark*, and one state.
+"""Merge the states of a string store that a given set of operations cannot distinguish.
 
-A text is *live* if one that some operation looks for begins with it. Appends make no such text of
-any other, so those are all alike (checker/linearizability/search/native/string_states.py has the
-proof). That leaves few states, where appends alone would make any number.
+A string is *distinguishable* if it is a prefix of a string that some operation observes. Appending
+to any other string never yields a distinguishable one, so all others are equivalent and are
+*merged* into OTHER_STATE (see the proof in checker/linearizability/search/native/string_states.py).
+This leaves few states, whereas appends alone would create arbitrarily many.
 
-What may not have happened, and leads only into the dark, can be left out where nothing is legal
-there but appends and what is blind. Proof: take an order, and the first such operation in it. What
-comes next are appends, which are legal anywhere, up to one that is blind, after which the text is
-the same, or to the end. So it is still an order without the operation.
+An optional operation that leads only to the merged state can be dropped if only appends and blind
+operations are legal in that state. Proof: take a linearization and the first such operation in it.
+It is followed by appends, which are legal in any state, up to the end or to a blind operation,
+after which the string is the same. So the linearization is still legal without the operation.
 """
 
 from __future__ import annotations
@@ -29,24 +30,22 @@ from weaklink.checker.models.kv import KvAppendModel
 
 
 class AbstractStringModel(KvAppendModel):
-    """The model of a store of strings, for these tasks only."""
+    """A string store model that merges all states that the given operations cannot distinguish."""
 
     def __init__(self, ops: Iterable[Operation]) -> None:
-        texts = (text or "" for op in ops for text in observed_values(op))  # a get may return None
+        texts = (text or "" for op in ops for text in observed_values(op))  # A get may return None.
         self._observed = sorted({text for text in texts if isinstance(text, str)})
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """The text after an operation."""
         if f == "append" and state is OTHER_STATE:
             return OTHER_STATE
         return self._abstract(super().step(state, f, value, result))
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """The text that an operation always leads to."""
         return self._abstract(super().resulting_state(f, value, result))
 
     def _abstract(self, text: Any) -> Any:
-        """OTHER in place of a dark text."""
+        """Return OTHER_STATE for a string that is not a prefix of an observed one, else `text`."""
         if not isinstance(text, str):
             return text
         i = bisect_left(self._observed, text)
@@ -56,13 +55,15 @@ class AbstractStringModel(KvAppendModel):
 
 
 def abstract_model(model: Model, ops: Iterable[Operation]) -> Any:
-    """The model, for these tasks only: of a store of strings one with few states."""
+    """Return an AbstractStringModel for a KvAppendModel, and other models unchanged."""
     return AbstractStringModel(ops) if type(model) is KvAppendModel else model
 
 
 def drop_unobservable_ops(model: Model, example: Counterexample) -> Counterexample:
-    """A core of a store of strings without the optional tasks that lead only into the dark. Any
-    other core stays as it is."""
+    """Drop the optional string operations whose effect no other operation can observe.
+
+    Counterexamples for models other than KvAppendModel are returned unchanged.
+    """
     abstracted = abstract_model(model, example.ops)
     if abstracted is model or any(_observes_merged_state(abstracted, op) for op in example.ops):
         return example
@@ -71,7 +72,7 @@ def drop_unobservable_ops(model: Model, example: Counterexample) -> Counterexamp
         set(example.start_states),
         list(example.start_states),
     )
-    for state in pending:  # it grows
+    for state in pending:  # The list grows during iteration.
         for op in example.ops:
             next_state = abstracted.step(state, op.f, op.value, op.result)
             if next_state not in (None, OTHER_STATE):
@@ -84,7 +85,7 @@ def drop_unobservable_ops(model: Model, example: Counterexample) -> Counterexamp
 
 
 def _observes_merged_state(model: AbstractStringModel, op: Operation) -> bool:
-    """Whether a task is legal in the dark, and might not be elsewhere."""
+    """Return whether `op` is legal in the merged state, but possibly illegal in others."""
     op_class = op.f, op.value, op.result
     is_always_legal = op.f == "append" or model.kind(*op_class) == BLIND
     return not is_always_legal and model.step(OTHER_STATE, *op_class) is not None

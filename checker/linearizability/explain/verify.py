@@ -1,8 +1,8 @@
-"""A core is judged alone: do these few operations, without any other, contradict one another?
+"""Verify independently that a counterexample is not linearizable.
 
-The plainest search there is, which shares nothing with those that decide: at each step any
-operation may come next that is legal and before which nothing else must come. So what a core claims
-does not rest on how it was found.
+This brute-force search shares no code with the algorithms that decide a history. At each step it
+tries every legal operation whose real-time predecessors are done. The validity of a counterexample
+therefore does not depend on how it was found.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.models.base import Model, strict_key
 
-MAX_CONFIGURATIONS = 20_000  # configurations in all; a core is small, but a chain may make it long
+MAX_CONFIGURATIONS = 20_000  # Counterexamples are small, but a chain can make one long.
 MAX_OPS = 400
 
 
@@ -23,9 +23,11 @@ def is_nonlinearizable(
     start_states: Sequence[Any] = (),
     optional_ids: Collection[int] = (),
 ) -> bool | None:
-    """Whether the tasks have no order from any of `start_states` (none given: the initial state). Those
-    of `optional_ids` (by `at`) may be left out, though where they are taken it is in their time. None
-    where that takes too long to say."""
+    """Return whether `ops` is non-linearizable from every start state, or None if undecided.
+
+    `start_states` defaults to the model's initial state. Operations in `optional_ids` may be
+    omitted, but otherwise respect real-time order.
+    """
     if len(ops) > MAX_OPS:
         return None
     ops = sorted(ops, key=lambda op: op.call)
@@ -47,7 +49,7 @@ def is_nonlinearizable(
         seen.add(config)
         if len(seen) > MAX_CONFIGURATIONS:
             return None
-        pending = ~done  # in the order of calls: once one must wait, all later ones must, too
+        pending = ~done  # Operations are sorted by call, so if one must wait, all later ones must.
         while (i := (pending & -pending).bit_length() - 1) < len(ops) and not predecessors[
             i
         ] & ~done:

@@ -45,13 +45,13 @@ def test_invalid_time_limit_is_rejected(limit: Any) -> None:
 
 @pytest.mark.parametrize("model", [object(), object, 3, None, [1], History])
 def test_non_model_is_rejected(model: Any) -> None:
-    with pytest.raises(UserError, match=r"a model has `initial\(\)` and `step\("):
+    with pytest.raises(UserError, match=r"a model must define `initial\(\)` and `step\("):
         check(write_read_history(), model)
 
 
 @pytest.mark.parametrize("history", [None, 3, [1], object()])
 def test_non_history_is_rejected(history: Any) -> None:
-    with pytest.raises(UserError, match="a history is a History, a list of Op or the path of a"):
+    with pytest.raises(UserError, match="history must be a History, a list of Op or a file path"):
         check(history, RegisterModel())
 
 
@@ -60,7 +60,7 @@ def test_response_that_is_not_an_id_is_unknown(response: Any) -> None:
     rows = [ok_with_result(2 * i, 2 * i + 1, i, "generate", None, response) for i in range(2)]
     result = check(build_history(*rows), UniqueIdsModel())
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause == f"operation 0: a generate is answered an id, not {response!r}"
+    assert result.cause == f"operation 0: generate must return an ID, not {response!r}"
 
 
 @pytest.mark.parametrize("model", [CounterModel, KvModel])
@@ -69,12 +69,12 @@ def test_non_numeric_increment_is_unknown(model: Any, amount: Any) -> None:
     rows = ok_with_result(0, 1, 0, "increment", amount, None), ok_op(2, 3, 0, "read", 3)
     result = check(build_history(*rows), model())
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause == f"operation 0: an increment takes a number, not {amount!r}"
+    assert result.cause == f"operation 0: an increment must be a number, not {amount!r}"
 
 
 def test_nan_counter_read_is_unknown() -> None:
     result = check(build_history(ok_op(0, 1, 0, "read", math.nan)), CounterModel())
-    assert result.cause == "operation 0: read is answered a number, not nan"
+    assert result.cause == "operation 0: read must return a number, not nan"
 
 
 @pytest.mark.parametrize("model", [CounterModel, KvModel])
@@ -111,7 +111,7 @@ def test_ops_with_equal_times_are_ordered_by_index() -> None:
 def test_malformed_ops_are_rejected() -> None:
     with pytest.raises(HistoryError, match="process is 'client-a'; it must be a number"):
         check(write_then_read("client-a", 99), "register")
-    with pytest.raises(HistoryError, match="history:1: time is None; it must be whole ns"):
+    with pytest.raises(HistoryError, match="history:1: time is None; it must be an integer"):
         check(write_then_read(0, 1, time=None), "register")
-    with pytest.raises(HistoryError, match=r"history:4: np\.int64\(1\) is NumPy's"):
+    with pytest.raises(HistoryError, match=r"history:4: np\.int64\(1\) is a NumPy value"):
         check(write_then_read(0, np.int64(1)), "register")

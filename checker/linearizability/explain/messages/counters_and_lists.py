@@ -1,4 +1,4 @@
-"""Counters, and lists that only grow, in words. Headlines of lists are those of sets.py."""
+"""Messages for counters and append-only lists. Headlines for lists are in sets.py."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from weaklink.harness.history.history import History
 
 
 def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | None:
-    """What happened to a counter that should have been from `lower` to `upper`."""
+    """Return the headline for a counter that should have been in [lower, upper], or None."""
     ops, culprit = context.ops, context.culprit
     returned = culprit.result or 0
     subject = f"{context.serving_node() or phrases.with_article(culprit.f)} returned {returned}"
@@ -51,9 +51,12 @@ def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | N
 
 
 def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
-    """The least and the most that a counter can have been to the wrong operation: what had been
-    acknowledged before its call, and all that was called before its return; an increment counts
-    itself. None for anything but a counter that only grows."""
+    """Return the lowest and highest counter value that the offending operation could have seen.
+
+    The lower bound sums the increments acknowledged before its call, and the upper bound those
+    called before its return. An increment also counts itself. Returns None unless the object is a
+    grow-only counter.
+    """
     model, ops, culprit = context.model, context.ops, context.culprit
     increments = [op for op in ops if op.f == "increment"]
     if (
@@ -76,7 +79,7 @@ def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
 
 
 def counter_bounds_suffix(context: HeadlineContext) -> str:
-    """How many increments were possible, for the end of a sentence on a counter; else ""."""
+    """Return a suffix that states the possible range of a counter, or "" if none applies."""
     bounds = counter_bounds(context)
     if not bounds or (context.culprit.f != "read" and (context.culprit.result or 0) <= bounds[1]):
         return ""
@@ -90,7 +93,7 @@ def counter_bounds_suffix(context: HeadlineContext) -> str:
 def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
-    """The story of a violation; `last_op` is the operation at whose return it was complete."""
+    """Explain a counter or list violation that became evident when `last_op` returned."""
     ops, kind = (*violation.ops, last_op), violation.kind
     if kind != OUT_OF_ORDER:
         code, sentence = _describe_mismatch(history, violation)
@@ -98,7 +101,7 @@ def explain_violation(
     high, low = violation.ops[:2]
     sentence = phrases.format_after(history, low, high)
     if low.f != "read":
-        sentence += f", though {describe_op(history, low).request_text} comes before that"
+        sentence += f", though {describe_op(history, low).request_text} must be ordered first"
     sentence += phrases.evidence_suffix(history, last_op, (high, low))
     explanation = build_explanation(
         FindingCode.REAL_TIME_CONFLICT, ops, _cycle_edges(violation), sentence, kind
@@ -124,7 +127,7 @@ def _describe_mismatch(history: History, violation: Contradiction) -> tuple[Find
                 f"{op_text}, with {value_text} twice, which was appended once",
             )
         return FindingCode.DUPLICATE_RESULT, phrases.format_conflict(
-            history, first, second, f"both came to {value_text}"
+            history, first, second, f"both returned {value_text}"
         )
     if first.f == "read" and isinstance(first.result, tuple):
         origin_text = phrases.format_unknown_origin(
@@ -137,15 +140,15 @@ def _describe_mismatch(history: History, violation: Contradiction) -> tuple[Find
 
 
 def _describe_divergence(a: Any, b: Any) -> str:
-    """Where two lists part, with what comes there in each and what came before."""
+    """Describe the first position at which two lists differ, and their elements there."""
     index = next(i for i, pair in enumerate(zip(a, b, strict=False)) if not strict_equal(*pair))
     left, right = formatting.format_value(a[index]), formatting.format_value(b[index])
-    prefix = "neither list is the beginning of the other"
-    return f"{prefix}, at place {index + 1} the one has {left} and the other {right}"
+    prefix = "neither list is a prefix of the other"
+    return f"{prefix}; at position {index + 1}, one has {left} and the other has {right}"
 
 
 def _cycle_edges(violation: Contradiction) -> tuple[DependencyEdge, ...]:
-    """Real time one way, the chain the other."""
+    """Return a cycle: a real-time edge in one direction, and the version order in the other."""
     high, low = violation.ops[:2]
     rt_edge = real_time_edge(high.op_id, low.op_id)
     if len(violation.ops) == 3:

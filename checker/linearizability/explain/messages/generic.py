@@ -1,4 +1,4 @@
-"""Any model in words: what a search found, and why an operation cannot come next in an order."""
+"""Messages for any model: violations found by a search, and why an operation is illegal."""
 
 from __future__ import annotations
 
@@ -40,15 +40,15 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-SEARCH_VIOLATION_KIND = "no order"  # the kind of violation
+SEARCH_VIOLATION_KIND = "no order"
 NO_ORDER_SUFFIX = ", which no order of the operations allows"
 OP_NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
-MAX_LISTED_STATES = 6  # that a sentence lists
-MAX_SOURCE_CANDIDATES = 500  # operations that are asked whether the last one saw what they did
+MAX_LISTED_STATES = 6  # Per message.
+MAX_SOURCE_CANDIDATES = 500  # Operations tested as the source of the last one's result.
 
 
 def format_headline(context: HeadlineContext) -> str:
-    """What happened to the user's data, in the words of its kind of object if they are simple."""
+    """Summarize a violation, with a headline specific to the kind of object if one applies."""
     specific = None
     if registers.is_register(context):
         specific = registers.format_headline(context)
@@ -81,8 +81,11 @@ def explain_counterexample(
     related_op: Operation | None,
     states: Sequence[Any],
 ) -> ViolationExplanation:
-    """The story of a core that ends with `last_op`. `related_op` is its twin or its source, if it has one.
-    `states` are those in which it could have found the object."""
+    """Explain a counterexample that ends with `last_op`.
+
+    `related_op` is an operation with the same result, or the transaction that `last_op` read from,
+    if any. `states` are the states in which `last_op` could have found the object.
+    """
     required = example.required_ops
     predecessor = max(
         (op for op in required if op.ret < last_op.call), key=lambda op: op.ret, default=None
@@ -101,7 +104,8 @@ def explain_counterexample(
     elif last_op.f == "txn":
         code = FindingCode.REAL_TIME_CONFLICT if predecessor else FindingCode.CIRCULAR_DEPENDENCY
         sentence += (
-            f", which needs {describe_op(history, related_op)}, and that cannot have come before it"
+            f", which depends on {describe_op(history, related_op)}, but that cannot have come "
+            "before it"
         )
     elif last_op.f == "acquire":
         code = FindingCode.TOKEN_REUSED
@@ -110,7 +114,7 @@ def explain_counterexample(
     else:
         code = FindingCode.DUPLICATE_RESULT
         sentence = phrases.format_conflict(
-            history, last_op, related_op, f"both came to {formatting.format_value(last_op.result)}"
+            history, last_op, related_op, f"both returned {formatting.format_value(last_op.result)}"
         )
     shown = (
         example.ops if len(example.ops) <= MAX_LISTED_OPS else _select_shown_ops(example, last_op)
@@ -135,9 +139,9 @@ def explain_counterexample(
 
 
 def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operation) -> str:
-    """What the object could have been instead."""
+    """Return a suffix that lists the states that `last_op` could have seen, or a generic one."""
     if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, last_op):
-        return NO_ORDER_SUFFIX  # if it follows, then not together with all the others
+        return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
     states_text = formatting.join_with_conjunction(
         [*dict.fromkeys(map(model.format_state, states))], "or"
     )
@@ -145,8 +149,10 @@ def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operat
 
 
 def _select_shown_ops(example: Counterexample, last_op: Operation) -> list[Operation]:
-    """The tasks to draw of a large core, the last one among them: first those whose answers count,
-    and of these the ones that were called last."""
+    """Choose which operations of a large counterexample to plot.
+
+    `last_op` is always included. Required operations are preferred, and then recent ones.
+    """
     required_ids = {op.op_id for op in example.required_ops}
     others = sorted(
         (op for op in example.ops if op.op_id != last_op.op_id),
@@ -156,8 +162,11 @@ def _select_shown_ops(example: Counterexample, last_op: Operation) -> list[Opera
 
 
 def _describe_self_contradiction(op: Operation) -> str:
-    """What an operation contradicts in itself, whatever there was: a refusal that saw what it
-    compared with, or a transaction that reads something else than it has written, or read."""
+    """Return a suffix that describes how `op` contradicts itself, or "" if it does not.
+
+    This covers a failed compare-and-set that observed its expected value, and a transaction whose
+    read differs from its own earlier write or read.
+    """
     if op.f == "refused" and is_pair(op.value) and strict_equal(op.value[0], op.result):
         return ", though that is the value it compared with"
     micro_ops = op.result[1] if op.f == "txn" and type(op.result) is tuple else None
@@ -182,8 +191,10 @@ def _describe_self_contradiction(op: Operation) -> str:
 def _unique_write_read_edges(
     model: Model, prefix: Sequence[Operation], shown_ops: Sequence[Operation]
 ) -> tuple[DependencyEdge, ...]:
-    """The reads of the core from the only operation that wrote their value, unless that was there
-    from the start."""
+    """Return an edge to each shown read from the only operation that wrote its value.
+
+    Reads of the initial value, and writers that are not shown, get no edge.
+    """
     edges = []
     for read in shown_ops:
         if read.f not in READ_OPS or read.result is UNKNOWN:
@@ -210,8 +221,10 @@ def _unique_write_read_edges(
 def find_duplicate_result(
     model: Model, prefix: Sequence[Operation], last_op: Operation
 ) -> Operation | None:
-    """Another acquire that got the same token, or another increment that came to the same number
-    where all only add. None where there is none."""
+    """Find another operation that returned the same fencing token or counter value as `last_op`.
+
+    Counter values are compared only if all increments are positive.
+    """
     if (
         isinstance(model, FencedLockModel)
         and last_op.f == "acquire"
@@ -237,9 +250,11 @@ def find_duplicate_result(
 def find_source_txn(
     model: Model, prefix: Sequence[Operation], example: Counterexample, last_op: Operation
 ) -> Operation | None:
-    """What would explain the last transaction, if only it could have come first: without it in the
-    core nobody would see where the last one has its answer from. None where it is there, or where
-    that takes more than one."""
+    """Find a transaction outside the counterexample that would explain the result of `last_op`.
+
+    It is added so that the reader can see where the result came from. Returns None if the start
+    state explains the result, or if no single transaction outside the counterexample does.
+    """
     if last_op.f != "txn" or _is_legal_in_any(model, example.start_states, last_op):
         return None
     op_ids = {op.op_id for op in example.ops}
@@ -255,8 +270,7 @@ def find_source_txn(
 def source_edges(
     model: Model, example: Counterexample, source: Operation | None, last_op: Operation
 ) -> tuple[DependencyEdge, ...]:
-    """The edges from the source to the last operation, and back where the source saw what that one
-    did."""
+    """Return a write-read edge from `source` to `last_op`, and one back if each saw the other."""
     if source is None:
         return ()
     edges = [DependencyEdge(source.op_id, last_op.op_id, "wr", "")]
@@ -266,7 +280,7 @@ def source_edges(
 
 
 def _step_ignoring_result(model: Model, states: Sequence[Any], op: Operation) -> list[Any]:
-    """The states after a task, whatever it was told."""
+    """Apply `op` to each state regardless of its result, and return the legal successors."""
     next_states = (step_ignoring_result(model, state, op.f, op.value) for state in states)
     return [state for state in next_states if state is not None]
 
@@ -277,7 +291,7 @@ def _is_legal_in_any(model: Model, states: Sequence[Any], op: Operation) -> bool
 
 
 def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
-    """Why a task is not legal in a state: "returned 4, but the value is 7"."""
+    """Explain why `op` is illegal in `state`, as in "returned 4, but the value is 7"."""
     f, value, result = op.f, op.value, op.result
     reason = model.explain_illegal(state, f, value, result)
     if reason is not None:
@@ -287,8 +301,8 @@ def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
     argument, response = _unwrap_op(model, value, result)
     if f == "refused":
         if response is UNKNOWN:
-            return f"was refused, but {fact}, what it compared with"
-        return f"was refused, having seen {formatting.format_value(response)}, but {fact}"
+            return f"was rejected, but {fact}, which is what it expected"
+        return f"was rejected after seeing {formatting.format_value(response)}, but {fact}"
     if f == "cas" and isinstance(argument, tuple) and len(argument) == 2:
         return f"it compares with {formatting.format_value(argument[0])}, but {fact}"
     next_state = None if result is UNKNOWN else step_ignoring_result(model, state, f, value)
@@ -300,17 +314,17 @@ def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
 
 
 def describe_dead_end(model: Model, state: Any, next_state: Any) -> str:
-    """Why a task that is legal in a state does not help, though it leads to the state `next_state`."""
+    """Explain why a legal step from `state` to `next_state` does not lead to a linearization."""
     effect = (
         "no change"
         if strict_key(next_state) == strict_key(state)
         else model.format_state(next_state)
     )
-    return f"could come, and lead to {effect}: what must come next is refused there, too"
+    return f"is legal and leads to {effect}, but the operation that must come next is still illegal"
 
 
 def _unwrap_op(model: Model, value: Any, result: Any) -> tuple[Any, Any]:
-    """Argument and answer without the key, or the process, that some models get with them."""
+    """Return the argument and result without the key or process that some models attach."""
     if model.multi_key:
         return value[1], result if result is UNKNOWN else result[1]
     return (value[1] if model.takes_process else value), result

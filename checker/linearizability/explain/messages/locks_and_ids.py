@@ -1,4 +1,4 @@
-"""Locks and ids in words: two holders at once, a token or an id that was given out twice."""
+"""Messages for locks and ID generators: concurrent holders, and reused tokens or IDs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MODEL_NAMES = (*MUTEX_MODEL_NAMES, "fenced-lock", "leased-lock", "semaphore", "u
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """What happened to a lock, a semaphore or ids, where that is simple."""
+    """Return the headline for a lock, semaphore or ID generator, or None if none applies."""
     name, ops, culprit = context.model_name, context.ops, context.culprit
     if name == "unique-ids":
         return f"the id {formatting.format_value(culprit.result)} was given out twice"
@@ -47,14 +47,14 @@ def format_headline(context: HeadlineContext) -> str | None:
         if earlier := [n for n, op in higher.items() if op.ret < culprit.call]:
             return f"the fencing token went back from {max(earlier)} to {token}"
         if higher or token < 1 or any(get_fencing_token(op.result) is None for op in acquires):
-            return None  # the order of tokens may be all that is wrong
+            return None  # The only problem may be the order of the tokens.
     return None if name == "leased-lock" else "the lock was granted while it was still held"
 
 
 def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
-    """The story of an id that was given out twice."""
+    """Explain an ID that was generated twice."""
     first, second = violation.ops
     sentence = phrases.format_after(history, second, first)
     return build_explanation(

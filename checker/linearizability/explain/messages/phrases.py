@@ -1,4 +1,4 @@
-"""Phrases that the sentences of all models share."""
+"""Phrases shared by the messages of all models."""
 
 from __future__ import annotations
 
@@ -17,46 +17,49 @@ from weaklink.harness.history.history import Call, History
 
 
 class HeadlineContext(Struct, frozen=True):
-    """What a headline is made from: the tasks of a key, their story, and the one that is wrong."""
+    """The inputs of a headline: a key's operations, the explanation and the offending operation."""
 
     history: History
     model: Model
     ops: Sequence[Operation]
     explanation: ViolationExplanation
     culprit: Operation
-    # how long before a stale read the newer value was there, if that matters
+    # Says how long the newer value had existed, for checks that allow some staleness.
     stale_suffix: str = ""
 
     @property
     def model_name(self) -> str:
-        """The name of a bundled model; "" for a user's own, whose operations may mean anything."""
+        """The name of a bundled model, or "" for a custom one, whose semantics are unknown."""
         is_builtin = type(self.model).__module__.startswith("weaklink.checker.models.")
         return self.model.name if is_builtin else ""
 
     def serving_node(self, op: Operation | None = None) -> str:
-        """The node that answered a task, by default the wrong one; "" if it is not known."""
+        """Return the node that served `op` (by default the culprit), or "" if it is unknown."""
         return get_call(self.history, (op or self.culprit).op_id).served_by
 
 
 def describe_op(history: History, op: Operation) -> formatting.CallDescription:
-    """A task in words."""
+    """Describe an operation for use in a message."""
     return describe_op_at(history, op.op_id)
 
 
 def describe_op_at(history: History, op_id: int) -> formatting.CallDescription:
-    """The operation invoked at this place of a history, in words."""
+    """Describe the operation invoked at position `op_id` of `history.ops`."""
     return formatting.describe_call(get_call(history, op_id), history.is_timed)
 
 
 def get_call(history: History, op_id: int) -> Call:
-    """The operation invoked at this place of a history."""
+    """Return the invocation at position `op_id` of `history.ops`, paired with its completion."""
     end = history.partner[op_id]
     return Call(history.ops[op_id], history.ops[end] if end >= 0 else None)
 
 
 def format_after(history: History, later: Operation, earlier: Operation) -> str:
-    """Say that one operation came after another had been answered, as a stale read does: "read by
-    process 3 returned 4 at 9 ms, 2 ms after write 7 by process 1 had been acknowledged"."""
+    """Describe `later` as happening after `earlier` had completed.
+
+    For example: "read by process 3 returned 4 at 9 ms, 2 ms after write 7 by process 1 had been
+    acknowledged".
+    """
     second, first = describe_op(history, later), describe_op(history, earlier)
     if get_call(history, later.op_id).is_indeterminate:
         return f"{second} was called after {format_past_outcome(first)}"
@@ -68,7 +71,7 @@ def format_after(history: History, later: Operation, earlier: Operation) -> str:
 
 
 def format_past_outcome(phrase: formatting.CallDescription) -> str:
-    """Say what had come of an operation: "write 7 by process 1 had been acknowledged"."""
+    """Describe an outcome in the past perfect: "write 7 by process 1 had been acknowledged"."""
     outcome = str(phrase.outcome)
     if outcome.startswith("was "):
         outcome = "been " + outcome[4:].partition(",")[0]
@@ -76,68 +79,78 @@ def format_past_outcome(phrase: formatting.CallDescription) -> str:
 
 
 def format_conflict(history: History, first: Operation, second: Operation, reason: str) -> str:
-    """Say why two answers do not go together."""
-    return f"{describe_op(history, first).full_text}, and {describe_op(history, second).full_text}: {reason}"
+    """Describe two operations, followed by the `reason` why their results conflict."""
+    first_text, second_text = (describe_op(history, op).full_text for op in (first, second))
+    return f"{first_text}, and {second_text}: {reason}"
 
 
 def format_future_read(history: History, reader: Operation, writer: Operation) -> str:
-    """Say that an operation saw what another did before that was called."""
-    return f"{describe_op(history, reader).full_text}, before {describe_op(history, writer)} was called"
+    """State that `reader` returned before `writer`, whose effect it saw, was called."""
+    reader_text = describe_op(history, reader).full_text
+    return f"{reader_text}, before {describe_op(history, writer)} was called"
 
 
 def evidence_suffix(
     history: History, last_op: Operation, mentioned: Iterable[Operation | None]
 ) -> str:
-    """Name the operation that completes a violation, unless it is among those `mentioned`."""
+    """Return ", as <last_op> shows", or "" if `last_op` is already among `mentioned`."""
     is_mentioned = any(op is not None and op.op_id == last_op.op_id for op in mentioned)
     return "" if is_mentioned else f", as {describe_op(history, last_op).full_text} shows"
 
 
 def with_article(noun: str) -> str:
-    """A noun with its article."""
+    """Prefix a noun with "a" or "an"."""
     return f"{'an' if noun[:1] in 'aeiou' else 'a'} {noun}"
 
 
 def format_unknown_origin(history: History, op_id: int, value: Any, verb: str) -> str:
-    """Say of a value that nobody had `verb` it: "written", "added"."""
-    return f"which nobody had {verb}{similar_value_hint(history, op_id, value)}"
+    """Return "which was never <verb>", with a hint if a similar value was.
+
+    `verb` is a past participle, such as "written" or "added".
+    """
+    return f"which was never {verb}{similar_value_hint(history, op_id, value)}"
 
 
 def other_calls_on_key(history: History, op_id: int) -> Iterator[tuple[int, Call]]:
-    """The other operations on the same key as the one at this place, each with its own place."""
+    """Yield `(op_id, call)` for every other operation on the same key as operation `op_id`."""
     ops = history.ops
     op_ids = (i for i in history.invocation_indices if i != op_id and ops[i].key == ops[op_id].key)
     return ((i, get_call(history, i)) for i in op_ids)
 
 
 def similar_value_hint(history: History, op_id: int, wanted: Any) -> str:
-    """What may have been taken for a value that nobody asked for: to JSON and EDN 1, 1.0 and "1"
-    are three values. Nothing where there is none. `op_id` is the place of an operation on the key."""
+    """Return a hint if a value that resembles `wanted` was used on the key of `op_id`, else "".
+
+    For example, 1, 1.0 and "1" are three different values in JSON and EDN.
+    """
     for value in (freeze(call.invoke.value) for _, call in other_calls_on_key(history, op_id)):
         contains_wanted = type(value) is tuple and any(strict_equal(part, wanted) for part in value)
         is_similar = contains_wanted or _normalize_value(value) == _normalize_value(wanted)
         if value is not None and not strict_equal(value, wanted) and is_similar:
-            return f" ({formatting.format_value(value)} was, which is another value)"
+            return f" ({formatting.format_value(value)} was, but that is a different value)"
     return ""
 
 
 def find_failed_write(history: History, op_id: int, wanted: Any) -> tuple[int | None, str]:
-    """An operation (by `op_id`) on the same key as the one at this place that asked for a value and
-    certainly failed, and what to say of it; None where there is none."""
+    """Find a failed operation that tried to write `wanted` to the key of operation `op_id`.
+
+    Returns its ID and a phrase that describes it, or `(None, "")`.
+    """
     for i, call in other_calls_on_key(history, op_id):
-        if i > history.partner[op_id] >= 0:  # which nobody can have seen
+        if i > history.partner[op_id] >= 0:  # Invoked too late to have been observed.
             break
         if call.is_failed and writes_value(call, wanted):
             error_text = "" if call.last_op.error is UNSET else f" ({call.last_op.error})"
             return (
                 i,
-                f"which only the failed {call.invoke.f} by {format_process(call)}{error_text} asked for",
+                f"which only the failed {call.invoke.f} by {format_process(call)}{error_text} "
+                "tried to write",
             )
     return None, ""
 
 
 def writes_value(call: Call, value: Any) -> bool:
-    """Whether an operation was to write or add this value."""
+    """Return whether a call tried to write or add `value`."""
     f, argument = call.invoke.f, call.invoke.value
     return f in ("write", "cas", "add") and strict_equal(
         freeze(argument[1] if f == "cas" else argument), value
@@ -145,6 +158,6 @@ def writes_value(call: Call, value: Any) -> bool:
 
 
 def _normalize_value(value: Any) -> str:
-    """A value as it looks at a glance: a fraction that is whole as the whole number."""
+    """Convert a value to a string under which 1, 1.0 and "1" are equal."""
     is_integral = type(value) is float and value.is_integer()
     return str(int(value) if is_integral else value)

@@ -1,7 +1,8 @@
-"""Queues, stacks and priority queues in words: values that came out twice, late or never.
+"""Messages for queues, stacks and priority queues: duplicated, reordered or lost values.
 
-Every edge is forced: rt by real time, taken by the value that was taken, order where one value
-leaves before another, unseen where a take comes before the put of what would be in its way.
+Every edge is a necessary ordering. "rt" is real time, "taken" links a put to the take of its value,
+"order" means that one value must leave before another, and "unseen" means that a take must precede
+the put of a value that would block it.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ PAST_PARTICIPLES = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """What happened to a queue or a stack, where that is simple."""
+    """Return the headline for a queue or stack, or None if none applies."""
     noun, ops, culprit = COLLECTION_NOUNS[context.model_name], context.ops, context.culprit
     if culprit.f not in formatting.REMOVAL_OPS or culprit.result is UNKNOWN:
         return None
@@ -48,7 +49,7 @@ def format_headline(context: HeadlineContext) -> str | None:
     put_count = sum(strict_equal(op.value, culprit.result) for op in puts)
     takes = [op for op in ops if op.f in formatting.REMOVAL_OPS and op.ret <= culprit.ret]
     if not put_count:
-        return f"the {noun} delivered {value}, which nobody had put in"
+        return f"the {noun} delivered {value}, which was never put in"
     if sum(strict_equal(op.result, culprit.result) for op in takes) > put_count:
         return f"the {noun} delivered {value} {'twice' if put_count == 1 else 'too often'}"
     return f"the {noun} delivered {value} out of order"
@@ -57,7 +58,7 @@ def format_headline(context: HeadlineContext) -> str | None:
 def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
-    """The story of a violation; `last_op` is the operation at whose return it was complete."""
+    """Explain a queue or stack violation that became evident when `last_op` returned."""
     if isinstance(violation, CollectionViolation):
         code = (
             FindingCode.FALSE_EMPTY
@@ -73,9 +74,9 @@ def explain_violation(
             takes_text = (
                 unknown_takes[0].f
                 if len(unknown_takes) == 1
-                else f"{len(unknown_takes)} operations {unknown_takes[0].f}"
+                else f"{len(unknown_takes)} {unknown_takes[0].f} operations"
             )
-            sentence += f", whatever the {takes_text} without an answer took"
+            sentence += f", regardless of what the indeterminate {takes_text} took"
         sentence += phrases.evidence_suffix(history, last_op, mentioned)
     elif violation.kind == TAKEN_TWICE:
         code = FindingCode.DUPLICATE_DELIVERY
@@ -95,7 +96,7 @@ def explain_violation(
 
 
 def _find_culprit(violation: CollectionViolation) -> Operation | None:
-    """The take that came out of its turn; None where it may be any of several pops."""
+    """Return the take that was out of order, or None if it could be any of several pops."""
     is_ambiguous = violation.pairs[0].put.f == "push" and len(violation.pairs) != 2
     return None if is_ambiguous and violation.kind != NOT_EMPTY else violation.offending_op
 
@@ -111,20 +112,21 @@ def _describe_phantom(
 
 
 def _describe_disorder(history: History, violation: CollectionViolation) -> str:
-    """What came out of its turn, and what was in the way."""
+    """Describe which value was taken out of order, and which values should have blocked it."""
     culprit, pairs = _find_culprit(violation), violation.pairs
     values, f = [formatting.format_value(pair.put.value) for pair in pairs], pairs[0].put.f
     if culprit is None:
         return (
-            f"no order of the pushes and pops of {formatting.join_with_conjunction(values, 'and')} is that of a "
-            "stack: at each moment one of them was inside, so one of them had to be pushed first "
-            "and popped last, and none can be"
+            "no order of the pushes and pops of "
+            f"{formatting.join_with_conjunction(values, 'and')} is legal for a stack: at every "
+            "moment one of them was present, so one must have been pushed first and popped last, "
+            "but none can have been"
         )
     op_text = describe_op(history, culprit).full_text
     if violation.kind == NOT_EMPTY:
         return f"{op_text}, though {_describe_contents(values)}"
     if f == "insert":
-        return f"{op_text}, though {_describe_contents(values[1:])} and goes first"
+        return f"{op_text}, though {_describe_contents(values[1:])} and takes priority"
     relation = "pushed onto" if f == "push" else "enqueued before"
     sentence = f"{op_text}, though {values[1]} had been {relation} it and was still there"
     if pairs[1].take is None:
@@ -135,24 +137,26 @@ def _describe_disorder(history: History, violation: CollectionViolation) -> str:
 
 def _describe_contents(values: Sequence[str]) -> str:
     if len(values) == 1:
-        return f"{values[0]} was inside all the time"
-    return f"at each moment one of {formatting.join_with_conjunction(values, 'and')} was inside"
+        return f"{values[0]} was present the whole time"
+    return f"at every moment one of {formatting.join_with_conjunction(values, 'and')} was present"
 
 
 def _forced_edges(violation: CollectionViolation) -> list[DependencyEdge]:
-    """Real time and what was taken; and where each value was in the way as it stands, that it had
-    to be gone first, or not there yet."""
+    """Return the real-time and "taken" edges, and edges for the values that blocked the take.
+
+    A blocking value must have been removed before the offending take, or added after it.
+    """
     ops = violation.ops
     precedes = {(a.op_id, b.op_id) for a in ops for b in ops if a.ret < b.call}
     edges = real_time_edges(ops)
     edges += [_taken_edge(pair) for pair in violation.pairs if pair.take is not None]
-    # where there are wild takes, what had to be gone may have been taken by one
+    # An indeterminate take may have removed a blocking value.
     first = None if violation.indeterminate_takes else violation.offending_op
     blockers = violation.pairs if violation.kind == NOT_EMPTY else violation.pairs[1:]
     if first is None or not _is_blocked_in_real_time(violation, first, blockers, precedes):
         return edges
     for pair in blockers:
-        label = "had to be gone before" if pair.put.f != "push" else "lay on top of it"
+        label = "had to be removed before" if pair.put.f != "push" else "was on top of it"
         if pair.take is not None:
             edges.append(DependencyEdge(pair.take.op_id, first.op_id, "order", label))
         else:
@@ -166,7 +170,7 @@ def _is_blocked_in_real_time(
     blockers: Sequence[PutTakePair],
     precedes: set[tuple[int, int]],
 ) -> bool:
-    """Whether the others were in the way of a take one after the other, by real time alone."""
+    """Return whether real-time order alone shows that `blockers` blocked `take` throughout."""
     if violation.kind != NOT_EMPTY and take.f != "extract-min":
         return len(blockers) == 1
     previous = take

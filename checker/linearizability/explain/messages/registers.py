@@ -1,4 +1,4 @@
-"""Registers in words: stale reads, lost writes, lost updates, values that nobody wrote."""
+"""Messages for registers: stale reads, lost writes, lost updates and unwritten values."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ MODEL_NAMES = ("register", "cas-register", "kv", "kv-append")
 
 
 def is_register(context: HeadlineContext) -> bool:
-    """Whether the key was only read, written and compared."""
+    """Return whether the key was used only as a register: read, write and compare-and-set."""
     return context.model_name in MODEL_NAMES and all(op.f in REGISTER_OPS for op in context.ops)
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """What happened to a register, where that is simple."""
+    """Return the headline for a register, or None if none applies."""
     model, ops, explanation, culprit = (
         context.model,
         context.ops,
@@ -51,7 +51,7 @@ def format_headline(context: HeadlineContext) -> str | None:
     if culprit.f == "refused" and (
         culprit.result is UNKNOWN or strict_equal(culprit.result, culprit.value[0])
     ):
-        return "a compare-and-set was refused, though the value matched"
+        return "a compare-and-set was rejected, though the value matched"
     if culprit.f not in (*READ_OPS, "cas", "refused"):
         return None
     observed = _observed_value(culprit)
@@ -62,7 +62,7 @@ def format_headline(context: HeadlineContext) -> str | None:
     if not _find_writers(ops, observed, culprit) and not _is_initial(model, observed):
         if explanation.failed_op_id is not None:
             return f"{subject}, though the write of that value had failed"
-        return f"{subject}, which nobody had written"
+        return f"{subject}, which was never written"
     rivals = (op for op in explanation.ops if op.f == "cas" and op.is_certain and op != culprit)
     is_written_once = len(_find_writers(ops, observed, culprit)) + _is_initial(model, observed) == 1
     if (
@@ -78,21 +78,27 @@ def format_headline(context: HeadlineContext) -> str | None:
     )
     others = [op for op in earlier_ops if not strict_equal(_value_after(op), observed)]
     write = _find_overwriter(model, ops, observed, culprit)
-    # the one that is drawn
+    # Prefer an operation that is plotted.
     newer = explanation.newer_op or max(others, key=_write_rank, default=write)
     if newer is None:
         return None
     new_text = formatting.format_value(_value_after(newer))
     if write and (read_count := _count_reads_missing_write(context, write, observed)):
         lost_text = formatting.format_value(write.written_value)
-        return f"lost write: {lost_text} was acknowledged, but all {read_count} later reads returned {value_text}"
+        return (
+            f"lost write: {lost_text} was acknowledged, "
+            f"but all {read_count} later reads returned {value_text}"
+        )
     text = f"{subject} after {new_text} had been {'read' if newer.f in READ_OPS else 'written'}"
     return f"stale read: {text}{context.stale_suffix}" if culprit.f in READ_OPS else text
 
 
 def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_value: Any) -> int:
-    """How many reads came after a write, if they show that it is gone: all returned the `old_value`
-    value, they are several, and the node that had acknowledged it was asked, too. Else 0."""
+    """Return the number of reads after `write` if they show that it was lost, and otherwise 0.
+
+    The write counts as lost if there are several reads, all returned `old_value`, and one was
+    served by the node that acknowledged the write.
+    """
     reads = [op for op in context.ops if op.f in READ_OPS and op.is_certain and op.call > write.ret]
     node_was_read = context.serving_node(write) in map(context.serving_node, reads)
     is_lost = (
@@ -104,10 +110,12 @@ def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_v
 
 
 def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationExplanation:
-    """The story of two operations that saw different values after both were written, told of the
-    read that saw the older one. Either could be right alone, so the violation is only complete with
-    the `last_op`; but where that saw the write which was acknowledged later, it is the innocent one.
-    Any other story stays as it is."""
+    """Blame the read of the older value if two operations disagree after both writes completed.
+
+    Either operation could be legal alone, so the violation becomes evident only with `last_op`. But
+    if `last_op` saw the write that was acknowledged later, the other read is the stale one. Any
+    other explanation is returned unchanged.
+    """
     model, ops, explanation = context.model, context.ops, context.explanation
     if not is_register(context) or not last_op.is_certain or last_op.f not in (*READ_OPS, "cas"):
         return explanation
@@ -136,7 +144,10 @@ def _explain_stale_read(
     newer_op: Operation,
     last_op: Operation,
 ) -> ViolationExplanation:
-    still_text = f"{formatting.format_value(_observed_value(last_op))} was still there when {describe_op(history, last_op).full_text}"
+    still_text = (
+        f"{formatting.format_value(_observed_value(last_op))} was still there "
+        f"when {describe_op(history, last_op).full_text}"
+    )
     sentence = f"{phrases.format_after(history, read, newer_op)}, and {still_text}"
     wr_edges = (edge for edge in explanation.edges if edge.kind == "wr")
     edges = (
@@ -157,22 +168,22 @@ def _explain_stale_read(
 
 
 def _write_rank(write: Operation) -> int:
-    """When a write was acknowledged, or else called."""
+    """Return the rank of a write's return, or of its call if it is indeterminate."""
     return write.ret if write.is_certain else write.call
 
 
 def _observed_value(op: Operation) -> Any:
-    """The value that a read, a compare-and-set or a refusal found."""
+    """Return the value that a read or a successful or failed compare-and-set found."""
     return op.value[0] if op.f == "cas" else op.result
 
 
 def _value_after(op: Operation) -> Any:
-    """The value that was there after a read or a write."""
+    """Return the register's value immediately after a read or write."""
     return op.result if op.f in READ_OPS else op.written_value
 
 
 def _find_writers(ops: Sequence[Operation], value: Any, reader: Operation) -> list[Operation]:
-    """The writes of a value that were called in time for the `reader` to see them."""
+    """Return the writes of `value` that were called before `reader` returned."""
     writes = (
         op for op in ops if op.f in formatting.WRITE_OPS and op.call < reader.ret and op != reader
     )
@@ -187,8 +198,7 @@ def _is_initial(model: Model, value: Any) -> bool:
 def _find_overwriter(
     model: Model, ops: Sequence[Operation], value: Any, reader: Operation
 ) -> Operation | None:
-    """The last write of another value that was certainly done after every write of this one, and
-    before the `reader` was called."""
+    """Find the last write that definitely overwrote `value` before `reader` was called."""
     writers = _find_writers(ops, value, reader)
     if not writers and not _is_initial(model, value):
         return None
@@ -209,15 +219,15 @@ def _anti_dependency_edge(read_id: int, write_id: int) -> DependencyEdge:
     return DependencyEdge(read_id, write_id, "rw", "saw an older value than this")
 
 
-# Registers with unique values. Every edge is forced: rt by real time, wr by the value that was
-# read, ww where one value came before another (a compare-and-set, or a pair in real time), rw where
-# a read came before the write that ended its value. The story is a cycle of them.
+# Registers with unique values. An explanation is a cycle of necessary orderings: "rt" is real time,
+# "wr" links a write to a read of its value, "ww" orders two values (by a compare-and-set or a
+# real-time pair), and "rw" links a read to the write that replaced its value.
 
 
 def explain_violation(
     history: History, conflict: RegisterConflict, last_op: Operation
 ) -> ViolationExplanation:
-    """The story of a conflict; `last_op` is the operation at whose return it was complete."""
+    """Explain a register conflict that became evident when `last_op` returned."""
     explainer = _RegisterConflictExplainer(history, conflict, last_op)
     handlers = {
         register.PHANTOM: explainer.explain_phantom,
@@ -229,7 +239,11 @@ def explain_violation(
 
 
 class _RegisterConflictExplainer:
-    """Tells a conflict. Until the story is made, tasks are known by their places in `values`."""
+    """Builds the explanation of a RegisterConflict.
+
+    Methods identify operations by their index in `conflict.values`; a negative index stands for the
+    initial value. `_build_explanation` converts these indices to operation IDs.
+    """
 
     def __init__(self, history: History, conflict: RegisterConflict, last_op: Operation) -> None:
         self._history, self._conflict, self._last_op = history, conflict, last_op
@@ -251,13 +265,13 @@ class _RegisterConflictExplainer:
         )
 
     def explain_phantom(self) -> ViolationExplanation:
-        """A value that was read before anybody had written it."""
+        """Explain a read of a value that had not been written."""
         first, reader = self._conflict.ops[0], self._conflict.ops[-1]
         op = self._register.ops[reader]
         wanted = op.value[0] if op.f == "cas" else op.result
         text = self._describe(first).full_text
         if first != reader:
-            text += f", which needs {self._describe(reader).request_text}"
+            text += f", which depends on {self._describe(reader).request_text}"
         if op.f == "cas":
             text += f", though {formatting.format_value(wanted)} had not been written"
         writer = self._find_writer(self._register.old[reader])
@@ -286,16 +300,16 @@ class _RegisterConflictExplainer:
         return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
 
     def _unwritten_suffix(self, wanted: Any, already_stated: bool) -> str:
-        """That nobody wrote a value, or only the operation itself, which failed."""
+        """Return a suffix stating that no other operation wrote the value `wanted`."""
         op_id, call = self._last_op.op_id, phrases.get_call(self._history, self._last_op.op_id)
         if call.is_failed and phrases.writes_value(call, wanted):
-            return ", which nobody else asked for"
+            return ", which no other operation tried to write"
         if already_stated:
             return phrases.similar_value_hint(self._history, op_id, wanted)
         return f", {phrases.format_unknown_origin(self._history, op_id, wanted, 'written')}"
 
     def explain_cas_conflict(self) -> ViolationExplanation:
-        """Compare-and-sets that exclude each other, or a refusal that contradicts itself."""
+        """Explain conflicting compare-and-sets, or a failed one that contradicts itself."""
         descriptions = [self._describe(i) for i in self._conflict.ops]
         if self._conflict.kind == register.IMPOSSIBLE_CAS_FAILURE:
             code = FindingCode.SELF_CONTRADICTION
@@ -303,20 +317,20 @@ class _RegisterConflictExplainer:
         elif self._conflict.kind == register.DOUBLE_CAS:
             code = FindingCode.LOST_UPDATE
             sentence = (
-                f"{descriptions[-2].full_text} and {descriptions[-1].full_text}: both took effect, though the value "
-                "they compared with was there only once"
+                f"{descriptions[-2].full_text} and {descriptions[-1].full_text}: "
+                "both took effect, though the value they compared with was there only once"
             )
         else:
             code = FindingCode.CIRCULAR_DEPENDENCY
             listing = ", ".join(map(str, descriptions))
-            sentence = f"no write leads to {listing}: each follows only from another of them"
+            sentence = f"no write leads to {listing}: each depends on another of them"
         if self._conflict.witnesses:
             evidence = ", ".join(self._describe(i).full_text for i in self._conflict.witnesses)
-            sentence += f"; what had no answer is known from {evidence}"
+            sentence += f"; the outcome of indeterminate operations follows from {evidence}"
         return self._build_explanation(code, sentence, self._reads_from_edges(self._involved))
 
     def explain_block_cycle(self) -> ViolationExplanation:
-        """Two blocks, each before the other in real time."""
+        """Explain two blocks of operations that each precede the other in real time."""
         first, second = self._conflict.first_edge, self._conflict.second_edge
         edges = self._reads_from_edges(self._involved)
         for (a, b), (c, back) in ((first, second), (second, first)):
@@ -326,8 +340,11 @@ class _RegisterConflictExplainer:
         )
 
     def _forced_edges(self, earlier: int, later: int) -> list[DependencyEdge]:
-        """What a pair in real time forces: one value before another. For the operation that cannot
-        be placed the pair itself says more, since what it saw is what went wrong."""
+        """Return the edges implied by `earlier` preceding `later` in real time.
+
+        This normally orders their two values. If `later` is the failing reader, the real-time edge
+        itself is more informative, because the value that it saw is the problem.
+        """
         before, after = self._find_value_writer(earlier), self._find_value_writer(later)
         edges = []
         if before is not None and after is not None and not self._is_failing_reader(later):
@@ -337,8 +354,10 @@ class _RegisterConflictExplainer:
         return edges
 
     def _overwrite_edges(self, a: int, c: int, back: int) -> list[DependencyEdge]:
-        """`back` is of a's block, all of which comes before the other block, and so before c's
-        value."""
+        """Return an edge that orders `back` before the write of `c`'s value, if needed.
+
+        `back` is in the block of `a`, all of which must precede the block of `c`.
+        """
         after = self._find_value_writer(c)
         if after is None or back < 0:
             return []
@@ -347,21 +366,20 @@ class _RegisterConflictExplainer:
         before, chained = self._find_value_writer(a), self._find_value_writer(back)
         if chained is None or chained == before:
             return []
-        label = "a chain of compare-and-sets leaves no room between"
+        label = "no write can come between chained compare-and-sets"
         return [DependencyEdge(chained, after, "rw", label)]
 
     def _is_failing_reader(self, i: int) -> bool:
-        """Whether this is the operation that cannot be placed, and it saw a value."""
+        """Return whether operation `i` cannot be linearized and observed a value."""
         return (
             self._register.ops[i].op_id == self._last_op.op_id and self._register.kind[i] != WRITE
         )
 
     def explain_chain_inversion(self) -> ViolationExplanation:
-        """An operation that returned before one was called that a chain of compare-and-sets puts
-        before it."""
+        """Explain two operations whose real-time order contradicts a chain of compare-and-sets."""
         later, earlier = self._conflict.first_edge
         edges = [*self._reads_from_edges(self._involved), real_time_edge(later, earlier)]
-        if self._register.kind[earlier] == READ:  # else the chain itself closes the cycle
+        if self._register.kind[earlier] == READ:  # Otherwise the chain itself closes the cycle.
             reg, indices = self._register, self._conflict.ops
             replacing = (
                 i for i in indices if reg.kind[i] == CAS and reg.old[i] == reg.old[earlier]
@@ -372,7 +390,7 @@ class _RegisterConflictExplainer:
         )
 
     def explain_spurious_failure(self) -> ViolationExplanation:
-        """A refusal of the value that was there all the time."""
+        """Explain a compare-and-set that failed although its expected value was always present."""
         early, failed_cas = self._conflict.first_edge
         edges = self._reads_from_edges(self._conflict.ops)
         phrase, value = (
@@ -382,7 +400,7 @@ class _RegisterConflictExplainer:
         sentence = f"{phrase.full_text}, though the value was {value} all that time"
         if early >= 0:
             edges.append(real_time_edge(early, failed_cas))
-            sentence += f": {self._describe(early)} had been answered before it was called"
+            sentence += f": {self._describe(early)} had completed before it was called"
         if self._conflict.second_edge:
             late = self._describe(self._conflict.second_edge[1])
             edges.append(real_time_edge(failed_cas, self._conflict.second_edge[1]))
@@ -392,7 +410,7 @@ class _RegisterConflictExplainer:
         return self._build_explanation(FindingCode.SPURIOUS_CAS_FAILURE, sentence, edges)
 
     def _reads_from_edges(self, indices: Sequence[int]) -> list[DependencyEdge]:
-        """What of the core saw, or compared with, a value that another of the core wrote."""
+        """Return an edge from each given writer to the given operations that observed its value."""
         reg = self._register
         writer_by_value = {reg.new[i]: i for i in indices if reg.new[i] >= 0}
         edges = []
@@ -409,7 +427,7 @@ class _RegisterConflictExplainer:
         return edges
 
     def _version_order_edge(self, before: int, after: int, pair: tuple[int, int]) -> DependencyEdge:
-        """One value before another, with the pair in real time that forces it."""
+        """Create an edge between two writes, labeled with the `pair` that orders them."""
         a, b = (self._describe_with_value(i) if i >= 0 else "the start" for i in pair)
         label = f"{a} returned before {b} was called"
         return DependencyEdge(
@@ -417,28 +435,31 @@ class _RegisterConflictExplainer:
         )
 
     def _describe_with_value(self, i: int) -> str:
-        """An operation; of a read also what it returned, which ties it to a write."""
+        """Describe operation `i`, including the returned value if it is a read."""
         text = self._describe(i).request_text
         if self._register.kind[i] != READ:
             return text
         return f"{text} → {formatting.format_value(self._register.ops[i].result)}"
 
     def _find_value_writer(self, i: int) -> int | None:
-        """The writer of the value that a task belongs to."""
+        """Return the index of the write whose value operation `i` wrote or observed, or None."""
         if i < 0 or self._register.new[i] >= 0:
             return i if i >= 0 else None
         return self._find_writer(self._register.old[i])
 
     def _describe_real_time_pairs(self, *pairs: tuple[int, ...]) -> str:
-        """The failing operation and what had been answered before it was called; else the facts."""
+        """Describe the failing operation and its predecessor, or else all `pairs`."""
         for a, b in pairs:
             if a >= 0 and self._register.ops[b].op_id == self._last_op.op_id:
                 return phrases.format_after(
                     self._history, self._register.ops[b], self._register.ops[a]
                 )
         facts = [
-            f"{self._describe(a)} had been answered before {self._describe(b)} was called"
+            f"{self._describe(a)} had completed before {self._describe(b)} was called"
             for a, b in pairs
             if a >= 0
         ]
-        return f"{describe_op(self._history, self._last_op).full_text} cannot be placed: {', and '.join(facts)}"
+        return (
+            f"{describe_op(self._history, self._last_op).full_text} cannot be linearized: "
+            f"{', and '.join(facts)}"
+        )

@@ -1,4 +1,4 @@
-"""Sets in words: elements that are missing, doubled, or were never added."""
+"""Messages for sets: elements that are missing, duplicated or were never added."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ from weaklink.harness.history.history import History
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """What happened to a set, a list or a text that only grows, where that is simple."""
+    """Return the headline for a grow-only set, list or string, or None if none applies."""
     ops, explanation, culprit = context.ops, context.explanation, context.culprit
     if any(op.f not in (*READ_OPS, "add", "append", "contains") for op in ops):
-        return None  # it may shrink
+        return None  # Elements may have been removed.
     subject = context.serving_node() or "a read"
     adds = [op for op in ops if op.f in ("add", "append") and op.call < culprit.ret]
     acknowledged = [op.value for op in adds if op.ret < culprit.call]
@@ -45,7 +45,7 @@ def format_headline(context: HeadlineContext) -> str | None:
             {strict_key(op.value) for op in adds},
         )
         if culprit.result is True and strict_key(culprit.value) not in added_keys:
-            return f"{subject} found {value}, which nobody had added"
+            return f"{subject} found {value}, which was never added"
         return None if culprit.result else f"{subject} did not find {value}, which had been added"
     if culprit.f not in READ_OPS:
         return None
@@ -62,7 +62,9 @@ def format_headline(context: HeadlineContext) -> str | None:
     seen_keys, known_keys = set(seen), set(added)
     if unexpected := [value for value in result if strict_key(value) not in known_keys]:
         reason = (
-            "nobody had added" if explanation.failed_op_id is None else "had failed to be added"
+            "was never added"
+            if explanation.failed_op_id is None
+            else "only a failed operation added"
         )
         return f"{subject} returned {formatting.format_value(unexpected[0])}, which {reason}"
     if len(seen_keys) < len(seen) and len(known_keys) == len(added):
@@ -72,7 +74,8 @@ def format_headline(context: HeadlineContext) -> str | None:
     reads = (op.result for op in explanation.ops if op.f in READ_OPS and op.ret < culprit.call)
     for earlier in (read for read in reads if isinstance(read, (tuple, frozenset))):
         if vanished := [value for value in earlier if strict_key(value) not in seen_keys]:
-            return f"{subject} did not return {formatting.format_value(vanished[0])}, which an earlier read had seen"
+            value = formatting.format_value(vanished[0])
+            return f"{subject} did not return {value}, which an earlier read had seen"
     return (
         "two reads contradict each other"
         if explanation.kind in (DIVERGENT_READS, append_only.DIVERGENT_READS)
@@ -84,7 +87,8 @@ def _describe_missing(
     subject: str, missing: Sequence[Any], acknowledged: Sequence[Any]
 ) -> str | None:
     if len(missing) == 1:
-        return f"{subject} did not return {formatting.format_value(missing[0])}, which had been acknowledged"
+        value = formatting.format_value(missing[0])
+        return f"{subject} did not return {value}, which had been acknowledged"
     count = f"{len(missing):,} of {len(acknowledged):,} acknowledged elements"
     return f"{subject} did not return {count}" if missing else None
 
@@ -92,7 +96,7 @@ def _describe_missing(
 def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
-    """The story of a violation; `last_op` is the operation at whose return it was complete."""
+    """Explain a set violation that became evident when `last_op` returned."""
     first, other, failed_id = violation.ops[0], violation.ops[-1], None
     if violation.kind == WRONG_MEMBERSHIP:
         code, sentence = FindingCode.ELEMENT_LOST, _describe_lost(history, violation, last_op)
@@ -104,13 +108,14 @@ def explain_violation(
     elif violation.kind == DIVERGENT_READS:
         code = FindingCode.DIVERGENT_READS
         sentence = phrases.format_conflict(
-            history, first, other, "neither has all that is in the other"
+            history, first, other, "neither is a subset of the other"
         )
     elif violation.kind == DUPLICATE:
         code = FindingCode.ELEMENT_DUPLICATED
         seen = element_keys(first.result)
         duplicate = next(e for i, e in enumerate(seen) if e in seen[:i])
-        sentence = f"{describe_op(history, first).full_text}, with {formatting.format_value(duplicate)} twice"
+        duplicate_text = formatting.format_value(duplicate)
+        sentence = f"{describe_op(history, first).full_text}, with {duplicate_text} twice"
     else:
         sentence, failed_id = _describe_phantom(history, violation)
         if any(op.f == "add" for op in violation.ops):
@@ -128,17 +133,18 @@ def explain_violation(
 
 
 def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, int | None]:
-    """Say that an element was there before it was added; and the add (by `at`) that failed."""
+    """Describe an element that was observed before, or without, being added.
+
+    Returns the sentence, and the ID of a failed add of the element or None.
+    """
     readers = (op for op in violation.ops if op.f == "read" or op.result is True)
     reader = min((op for op in readers if op.f != "add"), key=lambda op: op.ret)
     op_text = describe_op(history, reader).full_text
     if add := next((op for op in violation.ops if op.f == "add"), None):
         return phrases.format_future_read(history, reader, add), None
     if reader.f != "read":
-        return (
-            f"{op_text}, {phrases.format_unknown_origin(history, reader.op_id, reader.value, 'added')}",
-            None,
-        )
+        origin_text = phrases.format_unknown_origin(history, reader.op_id, reader.value, "added")
+        return f"{op_text}, {origin_text}", None
     calls = (
         call for _, call in phrases.other_calls_on_key(history, reader.op_id) if not call.is_failed
     )
@@ -153,15 +159,16 @@ def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, 
         [formatting.format_value(element) for element in unexpected]
     )
     hint = phrases.similar_value_hint(history, reader.op_id, unexpected[0])
-    return f"{op_text}, with {listing}, {reason or 'which nobody had added'}{hint}", failed_id
+    return f"{op_text}, with {listing}, {reason or 'which was never added'}{hint}", failed_id
 
 
 def _describe_late(history: History, high: Operation, low: Operation, last_op: Operation) -> str:
-    """Say that an operation has to come before one that had returned before it was called."""
+    """State that `low` must precede `high`, although `high` returned before `low` was called."""
     if low.op_id == last_op.op_id:
         return phrases.format_after(history, low, high)
     return (
-        f"{describe_op(history, last_op).full_text} cannot be placed: {phrases.format_past_outcome(describe_op(history, high))} before "
+        f"{describe_op(history, last_op).full_text} cannot be linearized: "
+        f"{phrases.format_past_outcome(describe_op(history, high))} before "
         f"{describe_op(history, low)} was called, which has to come first"
     )
 
@@ -171,13 +178,16 @@ def _describe_lost(history: History, violation: Contradiction, last_op: Operatio
     phrase = describe_op(history, last_op)
     value_text = formatting.format_value(violation.ops[0].value)
     if last_op.f == "contains" and last_op.result is False and not removes:
-        return f"{phrase.full_text}, though {value_text} had been added and nobody had asked to remove it"
+        return (
+            f"{phrase.full_text}, though {value_text} had been added and no client had tried to "
+            "remove it"
+        )
     ops_text = f"{len(violation.ops)} operations on {value_text}"
-    return f"{phrase.full_text}, which no order of the {ops_text} that bear on it allows"
+    return f"{phrase.full_text}, which no order of the {ops_text} allows"
 
 
 def _build_edges(violation: Contradiction, ops: tuple[Operation, ...]) -> list[DependencyEdge]:
-    """Real time, without what follows from the rest, and what answers say of the adds."""
+    """Return the reduced real-time edges, and edges for whether each response saw each add."""
     edges = real_time_edges(violation.ops)
     for add in ops:
         if add.f != "add":
@@ -195,7 +205,7 @@ def _build_edges(violation: Contradiction, ops: tuple[Operation, ...]) -> list[D
 
 
 def _reports_present(op: Operation, add: Operation) -> bool | None:
-    """Whether an answer says that what was added is there; None where it does not say."""
+    """Return whether the result of `op` includes the element of `add`; None if it does not say."""
     if not op.is_certain:
         return None
     if op.f == "read":

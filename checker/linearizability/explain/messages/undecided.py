@@ -1,4 +1,4 @@
-"""A key that was not decided, in words: how far it is linearizable, and what was hard."""
+"""Messages for undecided keys: how much is proved linearizable, and what was expensive."""
 
 from __future__ import annotations
 
@@ -14,16 +14,21 @@ from weaklink.harness.base.durations import format_duration
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-MAX_LISTED = 3  # keys, and hard operations, that are named in the one sentence
+MAX_LISTED = 3  # Keys, and expensive operations, named in the message.
 
 
 class UndecidedKey(Struct, frozen=True):
-    """A key that was not decided.
+    """A summary of the progress on an undecided key.
 
-    Its history is proved linearizable up to and with the return at `proved_until` (ns since the
-    run's start; None where nothing is proved): what returned by then, `proved` of its `operations`,
-    has an order. `hard` are the operations (index of the invocation) between which there were most
-    orders to try, those without an answer first; `hardest` has the first few of them in words.
+    Attributes:
+        key: The key.
+        operations: The number of operations on the key.
+        proved: The number of operations that returned in the prefix that is proved linearizable.
+        proved_until: The time of the last return in that prefix, in nanoseconds since the start of
+            the run. None if nothing is proved.
+        hard: The invocation indices of the operations with the most orders to try, indeterminate
+            ones first.
+        hardest: Descriptions of the first few of these.
     """
 
     key: Any
@@ -37,7 +42,7 @@ class UndecidedKey(Struct, frozen=True):
 def summarize_undecided_key(
     history: History, key: Any, ops: Sequence[Operation], progress: KeyProgress
 ) -> UndecidedKey:
-    """How far a key came, in the history's own times and indices."""
+    """Convert the progress on a key from ranks and IDs to the history's times and indices."""
     proved_ops = [op for op in ops if op.ret <= progress.proved_rank]
     last_op = max(proved_ops, key=lambda op: op.ret, default=None)
     proved_until = history.ops[history.partner[last_op.op_id]].time if last_op else None
@@ -50,10 +55,11 @@ def summarize_undecided_key(
 def format_undecided(
     reason: str, history: History, key_count: int, undecided_keys: Sequence[UndecidedKey]
 ) -> str:
-    """What was decided and what was not, and why, in one sentence."""
+    """Describe in one sentence why the check stopped, and its progress on the keys."""
     decided_count = key_count - len(undecided_keys)
     if key_count == 1:
-        return f"{reason}: not decided; {_format_progress(history, undecided_keys[0])}{_format_hard_ops(undecided_keys[0])}"
+        progress = _format_progress(history, undecided_keys[0])
+        return f"{reason}: not decided; {progress}{_format_hard_ops(undecided_keys[0])}"
     decided = f"{decided_count} of {key_count} keys decided" + (
         ", all linearizable" if decided_count else ""
     )
@@ -77,8 +83,8 @@ def _format_progress(history: History, key: UndecidedKey) -> str:
 
 
 def _format_hard_ops(key: UndecidedKey) -> str:
-    """The operations that made a key hard, in words."""
+    """Return a suffix that lists the operations that made the search expensive, or ""."""
     if not key.hardest:
         return ""
     more = len(key.hard) - len(key.hardest)
-    return f"; hard to place: {', '.join(key.hardest)}" + (f" and {more} more" if more else "")
+    return f"; hardest to order: {', '.join(key.hardest)}" + (f" and {more} more" if more else "")

@@ -1,4 +1,4 @@
-"""Versioned registers in words: old versions, versions that were made twice or never."""
+"""Messages for versioned registers: stale, duplicated or nonexistent versions."""
 
 from __future__ import annotations
 
@@ -31,20 +31,20 @@ _CODE_BY_KIND = {
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """What happened to a versioned register, where that is simple."""
+    """Return the headline for a versioned register, or None if none applies."""
     if context.explanation.kind == append_only.OUT_OF_ORDER and context.culprit.f in READ_OPS:
         return f"stale read: {context.serving_node() or 'a read'} returned an old version"
     return {
         append_only.DUPLICATE: "two writes were given the same version",
         CONFLICTING_VALUES: "one version had two different values",
-        SPURIOUS_CAS_FAILURE: "a compare-and-set was refused, though the version matched",
+        SPURIOUS_CAS_FAILURE: "a compare-and-set was rejected, though the version matched",
     }.get(context.explanation.kind)
 
 
 def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
-    """The story of a violation; `last_op` is the operation at whose return it was complete."""
+    """Explain a versioned register violation that became evident when `last_op` returned."""
     if violation.kind == append_only.OUT_OF_ORDER:
         return counters_and_lists.explain_violation(history, violation, last_op)
     sentence = _describe_violation(history, violation, last_op)
@@ -57,21 +57,23 @@ def _describe_violation(history: History, violation: Contradiction, last_op: Ope
     version = f"version {violation.value}"
     if violation.kind == INVALID_RESPONSE:
         result_text = formatting.format_value(violation.ops[0].result)
-        return f"{op_texts[0]} with {result_text}, though it can only have made {version}"
+        return f"{op_texts[0]} with {result_text}, though it can only have created {version}"
     if violation.kind == append_only.DUPLICATE:
         return phrases.format_conflict(
-            history, violation.ops[0], violation.ops[1], f"both made {version}"
+            history, violation.ops[0], violation.ops[1], f"both created {version}"
         )
     if violation.kind == CONFLICTING_VALUES:
         if len(op_texts) == 1:
-            return f"{op_texts[0]}, which is not what was there at first"
+            return f"{op_texts[0]}, which is not the initial value"
         return f"{op_texts[1]}, though {op_texts[0]}: {version} has two values"
     if violation.kind == SPURIOUS_CAS_FAILURE:
-        return f"{op_texts[0]}, though the version cannot have been another one all that time"
+        return f"{op_texts[0]}, though the version must have matched the whole time"
     op = violation.ops[0] if violation.ops[0].is_certain else last_op
     result_suffix, missing = "", violation.value
     if op.f != "read" and get_version(op.result) is not None:
         result_suffix = f" with {formatting.format_value(op.result)}"
-        missing -= get_version(op.result) == missing  # which it made itself
+        missing -= get_version(op.result) == missing  # The operation created this version itself.
     phrase = describe_op(history, op).full_text
-    return f"{phrase}{result_suffix}, though nothing can have made version {missing} by then"
+    return (
+        f"{phrase}{result_suffix}, though no operation can have created version {missing} by then"
+    )

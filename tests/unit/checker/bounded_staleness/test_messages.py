@@ -29,7 +29,7 @@ def test_time_staleness_is_measured_from_the_overwrite() -> None:
     assert result.verdict == Verdict.INVALID
     assert result.cause == (
         "read by process 1 returned 2 at 51 ms, 20 ms after write 3 by process 0 had been "
-        "acknowledged; at most 18 ms behind is allowed"
+        "acknowledged; reads may be at most 18 ms behind"
     )
     assert result.headline == (
         "stale read: a read returned 2 after 3 had been written, more than 18 ms earlier"

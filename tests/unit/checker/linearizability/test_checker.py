@@ -231,7 +231,10 @@ def test_invalid_keys_are_listed_earliest_first() -> None:
 def test_single_key_model_rejects_several_keys() -> None:
     history = build_history(ok_op(0, 1, 0, "write", 1, key=1), ok_op(2, 3, 0, "write", 1, key=2))
     result = check(history, CasRegisterModel, split=None)
-    assert (result.verdict, "split by key" in str(result.cause)) == (Verdict.UNKNOWN, True)
+    assert (result.verdict, "partition the history by key" in str(result.cause)) == (
+        Verdict.UNKNOWN,
+        True,
+    )
 
 
 def test_a_model_may_take_all_keys_at_once() -> None:
@@ -356,13 +359,13 @@ def test_unsupported_operation_is_unknown() -> None:
     result = check(build_history(ok_op(0, 1, 0, "cas", [1, 2])), RegisterModel)
     assert result.verdict == Verdict.UNKNOWN
     known = "read (or get), write (or put)"
-    assert result.cause == f"operation 0: the model has no 'cas'; it knows {known}"
+    assert result.cause == f"operation 0: the model has no operation 'cas'; it supports {known}"
     assert check_verdict(build_history(ok_op(0, 1, 0, "cas", 3))) == Verdict.UNKNOWN
 
 
 def test_response_that_does_not_match_invocation_is_malformed() -> None:
     written = build_history([(0, 0, "invoke", "write", 1), (1, 0, "ok", "write", 2)])
-    cause = "operation 0: write was called with 1 and answered ok with 2"
+    cause = "operation 0: write was invoked with 1, but completed with 2"
     assert check(written, CasRegisterModel).cause == cause
     silent = build_history([(0, 0, "invoke", "write", 1), (1, 0, "ok", "write", None)])
     assert check_verdict(silent) == Verdict.VALID
@@ -371,7 +374,9 @@ def test_response_that_does_not_match_invocation_is_malformed() -> None:
             [(0, 0, "invoke", "read", [7, None]), (1, 0, "ok", "read", [7, seen])]
         )
         cause = check(paired, CasRegisterModel).cause or ""
-        assert cause.endswith("if values are [key, value], split them by key (--split key)")
+        assert cause.endswith(
+            "if values are [key, value], partition them by key (--partition-by key)"
+        )
 
 
 @pytest.mark.parametrize("count", [1, 2000])
@@ -379,7 +384,7 @@ def test_response_with_different_key_is_malformed(count: int) -> None:
     rows = [ok_op(10 * i, 10 * i + 1, 0, "write", i, key=i % 3) for i in range(count)]
     crossed = [(1e6, 9, "invoke", "read", None, {"key": 1}), (1e6, 9, "ok", "read", 1, {"key": 2})]
     result = check(build_history(*rows, crossed), CasRegisterModel)
-    assert result.cause == f"operation {2 * count}: called of key 1, answered of key 2"
+    assert result.cause == f"operation {2 * count}: invoked with key 1, but completed with key 2"
 
 
 def test_too_deeply_nested_value_is_malformed() -> None:
@@ -387,7 +392,10 @@ def test_too_deeply_nested_value_is_malformed() -> None:
     for _ in range(2000):
         deep = [deep]
     result = check(build_history(ok_op(0, 1, 0, "write", deep)), CasRegisterModel)
-    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, "a value in it is nested too deeply")
+    assert (result.verdict, result.cause) == (
+        Verdict.UNKNOWN,
+        "a value in the history is nested too deeply",
+    )
 
 
 def test_unique_option_rejects_duplicate_writes() -> None:
@@ -397,9 +405,7 @@ def test_unique_option_rejects_duplicate_writes() -> None:
     twice = build_history(ok_op(0, 1, 0, "write", 1), ok_op(2, 3, 0, "cas", [1, 1]))
     result = unique.check(twice, UnlimitedBudget())
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause == (
-        "operations 0 and 2 both write 1, where every value should be written once"
-    )
+    assert result.cause == ("operations 0 and 2 both write 1, but written values must be unique")
     assert check_verdict(twice) == Verdict.VALID
 
 
@@ -473,7 +479,9 @@ def test_time_limit_gives_unknown_with_progress_and_hard_operations(
         'processor time limit of 20 ns: 3 of 4 keys decided, all linearizable; key "x": '
         "linearizable until "
     )
-    assert '; hard to place: cas 0 -> 1 of key "x" by process 1 (had no answer), ' in result.cause
+    assert (
+        '; hardest to order: cas 0 -> 1 of key "x" by process 1 (had no answer), ' in result.cause
+    )
     (undecided,) = result.data["undecided"]
     assert undecided["key"] == "x" and undecided["operations"] == 285
     at = undecided["proved_until"]
@@ -521,7 +529,7 @@ def test_check_accepts_model_class_or_name_and_rejects_others() -> None:
     )
     with pytest.raises(UserError, match="unknown model 'cas': "):
         check(history, "cas")
-    with pytest.raises(UserError, match="split is 'key' or None"):
+    with pytest.raises(UserError, match="split must be 'key' or None"):
         check(history, CasRegisterModel, split="node")
 
 

@@ -110,4 +110,4 @@ def test_the_anomaly_that_rules_a_level_out_is_named(capsys: pytest.CaptureFixtu
 
 def test_malformed_response_is_unknown(capsys: pytest.CaptureFixture[str]) -> None:
     code, text = run_check(capsys, "list-for-a-txn.jsonl", "--model", "multi-register")
-    assert code == 2 and "is answered the same, with what was read" in text
+    assert code == 2 and "must return the same list, with the results filled in" in text

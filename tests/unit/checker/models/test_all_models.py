@@ -238,25 +238,29 @@ def test_duplicate_id_is_explained() -> None:
 @pytest.mark.parametrize(
     ("name", "row", "message"),
     [
-        ("semaphore", ok_op(0, 1, 0, "acquire", "x"), "acquire takes a number of permits from 1"),
-        ("counter", ok_op(0, 1, 0, "increment", "x"), "an increment takes a number, not 'x'"),
-        ("counter", ok_op(0, 1, 0, "read", "x"), "read is answered a number, not 'x'"),
+        ("semaphore", ok_op(0, 1, 0, "acquire", "x"), "acquire takes a positive number of permits"),
+        ("counter", ok_op(0, 1, 0, "increment", "x"), "an increment must be a number, not 'x'"),
+        ("counter", ok_op(0, 1, 0, "read", "x"), "read must return a number, not 'x'"),
         (
             "fenced-lock",
             acquire_with_token(0, 1, 0, "t"),
-            "an acquire is answered a token, a whole number",
+            "an acquire must return an integer token",
         ),
-        ("versioned-register", ok_op(0, 1, 0, "read", 3), r"a read is answered \[value, version\]"),
+        ("versioned-register", ok_op(0, 1, 0, "read", 3), r"a read must return \[value, version\]"),
         ("versioned-register", ok_op(0, 1, 0, "cas", ["x", 3]), r"a cas takes \[version, new\]"),
-        ("kv-append", ok_op(0, 1, 0, "put", 3), "put takes strings"),
+        ("kv-append", ok_op(0, 1, 0, "put", 3), "put must consist of strings"),
         ("multi-register", txn(0, 1, 0, [["r", "x"]], None), r"a txn takes \[\[f, key, value\]"),
-        ("multi-register", txn(0, 1, 0, [["append", "x", 1]], None), "no 'append' in a txn"),
+        (
+            "multi-register",
+            txn(0, 1, 0, [["append", "x", 1]], None),
+            "a txn cannot contain 'append'",
+        ),
         ("multi-register", ok_op(0, 1, 0, "write", 3), "write without a key takes a map"),
-        ("set", ok_op(0, 1, 0, "read", {"a": 1}), "a read of a set returns a list"),
+        ("set", ok_op(0, 1, 0, "read", {"a": 1}), "a read of a set must return a list"),
         (
             "mutex",
             ok_op(0, 1, 0, "lock", None),
-            "the model has no 'lock'; it knows acquire, release",
+            "the model has no operation 'lock'; it supports acquire, release",
         ),
     ],
 )

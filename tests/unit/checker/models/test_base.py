@@ -115,12 +115,12 @@ def test_cli_accepts_custom_model(
     [
         ("acount:Account", "No module named 'acount'; PYTHONPATH says where to look"),
         ("account:Acount", "has no attribute 'Acount'"),
-        ("account:UNKNOWN", "is no model: it has no initial and no step"),
+        ("account:UNKNOWN", "is not a model: it does not define initial or step"),
         ("registr", "unknown model 'registr': did you mean 'register'"),
         ("mutex:3", "model 'mutex' takes no argument"),
-        ("semaphore:x", "model 'semaphore' does not take 'x': expected a number of permits"),
-        ("semaphore:-1", "expected a number of permits from 1, got -1"),
-        ("reentrant-mutex:often", "expected how often it may be held, from 1, got 'often'"),
+        ("semaphore:x", "model 'semaphore' does not accept 'x': the number of permits"),
+        ("semaphore:-1", "the number of permits must be a positive integer, got -1"),
+        ("reentrant-mutex:often", "the maximum hold count must be a positive integer, got 'often'"),
     ],
 )
 def test_unloadable_model_is_reported(account_module_dir: Path, name: str, message: str) -> None:
@@ -178,7 +178,7 @@ def test_step_that_returns_legal_and_state_pair_is_reported(
 
     found = check(build_history(*DEPOSIT_AND_WITHDRAW), PairStateModel())
     assert found.verdict == verdict
-    assert ("should return the state alone" in str(found.cause)) == (verdict == Verdict.UNKNOWN)
+    assert ("should return only the next state" in str(found.cause)) == (verdict == Verdict.UNKNOWN)
 
 
 class FourAccountBankModel:
@@ -250,12 +250,12 @@ def test_model_may_have_members_with_names_close_to_the_interface() -> None:
 
 @pytest.mark.parametrize("candidate", [None, 3, type("Half", (Model,), {"initial": lambda _: 0})])
 def test_non_model_is_rejected(candidate: object) -> None:
-    with pytest.raises(UserError, match="a model has `initial"):
+    with pytest.raises(UserError, match="a model must define `initial"):
         check([], candidate)
 
 
 def test_the_base_class_has_no_step_to_inherit() -> None:
-    with pytest.raises(UserError, match="it has no initial and no step"):
+    with pytest.raises(UserError, match="it does not define initial or step"):
         check([], "weaklink:Model")
 
 

@@ -338,7 +338,9 @@ def long_history(*extra_ops: Op) -> History:
 
 
 def test_malformed_long_history_is_rejected_with_message() -> None:
-    with pytest.raises(MalformedHistoryError, match="operation 5000: the model has no 'cas'"):
+    with pytest.raises(
+        MalformedHistoryError, match="operation 5000: the model has no operation 'cas'"
+    ):
         encode_history(
             long_history(Op(5000, 5000, 1, INVOKE, "cas", [1, 2])), RegisterModel(), "key"
         )
@@ -347,12 +349,13 @@ def test_malformed_long_history_is_rejected_with_message() -> None:
     ):
         encode_history(long_history(Op(7, 5000, 1, INVOKE, "cas", 3)), CasRegisterModel(), "key")
     with pytest.raises(
-        MalformedHistoryError, match="operation 5000: write was called with 5 and answered ok"
+        MalformedHistoryError, match="operation 5000: write was invoked with 5, but completed"
     ):
         wrong = Op(5000, 5000, 1, INVOKE, "write", 5), Op(5001, 5001, 1, OK, "write", 6)
         encode_history(long_history(*wrong), RegisterModel(), "key")
     with pytest.raises(
-        MalformedHistoryError, match="operation 0: called without a key, answered of key 'x'"
+        MalformedHistoryError,
+        match="operation 0: invoked without a key, but completed with key 'x'",
     ):
         keyless = [replace(op, key=UNSET) if op.type == INVOKE else op for op in long_history().ops]
         encode_history(History(keyless), RegisterModel(), "key")
@@ -428,7 +431,7 @@ def test_operation_table_round_trips(seeds: Seeds) -> None:
 
 def test_read_invoked_with_key_value_pair_is_rejected() -> None:
     lines = [Op(0, 0, 0, INVOKE, "read", [7, None]), Op(1, 1, 0, OK, "read", [7, None])]
-    with pytest.raises(MalformedHistoryError, match="split them by key"):
+    with pytest.raises(MalformedHistoryError, match="partition them by key"):
         encode_history(History(lines), CasRegisterModel(), "key")
 
 

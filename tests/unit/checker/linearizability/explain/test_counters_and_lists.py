@@ -48,7 +48,7 @@ def test_diverging_lists_are_explained() -> None:
         ok_op(2, 3, 0, "read", [1, 2]),
         ok_op(2, 4, 1, "read", [2]),
     ).endswith(
-        "neither list is the beginning of the other, at place 1 the one has 2 and the other 1"
+        "neither list is a prefix of the other; at position 1, one has 2 and the other has 1"
     )
 
 
@@ -60,7 +60,7 @@ def test_duplicate_element_is_explained() -> None:
 
 def test_element_never_appended_is_explained() -> None:
     assert cause_or_verdict(ok_op(2, 3, 1, "read", [5]), ok_op(4, 5, 1, "append", 1)).endswith(
-        "with 5, which nobody had appended"
+        "with 5, which was never appended"
     )
 
 
@@ -77,7 +77,7 @@ def test_two_increments_with_same_result_are_explained() -> None:
     rows = [_increment(0, 1, 0, 1), _increment(0, 2, 1, 1), _increment(3, 4, 2, 3)]
     assert cause_or_verdict(*rows) == (
         "increment 1 by process 0 returned 1 at 1 ms, and increment 1 by process 1 returned 1 "
-        "at 2 ms: both came to 1"
+        "at 2 ms: both returned 1"
     )
 
 

@@ -94,7 +94,7 @@ def test_operations_of_the_window_and_the_key_are_listed() -> None:
 def test_unwritten_value_is_explained() -> None:
     never = first_anomaly(build_history(ok_op(0, 1, 0, "read", 9)))
     assert (never.description, never.counterexample) == (
-        "read by process 0 returned 9 at 1 ms, which nobody had written",
+        "read by process 0 returned 9 at 1 ms, which was never written",
         (0,),
     )
     failed = [(0, 1, "invoke", "write", 9), (1, 1, "fail", "write", 9, {"error": "busy"})]
@@ -102,7 +102,7 @@ def test_unwritten_value_is_explained() -> None:
     assert seen.counterexample == (0, 2)
     assert seen.description == (
         "read by process 0 returned 9 at 3 ms, which only the failed write by process 1 (busy) "
-        "asked for"
+        "tried to write"
     )
     later = [(4, 1, "invoke", "write", 9), (5, 1, "fail", "write", 9)]
     assert first_anomaly(build_history(ok_op(2, 3, 0, "read", 9), later)).counterexample == (0,)
@@ -112,11 +112,12 @@ def test_unwritten_value_is_explained() -> None:
     ]
     assert first_anomaly(
         build_history(elsewhere, ok_op(2, 3, 0, "read", 9, key="x"))
-    ).description == ('read of key "x" by process 0 returned 9 at 3 ms, which nobody had written')
+    ).description == ('read of key "x" by process 0 returned 9 at 3 ms, which was never written')
     saw = {"error": "precondition-failed", "observed": 2}
     refused = [(2, 3, "invoke", "cas", [1, 2]), (3, 3, "fail", "cas", [1, 2], saw)]
     assert first_anomaly(build_history(ok_op(0, 1, 0, "write", 1), refused)).description == (
-        "cas 1 -> 2 by process 3 was refused, having seen 2, at 3 ms, which nobody else asked for"
+        "cas 1 -> 2 by process 3 was refused, having seen 2, at 3 ms, "
+        "which no other operation tried to write"
     )
     early = first_anomaly(build_history(ok_op(0, 1, 0, "read", 9), ok_op(6, 7, 1, "write", 9)))
     assert (
@@ -158,7 +159,7 @@ def test_conflicting_compare_and_sets_are_explained() -> None:
     cycle = first_anomaly(
         build_history(ok_op(0, 3, 0, "cas", [1, 2]), ok_op(0, 3, 1, "cas", [2, 1]))
     )
-    assert cycle.description.endswith("each follows only from another of them")
+    assert cycle.description.endswith("each depends on another of them")
 
 
 def indeterminate_op(start: float, process: int, f: str, value: Any) -> list[Any]:
@@ -176,7 +177,8 @@ def test_reader_of_indeterminate_cas_is_in_counterexample() -> None:
     )
     assert twice.counterexample == (4, 0, 2)
     assert twice.description.endswith(
-        "was there only once; what had no answer is known from read by process 2 returned 5 at 5 ms"
+        "was there only once; the outcome of indeterminate operations "
+        "follows from read by process 2 returned 5 at 5 ms"
     )
     cycle = first_anomaly(
         build_history(
@@ -369,7 +371,7 @@ def test_untimed_history_is_explained_without_times() -> None:
     rows = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", 2)]
     ops = [Op(i, i, 0, type_, f, value) for i, (type_, f, value) in enumerate(rows)]
     sentence = first_anomaly(History(ops, is_timed=False)).description
-    assert sentence == "read by process 0 returned 2, which nobody had written"
+    assert sentence == "read by process 0 returned 2, which was never written"
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register"])
@@ -433,7 +435,9 @@ def test_lookalike_of_written_value_is_pointed_out(
             build_history(ok_op(0, 1, 0, put, written), taken), model
         ).description
         value = formatting.format_value(written)
-        assert sentence.endswith(f"nobody had {participle} ({value} was, which is another value)")
+        assert sentence.endswith(
+            f"was never {participle} ({value} was, but that is a different value)"
+        )
 
 
 def test_concurrent_restart_is_named() -> None:
@@ -503,20 +507,20 @@ def ok_with_result(
     ("model", "parts", "expected"),
     [
         ("set", [FAILED_ADD, ok_with_result(2, 3, 0, "read", None, [1])],
-         "with 1, which only the failed add by process 0 asked for"),
+         "with 1, which only the failed add by process 0 tried to write"),
         ("cas-register", [ok_op(0, 9, 0, "write", 2), FAILED_CAS_WITH_MATCH, ok_op(10, 11, 0, "write", 2)],
          "though that is the value it compared with"),
         ("multi-register", [ok_with_result(0, 1, 0, "txn", [["w", "x", 3], ["r", "x", None]],
                                      [["w", "x", 3], ["r", "x", 2]])],
          "though it had written 3 and then read 2"),
         ("counter", [ok_with_result(0, 1, 0, "increment", 3, 3), ok_with_result(2, 9, 1, "increment", 1, 6),
-                     ok_with_result(3, 10, 2, "increment", 2, 6)], "both came to 6"),
+                     ok_with_result(3, 10, 2, "increment", 2, 6)], "both returned 6"),
         ("counter", [ok_with_result(0, 1, 0, "increment", 1, 0)], "which is less than was added"),
         ("versioned-register", [ok_with_result(0, 1, 0, "write", "a", 2)],
-         "with 2, though nothing can have made version 1 by then"),
+         "with 2, though no operation can have created version 1 by then"),
         ("priority-queue", [ok_op(0, 1, 0, "insert", [1, "b"]),
                             ok_with_result(2, 3, 1, "extract-min", None, "b")],
-         'nobody had put in ([1, "b"] was, which is another value)'),
+         'was never put in ([1, "b"] was, but that is a different value)'),
     ],
 )  # fmt: skip
 def test_explanation_names_the_cause(model: str, parts: list[Any], expected: str) -> None:

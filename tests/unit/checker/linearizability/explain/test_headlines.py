@@ -62,7 +62,7 @@ HEADLINES = [
         [WRITE_1, WRITE_2, read(1), read(1), read(2)],
         "stale read: n1 returned 1 after 2 had been written",
     ),
-    ("register", [WRITE_1, read(7)], "n1 returned 7, which nobody had written"),
+    ("register", [WRITE_1, read(7)], "n1 returned 7, which was never written"),
     (
         "cas-register",
         [WRITE_1, ("cas", [1, 2]), ("cas", [1, 3])],
@@ -89,7 +89,7 @@ HEADLINES = [
         [("add", 1), ("add", 2), ("add", 3), read([2])],
         "n1 did not return 2 of 3 acknowledged elements",
     ),
-    ("set", [("add", 1), read([1, 5])], "n1 returned 5, which nobody had added"),
+    ("set", [("add", 1), read([1, 5])], "n1 returned 5, which was never added"),
     ("append-list", [("append", 1), read([])], "n1 did not return 1, which had been acknowledged"),
     (
         "append-list",
@@ -98,7 +98,7 @@ HEADLINES = [
     ),
     ("fifo-queue", [ENQUEUE_1, DEQUEUE_1, DEQUEUE_1], "the queue delivered 1 twice"),
     ("fifo-queue", [ENQUEUE_2, ENQUEUE_1, DEQUEUE_1], "the queue delivered 1 out of order"),
-    ("fifo-queue", [ENQUEUE_2, DEQUEUE_1], "the queue delivered 1, which nobody had put in"),
+    ("fifo-queue", [ENQUEUE_2, DEQUEUE_1], "the queue delivered 1, which was never put in"),
     ("stack", [("push", 1), ("pop", None)], "the stack said that it was empty when it was not"),
     ("mutex", [("acquire", None)] * 2, "the lock was granted while it was still held"),
     ("leased-lock", [("acquire", None, 34)] * 2, "the fencing token 34 was given out twice"),

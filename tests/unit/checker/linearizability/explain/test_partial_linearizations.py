@@ -57,7 +57,7 @@ def test_long_read_lists_every_position_where_it_is_illegal() -> None:
     assert describe_linearization(first) == [
         "nothing 1 2 1",
         "2@3: returned 9, but the value is 1",
-        "7@3: could come, and lead to 3: what must come next is refused there, too",
+        "7@3: is legal and leads to 3, but the operation that must come next is still illegal",
         "2@1: returned 9, but the value is 1",
         "2@2: returned 9, but the value is 2",
     ]

@@ -155,7 +155,7 @@ def cited_responses(explained: ExplainedHistory) -> dict[int, Op]:
             )
             link = ops[i]
             responses.update({partner[i]: ops[partner[i]]} if partner[i] >= 0 else {})
-    kinds = re.search(r"answers to other operations \((.*)\)", text)
+    kinds = re.search(r"responses to other operations \((.*)\)", text)
     fs = kinds[1].split(", ") if kinds else ()
     return responses | {i: op for i, op in enumerate(ops) if op.type != INVOKE and op.f in fs}
 
@@ -316,7 +316,8 @@ def test_too_many_responses_are_cited_by_operation_kind() -> None:
     )
     assert explained and len(printed_rows(explained)) == 2
     assert explained.text[-1] == (
-        "this may also rest on the answers to other operations (write), which are not shown"
+        "the violation may also depend on the responses to other operations (write), "
+        "which are not shown"
     )
 
 

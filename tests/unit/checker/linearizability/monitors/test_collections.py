@@ -200,12 +200,12 @@ def test_fifo_order_violation_is_explained() -> None:
 def test_false_empty_response_names_the_contents() -> None:
     puts = ok_op(0, 1, 0, "enqueue", 4), ok_op(2, 4, 0, "enqueue", 5)
     assert violation_message("fifo-queue", puts[0], take_op(2, 3, 1, "dequeue", None)) == (
-        "dequeue by process 1 found nothing at 3 ms, though 4 was inside all the time"
+        "dequeue by process 1 found nothing at 3 ms, though 4 was present the whole time"
     )
     both = take_op(3, 9, 1, "dequeue", None), take_op(5, 6, 2, "dequeue", 4)
     assert violation_message("fifo-queue", *puts, *both) == (
-        "dequeue by process 1 found nothing at 9 ms, though at each moment one of 4 and 5 was "
-        "inside"
+        "dequeue by process 1 found nothing at 9 ms, though at every moment one of 4 and 5 was "
+        "present"
     )
 
 
@@ -222,8 +222,8 @@ def test_priority_order_violation_is_explained() -> None:
     assert violation_message(
         "priority-queue", *puts, take_op(4, 5, 1, "extract-min", [2, "b"])
     ) == (
-        'extract-min by process 1 returned [2, "b"] at 5 ms, though [1, "a"] was inside all the '
-        "time and goes first"
+        'extract-min by process 1 returned [2, "b"] at 5 ms, though [1, "a"] was present the whole '
+        "time and takes priority"
     )
 
 
@@ -231,7 +231,7 @@ def test_phantom_and_duplicate_takes_are_explained() -> None:
     put = ok_op(0, 1, 0, "enqueue", 4)
     first, second = take_op(2, 3, 1, "dequeue", 4), take_op(4, 5, 2, "dequeue", 4)
     assert violation_message("fifo-queue", first) == (
-        "dequeue by process 1 returned 4 at 3 ms, which nobody had put in"
+        "dequeue by process 1 returned 4 at 3 ms, which was never put in"
     )
     assert violation_message("fifo-queue", first, ok_op(4, 5, 0, "enqueue", 4)) == (
         "dequeue by process 1 returned 4 at 3 ms, before enqueue 4 by process 0 was called"

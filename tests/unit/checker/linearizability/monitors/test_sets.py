@@ -117,13 +117,13 @@ def test_diverging_reads_are_explained() -> None:
     adds = ok_op(0, 9, 0, "add", 5), ok_op(0, 9, 1, "add", 6)
     assert violation_message(*adds, read(1, 2, 2, [5]), read(1, 3, 3, [6])) == (
         "read by process 3 returned [6] at 3 ms, and read by process 2 returned [5] at 2 ms: "
-        "neither has all that is in the other"
+        "neither is a subset of the other"
     )
 
 
 def test_phantom_and_duplicate_elements_are_explained() -> None:
     assert violation_message(read(1, 2, 2, [5])) == (
-        "read by process 2 returned [5] at 2 ms, with 5, which nobody had added"
+        "read by process 2 returned [5] at 2 ms, with 5, which was never added"
     )
     assert violation_message(ADD_5, read(2, 3, 2, [5, 5])) == (
         "read by process 2 returned [5, 5] at 3 ms, with 5 twice"
@@ -137,10 +137,10 @@ def test_resurrected_element_is_explained() -> None:
     remove = ok_op(2, 3, 0, "remove", 5)
     assert violation_message(ADD_5, remove, contains(4, 5, 1, 5, True)) == (
         "contains 5 by process 1 returned true at 5 ms, which no order of the 3 operations on 5 "
-        "that bear on it allows"
+        "allows"
     )
     others = ok_op(0, 1, 3, "add", 6), ok_op(2, 3, 3, "remove", 6)
     assert violation_message(ADD_5, *others, contains(4, 5, 1, 5, False)) == (
-        "contains 5 by process 1 returned false at 5 ms, though 5 had been added and nobody had "
-        "asked to remove it"
+        "contains 5 by process 1 returned false at 5 ms, though 5 had been added and no client "
+        "had tried to remove it"
     )

@@ -44,7 +44,7 @@ def summarize_calls(history: History) -> list[tuple[Any, ...]]:
     [
         ("ops.csv", 1, 'read of key "a" by process 2 returned 4 at 4 ms'),
         ("ops.csv", 1, "read as --columns process=client,f=op,key=key,value=value,type=result,"),
-        ("spans.json", 1, "returned 4 at 4 us, which nobody had written"),
+        ("spans.json", 1, "returned 4 at 4 us, which was never written"),
         ("jepsen-logging-json.log", 1, "returned nothing, after write 7"),
         ("last-line.jsonl", 254, ":2: Object missing required field `type` (it has `typ`)"),
     ],

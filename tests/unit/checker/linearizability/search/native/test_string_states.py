@@ -149,6 +149,6 @@ def test_table_agrees_with_model_on_non_string_values(history: History) -> None:
 
 @pytest.mark.parametrize("f", ["put", "append"])
 def test_list_of_two_strings_is_rejected(f: str) -> None:
-    with pytest.raises(MalformedHistoryError, match=f"{f} takes strings"):
+    with pytest.raises(MalformedHistoryError, match=f"{f} must consist of strings"):
         encode_history(single_op_history(f, ["a", "b"]), KvAppendModel(), "key")
     assert encode_history(single_op_history("cas", ["a", "b"]), KvAppendModel(), "key").ops_by_key
