@@ -1,4 +1,5 @@
-"""The engine: contracts, plans, the interpreter, both drivers, reports, the command line."""
+"""The harness: interfaces, plans, the interpreter, drivers, reports and the CLI."""
 
-if __name__ != "weaklink.harness":  # found at a checkout's root: it would be a second copy
+# Importing it from the root of a checkout would load a second copy.
+if __name__ != "weaklink.harness":
     raise ModuleNotFoundError("harness is imported as weaklink.harness", name="harness")

@@ -1,5 +1,4 @@
-"""What a program of one's own does with Weaklink: `weaklink.run` runs a plan, and `weaklink.simulation`
-makes a simulated world."""
+"""The library entry points, `weaklink.run` and `weaklink.simulation`."""
 
 from __future__ import annotations
 
@@ -32,14 +31,22 @@ from weaklink.harness.store.run_result import RunResult
 def run(
     plan: str | Path | Mapping[str, Any], *overrides: str, results_dir: str | Path = "results"
 ) -> RunResult:
-    """Run a plan once, and judge what its clients saw.
+    """Run a plan once, and check the recorded history.
 
-    `plan` is a file, the name of a bundled plan, or what a file would have as a mapping, in which
-    classes and functions of your own may stand where a file has names. `overrides` are as `weaklink
-    run --set` takes them: "seed=3", "system.bug=x". The run's folder is in `results_dir`. `exit` of
-    the result is 0 where every check came out as the plan expects, 1 where one did not, 2 where one
-    is unknown. Raises PlanError for mistakes of the plan, InfrastructureError where nodes cannot be
-    started.
+    Args:
+        plan: The path of a plan file, the name of a bundled plan, or a mapping with the same keys
+            as a plan file. A mapping may contain classes and functions where a file would name
+            them.
+        *overrides: Overrides in the syntax of `weaklink run --set`, such as "seed=3".
+        results_dir: The directory in which the run directory is created.
+
+    Returns:
+        The result. Its exit code is 0 if every verdict matches the plan's expectation, 1 if one
+            does not, and 2 if one is unknown.
+
+    Raises:
+        PlanError: If the plan is invalid.
+        InfrastructureError: If the nodes cannot be started.
     """
     return load_and_run_plan(plan, overrides, Path(results_dir))[0]
 
@@ -47,11 +54,25 @@ def run(
 def simulation(
     seed: int = 1, *, start_time: str | datetime | None = None, schedule_depth: int = 0
 ) -> Simulation:
-    """A simulated world, in which programs that run Python are started, links cut, and time passes
-    only when it is told to. The same `seed` gives the same run. `with` it: at the end every program
-    is ended, and an exception says how far each had come. Its clocks begin at `start_time`, such as
-    "2030-01-31 23:59:50"; raises ValueError where that is none. With a `schedule_depth` from 1 to 3, threads
-    and messages are held now and then, so that races show."""
+    """Create a deterministic simulation for Python programs.
+
+    Use the result to start programs, partition the network and advance the simulated time. It is a
+    context manager: on exit it stops every program, and an exception is annotated with the state of
+    each.
+
+    Args:
+        seed: The random seed. The same seed reproduces the same run.
+        start_time: The initial wall-clock time, such as "2030-01-31 23:59:50". None selects a fixed
+            default.
+        schedule_depth: A value from 1 to 3 occasionally delays threads and messages to expose
+            races. 0 disables this.
+
+    Returns:
+        A simulation in which no program is running yet.
+
+    Raises:
+        ValueError: If `start_time` is not a valid date.
+    """
     return Simulation(
         seed,
         _current_command(),
@@ -63,14 +84,14 @@ def simulation(
 def load_and_run_plan(
     plan: str | Path | Mapping[str, Any], overrides: tuple[str, ...], results_dir: Path
 ) -> tuple[RunResult, Plan]:
-    """What came of a plan, and the plan as it was run."""
+    """Load and run a plan, and return the result and the plan with the overrides applied."""
     built = load_built_plan(
         plan if isinstance(plan, Mapping) else _resolve_plan_file(plan), overrides
     )
     loaded_plan = built.plan
     flags = plan_loader.PlanOverrides(set_options=overrides, results_dir=results_dir)
     command = format_repro_command(loaded_plan, flags) if loaded_plan.path else _current_command()
-    # What a plan in code names belongs to this process, and may hold what a test has put there.
+    # A plan defined in code refers to objects of this process, which a test may have modified.
     can_use_subprocess = loaded_plan.path and not loaded_plan.system.name.startswith("__main__:")
     needs_subprocess = (
         can_use_subprocess
@@ -91,11 +112,11 @@ def _execute_plan(results_dir: Path, command: str, plan: Plan | BuiltPlan) -> Ru
 def _resolve_plan_file(plan: str | Path) -> Path:
     files = plan_loader.find_plan_files(str(plan))
     if len(files) > 1:
-        raise UserError(f"{plan}: expected one plan, and here are {len(files)}")
+        raise UserError(f"{plan}: expected one plan, found {len(files)}")
     return files[0]
 
 
 def _current_command() -> str:
-    """The command that makes this run again: that of the test which runs, or of this program."""
+    """Return the shell command that reruns the current pytest test, or else this program."""
     test_id = os.environ.get("PYTEST_CURRENT_TEST", "").rpartition(" ")[0]
     return shlex.join(["pytest", test_id] if test_id else sys.orig_argv)

@@ -1,8 +1,10 @@
-"""Weaklink in tests of your own project: they run plans, or programs in a simulated world.
+"""A pytest plugin for running plans and simulations in a project's tests.
 
-def test_store(weaklink): weaklink("plans/mine.yaml", "seed=3")
+    def test_store(weaklink):
+        weaklink("plans/mine.yaml", "seed=3")
 
-pytest finds the fixture wherever weaklink is installed: nothing has to be imported or declared.
+The `weaklink` fixture is available wherever Weaklink is installed, without imports or
+configuration.
 """
 
 from __future__ import annotations
@@ -20,16 +22,28 @@ if TYPE_CHECKING:
 
 
 class WeaklinkFixture:
-    """The fixture: weaklink.run and weaklink.simulation, for a test. Runs are kept in its own folder."""
+    """Provides `weaklink.run` and `weaklink.simulation` to one test.
+
+    Args:
+        directory: The test's temporary directory, in which runs are stored.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.simulations: list[Simulation] = []
 
     def __call__(self, plan: str | Path | Mapping[str, Any], *overrides: str) -> RunResult:
-        """Run a plan with overrides ("seed=3", "system.bug=x"), and return what came of it. Fails
-        the test with the verdict, the reason and the folder where a check does not come out as the
-        plan expects, or is unknown."""
+        """Run a plan, and fail the test if a verdict is unexpected or unknown.
+
+        The failure message contains the verdict, the reason and the run directory.
+
+        Args:
+            plan: A plan file, the name of a bundled plan, or a mapping; see `weaklink.run`.
+            *overrides: Overrides in the syntax of `weaklink run --set`, such as "seed=3".
+
+        Returns:
+            The result of the run.
+        """
         from weaklink.harness.api import load_and_run_plan
         from weaklink.harness.cli.summary import format_run_summary
         from weaklink.harness.history.formatting import strip_control_chars
@@ -42,8 +56,11 @@ class WeaklinkFixture:
     def simulation(
         self, seed: int = 1, *, start_time: str | datetime | None = None, schedule_depth: int = 0
     ) -> Simulation:
-        """A simulated world, which ends with the test. Where that fails, it says the seed, how to
-        run it again, and what each program wrote last."""
+        """Create a simulation that is closed when the test ends.
+
+        If the test fails, its report includes the seed, the command that reproduces it, and the
+        last output of each program. The arguments are those of `weaklink.simulation`.
+        """
         from weaklink.harness.api import simulation
 
         self.simulations.append(
@@ -54,7 +71,7 @@ class WeaklinkFixture:
 
 @pytest.fixture
 def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
-    """Runs plans: `weaklink("plans/mine.yaml")`. Simulates programs: `weaklink.simulation()`."""
+    """Run plans with `weaklink("plan.yaml")`, or simulate with `weaklink.simulation()`."""
     fixture = WeaklinkFixture(tmp_path)
     yield fixture
     for simulation in fixture.simulations:
@@ -63,7 +80,7 @@ def weaklink(tmp_path: Path) -> Iterator[WeaklinkFixture]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-    """Have a failure say what its simulated worlds were like."""
+    """Add the state of each open simulation to the exception of a failed test."""
     fixture = getattr(item, "funcargs", {}).get("weaklink")
     if call.excinfo is not None and isinstance(fixture, WeaklinkFixture):
         for simulation in (

@@ -1,4 +1,4 @@
-"""Time: integer nanoseconds everywhere, and durations as people write them."""
+"""Parse and format durations. Weaklink represents all times as integer nanoseconds."""
 
 from __future__ import annotations
 
@@ -10,32 +10,42 @@ Nanos = int
 US: Nanos = 1_000
 MS: Nanos = 1_000_000
 SECOND: Nanos = 1_000_000_000
-HOUR: Nanos = 3600 * SECOND  # what nodes' clocks show at first, where faults may set them back
+HOUR: Nanos = 3600 * SECOND  # The initial value of node clocks if faults can set them back.
 
 _NANOS_PER_UNIT = {"ns": 1, "us": US, "ms": MS, "s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}
-_MAX_DURATION = 2**62  # ns, 146 years: a time and its sum with another fit 64 bits
-# earlier times look like those of a monotonic clock (libc_shim.c)
+_MAX_DURATION = 2**62  # 146 years, so that the sum of two times fits in 64 bits.
+# The shim (libc_shim.c) would confuse earlier times with readings of a monotonic clock.
 _SUPPORTED_YEARS = range(2002, 2200)
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?)\s*(ns|us|ms|s|m|h)")
 
 
 def parse_period(text: str | int | float) -> Nanos:
-    """A duration that something waits for again and again: a timeout, a heartbeat.
+    """Parse the interval of a recurring timer, such as a heartbeat, into nanoseconds.
 
-    Raises ValueError as `parse_duration` does, and for less than a millisecond: time would stand still.
+    Raises:
+        ValueError: If `text` is not a duration, or is shorter than 1 ms, which would keep simulated
+            time from advancing.
     """
     if (nanos := parse_duration(text)) < MS:
-        raise ValueError(f"too short: {text!r} (1ms or more)")
+        raise ValueError(f"duration is too short: {text!r} (the minimum is 1ms)")
     return nanos
 
 
 def parse_duration(text: str | int | float) -> Nanos:
-    """Nanoseconds in a duration such as "500ms", "1m30s" or a bare number of seconds.
+    """Parse a duration into nanoseconds.
+
+    Args:
+        text: A string such as "500ms" or "1m30s", or a number of seconds. The units are ns, us, ms,
+            s, m and h.
+
+    Returns:
+        The duration in nanoseconds.
+
+    Raises:
+        ValueError: If `text` is not a duration, is negative, or exceeds about 146 years.
 
     >>> parse_duration("500ms"), parse_duration("1m30s"), parse_duration(2)
     (500000000, 90000000000, 2000000000)
-
-    Raises ValueError, naming the units there are, for anything else.
     """
     if isinstance(text, bool) or not isinstance(text, (str, int, float)):
         raise ValueError(f"not a duration: {text!r}")
@@ -46,46 +56,53 @@ def parse_duration(text: str | int | float) -> Nanos:
     stripped = text.strip()
     parts = _DURATION_PART.findall(stripped)
     if not parts or _DURATION_PART.sub("", stripped).strip():
-        raise ValueError(f"not a duration: {text!r} (a number and ns, us, ms, s, m or h)")
+        raise ValueError(
+            f"not a duration: {text!r} (expected a number followed by ns, us, ms, s, m or h)"
+        )
     return _round_within_limit(
         sum(float(number) * _NANOS_PER_UNIT[unit] for number, unit in parts), text
     )
 
 
 def parse_duration_flag(text: str) -> Nanos:
-    """A duration as it is typed after a flag: a bare number is of seconds there too.
+    """Parse a command-line duration into nanoseconds. A bare number means seconds.
+
+    Raises:
+        ValueError: If `text` is not a duration.
 
     >>> parse_duration_flag("10"), parse_duration_flag("0.5"), parse_duration_flag("10s")
     (10000000000, 500000000, 10000000000)
-
-    Raises ValueError as `parse_duration` does.
     """
     return parse_duration(float(text) if text.replace(".", "", 1).isdecimal() else text)
 
 
 def parse_timestamp(timestamp: str | date) -> Nanos:
-    """What a wall clock shows on a date, to the second; in UTC, unless it names a time zone.
+    """Parse an ISO 8601 date or time into nanoseconds since the Unix epoch.
+
+    Fractions of a second are dropped. The default time zone is UTC.
+
+    Raises:
+        ValueError: If `timestamp` is not a date, or its year is not supported.
 
     >>> parse_timestamp("2030-01-01"), parse_timestamp("2030-01-01 01:00:01+01:00")
     (1893456000000000000, 1893456001000000000)
-
-    Raises ValueError for anything else.
     """
     try:
         parsed = datetime.fromisoformat(str(timestamp))
     except ValueError:
         raise ValueError(
-            f"not a date: {timestamp!r} (2030-01-31, or 2030-01-31 23:59:50)"
+            f"not a date: {timestamp!r} (expected the form 2030-01-31 or 2030-01-31 23:59:50)"
         ) from None
     if parsed.year not in _SUPPORTED_YEARS:
         raise ValueError(
-            f"expected a year from {_SUPPORTED_YEARS[0]} to {_SUPPORTED_YEARS[-1]}, got {parsed.year}"
+            f"expected a year from {_SUPPORTED_YEARS[0]} to {_SUPPORTED_YEARS[-1]}, "
+            f"got {parsed.year}"
         )
     return int(parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp()) * SECOND
 
 
 def serialize_duration(nanos: Nanos) -> str:
-    """Format a duration so that `parse_duration` parses it back to the same number of nanoseconds.
+    """Format a duration so that `parse_duration` recovers the exact value.
 
     >>> [serialize_duration(time) for time in (20_000_000_000, 1_500_000_000, 1_234)]
     ['20s', '1500ms', '1234ns']
@@ -98,12 +115,12 @@ def serialize_duration(nanos: Nanos) -> str:
 
 def _round_within_limit(nanos: float, text: str | float) -> Nanos:
     if nanos > _MAX_DURATION:
-        raise ValueError(f"too long: {text!r}")
+        raise ValueError(f"duration is too long: {text!r}")
     return round(nanos)
 
 
 def format_duration(nanos: Nanos) -> str:
-    """A duration as people read it.
+    """Format a duration for display, rounded and in the largest unit that fits.
 
     >>> format_duration(12_310_000_000), format_duration(312_000_000), format_duration(45_000)
     ('12.31 s', '312 ms', '45 us')

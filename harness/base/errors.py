@@ -1,14 +1,15 @@
 """Exceptions that Weaklink raises on purpose, and their representation as data.
 
-WeaklinkError
-├── UserError            invalid plan, argument or file: exit code 254
-│   ├── PlanError        all errors in a plan
-│   └── HistoryError     a history that cannot be read
-├── InfrastructureError  a host, process or node failed: exit code 255
-└── InvariantViolated    a state machine violated an invariant: `invariants` is invalid
+    WeaklinkError
+    ├── UserError                invalid plan, argument or file: exit code 254
+    │   ├── PlanError            all errors in a plan
+    │   └── HistoryError         a history that cannot be read
+    ├── InfrastructureError      a host, process or node failed: exit code 255
+    └── InvariantViolationError  a state machine violated an invariant
 
-Every error has a stable `code` and typed `fields`. Programs use those, and never the message.
-The outcome of an operation is not an exception: it is ok, fail, or info with a code in OUTCOMES.
+Every error has a stable `code` and typed `fields`. Programs use those, and never the message. The
+outcome of an operation is not an exception: it is ok, or else fail or info with a code from
+`IS_DEFINITE_FAILURE`.
 """
 
 from __future__ import annotations
@@ -206,9 +207,12 @@ class InfrastructureError(WeaklinkError):
 class InvariantViolationError(WeaklinkError):
     """A state machine violated an invariant of its protocol during a simulated run.
 
-    Give each invariant its own `code`, such as "election-safety". Violations with the same code
-    count as one failure. Without a code, they are grouped by their message, ignoring numbers and
-    node names.
+    Args:
+        message: A description of the violation.
+        code: A kebab-case name for the invariant, such as "election-safety". Violations with the
+            same code count as one failure. Without a code, they are grouped by their message,
+            ignoring numbers and node names.
+        **fields: Structured details, such as `node`.
     """
 
     code: str = ErrorCode.INVARIANT_VIOLATED
@@ -274,32 +278,32 @@ def format_user_code_location(error: BaseException) -> str:
 IS_DEFINITE_FAILURE: dict[str, bool] = {
     "timeout": False,
     "connection-lost": False,
-    "odd-answer": False,  # there was one, and its client could not read it
-    "unavailable": True,  # the request was never sent, or was refused before anything was done
+    "odd-answer": False,  # The client could not parse the response.
+    "unavailable": True,  # The request was never sent, or was rejected before execution.
     "not-leader": True,
-    "not-asked": True,  # the client gave up by itself: that says nothing of any node
+    "not-asked": True,  # The client gave up before sending, so no node is implicated.
     "wrong-epoch": True,
-    "busy": True,  # met an outstanding write, or another's transaction: says nothing of the value
-    "bad-version": True,  # the version differed; the value may not have
-    "precondition-failed": True,  # the value was compared at one point of the order, and differed
-    "empty": True,  # of a queue or stack: there was nothing to take at one point of the order
-    "present": True,  # of a set: the element to be added was there
-    "absent": True,  # of a set: the element to be removed was not
+    "busy": True,  # Conflict with a pending write or transaction. Implies nothing about the value.
+    "bad-version": True,  # The version differed, but the value may have matched.
+    "precondition-failed": True,  # The value differed at the operation's linearization point.
+    "empty": True,  # The queue or stack was empty at the linearization point.
+    "present": True,  # The element to add was already in the set.
+    "absent": True,  # The element to remove was not in the set.
     "no-node": True,
     "node-exists": True,
     "not-empty": True,
     "no-children-for-ephemerals": True,
-    "too-large": True,  # the data
-    "no-memory": True,  # the service holds as much as it may
+    "too-large": True,  # The data exceeds the size limit.
+    "no-memory": True,  # The service has reached its memory limit.
     "session-expired": False,
-    "session-moved": False,  # the server was asked by a client that had left it
+    "session-moved": False,  # The request reached a server that the session had left.
     "refused": True,
     "unsupported": True,
 }
 
 
 def suggest_spelling(name: str, candidates: Collection[str]) -> str:
-    """A hint to append to "unknown ...": the nearest right spelling, or what there is.
+    """Return a hint for an unknown name: the closest candidate, or else all candidates.
 
     >>> suggest_spelling("zookeper", ["craq", "zookeeper"])
     "did you mean 'zookeeper'?"
@@ -310,12 +314,13 @@ def suggest_spelling(name: str, candidates: Collection[str]) -> str:
     return f"did you mean {matches[0]!r}?" if matches else f"one of {', '.join(sorted(candidates))}"
 
 
-# in place of the middle of a text; harness/plan/redaction.py looks on both sides of it
+# Replaces the middle of a long string. harness/plan/redaction.py looks for partial secrets on both
+# sides of it.
 TRUNCATION_MARKER = " ... "
 
 
 def truncate_middle(text: str, max_length: int = 400) -> str:
-    """What a message shows of a text that a program wrote: of a very long one both ends.
+    """Shorten a string to `max_length` characters by omitting its middle.
 
     >>> truncate_middle("a" * 9 + "b" * 9, 11)
     'aaa ... bbb'

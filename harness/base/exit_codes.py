@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-EXIT_OK = 0  # every check came out as the plan expects
-EXIT_FAILED = 1  # some check did not
-EXIT_UNKNOWN = 2  # some verdict is unknown
-EXIT_INTERRUPTED = 130  # by Ctrl-C or SIGTERM, as shells have it
-EXIT_BROKEN_PIPE = 141  # nobody reads the output any more
-EXIT_USAGE = 254  # an argument, a plan or a history is not right
-EXIT_ERROR = 255  # the harness or the machine broke
-EXIT_DESCRIPTIONS = {  # of runs
+EXIT_OK = 0  # Every verdict matches the plan's expectation.
+EXIT_FAILED = 1  # At least one verdict does not.
+EXIT_UNKNOWN = 2  # At least one verdict is unknown.
+EXIT_INTERRUPTED = 130  # Ctrl-C or SIGTERM, following the shell convention.
+EXIT_BROKEN_PIPE = 141  # The reader of standard output closed the pipe.
+EXIT_USAGE = 254  # An argument, plan or history is invalid.
+EXIT_ERROR = 255  # The harness or the machine failed.
+EXIT_DESCRIPTIONS = {  # Labels for the outcome of a run.
     EXIT_OK: "as expected",
     EXIT_FAILED: "not as expected",
     EXIT_UNKNOWN: "unknown",
@@ -20,12 +20,12 @@ EXIT_DESCRIPTIONS = {  # of runs
 
 
 def combine_check_exit_codes(exit_codes: Sequence[int]) -> int:
-    """One run's exit code from its checkers': 255 > 1 > 2 > 0."""
+    """Combine the exit codes of one run's checks, with precedence 255 > 1 > 2 > 0."""
     return max(
         exit_codes, key=(EXIT_OK, EXIT_UNKNOWN, EXIT_FAILED, EXIT_ERROR).index, default=EXIT_OK
     )
 
 
 def combine_run_exit_codes(exit_codes: Sequence[int]) -> int:
-    """Several runs' exit code: 255 > 254 > 2 > 1 > 0, as Jepsen's test-all has it."""
+    """Combine the exit codes of several runs. The highest wins, as in Jepsen's test-all."""
     return max(exit_codes, default=EXIT_OK)

@@ -1,4 +1,4 @@
-"""Python's search for cycles of garbage, put off while there is none to find."""
+"""A context manager that suspends Python's cyclic garbage collector."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ import gc
 
 
 class gc_paused:
-    """Turn off Python's search for garbage within: where millions of small objects are created and
-    kept, it would search all of them again and again, and find nothing."""
+    """Disables the cyclic garbage collector for the duration of a `with` block.
+
+    While millions of long-lived objects are allocated, the collector would scan them repeatedly
+    without freeing any.
+    """
 
     def __enter__(self) -> None:
         self._was_enabled = gc.isenabled()

@@ -1,9 +1,9 @@
-"""One order of sets in every process.
+"""Make the iteration order of sets the same in every process that runs plans.
 
-Python hashes strings with a random seed, so a user's protocol that iterates over a set of them
-would do something else in each process. The seed can only be set when Python starts. So every
-process that runs plans starts with PYTHONHASHSEED=0, whatever the user has set. Live nodes do not
-inherit it, so their order is random, as it would be in production.
+Python hashes strings with a random seed, so user code that iterates over a set of strings would
+behave differently in each process. The seed can only be set at interpreter start-up, so every
+process that runs plans starts with PYTHONHASHSEED=0, overriding the user's setting. Live nodes do
+not inherit it: their order is random, as in production.
 """
 
 from __future__ import annotations
@@ -15,21 +15,24 @@ from contextlib import contextmanager
 
 HASH_SEED_VARIABLE = "PYTHONHASHSEED"
 FIXED_HASH_SEED_ENV = {HASH_SEED_VARIABLE: "0"}
-USER_HASH_SEED_VARIABLE = "WEAKLINK_HASHSEED"  # the user's value, while the command starts again
+USER_HASH_SEED_VARIABLE = "WEAKLINK_HASHSEED"  # Preserves the user's value across the re-exec.
 RANDOM_HASH_SEED_WARNING = (
-    "if your code iterates over a set of strings, this seed gives another run in another process: "
-    f"start Python with {HASH_SEED_VARIABLE}=0"
+    "if your code iterates over a set of strings, this seed may not reproduce the run in another "
+    f"process: start Python with {HASH_SEED_VARIABLE}=0"
 )
 
 
 def is_hash_seed_fixed() -> bool:
-    """Whether this process orders sets as all those do that run plans."""
+    """Return whether string hash randomization is disabled in this process."""
     return not sys.flags.hash_randomization
 
 
 def reexec_with_fixed_hash_seed() -> None:
-    """Replace this process by the same command with the fixed seed, in which this returns. Where
-    Python ignores its environment (-E, -I), it returns at once."""
+    """Re-execute the current command with PYTHONHASHSEED=0, if necessary.
+
+    In the new process, the call restores the user's variable and returns. It does nothing if the
+    seed is already fixed, or if Python ignores its environment (-E, -I).
+    """
     if USER_HASH_SEED_VARIABLE in os.environ:
         _set_hash_seed_variable(os.environ.pop(USER_HASH_SEED_VARIABLE))
     elif not (is_hash_seed_fixed() or sys.flags.ignore_environment):
@@ -43,7 +46,7 @@ def reexec_with_fixed_hash_seed() -> None:
 
 @contextmanager
 def fix_hash_seed_for_children() -> Iterator[None]:
-    """A Python that is started meanwhile has the fixed seed."""
+    """Set PYTHONHASHSEED=0 for the child processes that are started within the block."""
     previous = os.environ.get(HASH_SEED_VARIABLE, "")
     os.environ.update(FIXED_HASH_SEED_ENV)
     try:
@@ -53,6 +56,7 @@ def fix_hash_seed_for_children() -> Iterator[None]:
 
 
 def _set_hash_seed_variable(value: str) -> None:
+    """Set PYTHONHASHSEED, or unset it if `value` is empty."""
     os.environ[HASH_SEED_VARIABLE] = value
     if not value:
         del os.environ[HASH_SEED_VARIABLE]

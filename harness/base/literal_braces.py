@@ -1,7 +1,7 @@
-"""Keep text that comes from outside a plan, such as a variable's value, from being a template.
+"""Protect external text, such as a variable's value, from placeholder expansion.
 
 A string may pass through several template languages: `{order.id}`, `{1..5}`, `{node}`. A guard
-character after the brace hides it from all of them. The last one to fill in the string removes it.
+character after the brace hides it from all of them. The last expansion removes the guard.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ _PLACEHOLDER_START = re.compile(r"\{(?=[\w.|=:-]+\})")
 
 
 def protect_braces(text: str) -> str:
-    """Guard each brace that could start a placeholder."""
+    """Insert a guard character after each brace that could start a placeholder."""
     return _PLACEHOLDER_START.sub(_GUARDED_BRACE, text)
 
 

@@ -17,14 +17,14 @@ _quiet = False
 
 
 class _PrintableFormatter(logging.Formatter):
-    """Escapes control characters, which a terminal would obey."""
+    """Escapes control characters, which a terminal would interpret."""
 
     def format(self, record: logging.LogRecord) -> str:
         return "".join(c if c.isprintable() else repr(c)[1:-1] for c in super().format(record))
 
 
 def log_to_stderr(level: int) -> None:
-    """Show Weaklink's log from `level` up on standard error. NOTSET undoes this."""
+    """Log messages of `level` and above to standard error. NOTSET disables this."""
     LOGGER.setLevel(level)
     for handler in [handler for handler in LOGGER.handlers if handler.name == __name__]:
         LOGGER.removeHandler(handler)

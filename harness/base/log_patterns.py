@@ -7,7 +7,7 @@ from time import process_time
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 
-# Processor time, in seconds. A pattern that does not backtrack needs microseconds for a line.
+# CPU time, in seconds. A pattern that does not backtrack needs microseconds per line.
 INITIAL_BUDGET_S = 2.0
 BUDGET_PER_LINE_S = 0.001
 
@@ -32,7 +32,7 @@ class LogPattern:
         """Return the first match in `line`, or None.
 
         Raises:
-            PatternTimeout: If the budget is used up.
+            PatternTimeoutError: If the time budget is exhausted.
         """
         self._budget_s = min(max(self._budget_s, 0.0) + BUDGET_PER_LINE_S, INITIAL_BUDGET_S)
         started = process_time()

@@ -85,9 +85,9 @@ class OptionErrors(UserError, ValueError):
 
 
 class OptionError(OptionErrors):
-    """One invalid option.
+    """An invalid option of a plan.
 
-    Attributes:
+    Args:
         path: The keys and list indexes that lead to the option. Empty for the component itself.
         message: What is wrong. It does not repeat the path.
         code: The kind of problem.
@@ -163,14 +163,14 @@ class Options(Struct, metaclass=_KeywordOnly, frozen=True, forbid_unknown_fields
 
 
 class ScalarType:
-    """A custom type, used as `Annotated[T, Scalar(...)]`.
+    """A custom option type, used as `Annotated[T, ScalarType(...)]`.
 
     Args:
         expected: What the user should write, such as "a duration such as 10s".
         schema: The JSON Schema of the written form. Values that do not have its `type`, if it has
             one, are rejected before `parse` is called. Lists and mappings are allowed as types.
         parse: Converts the written form to `T`. Raises ValueError or OptionError.
-        dump: The inverse of `parse`. By default the value is written as it is.
+        dump: The inverse of `parse`. By default the value is written unchanged.
     """
 
     def __init__(
@@ -487,6 +487,7 @@ class ConstrainedShape(OptionShape):
         return value
 
     def _violated_bound(self, value: Any) -> str | None:
+        """Describe the first constraint that `value` violates, or return None."""
         meta = self.meta
         for name, satisfies, text in _BOUNDS:
             if (bound := getattr(meta, name)) is not None and not satisfies(value, bound):
@@ -611,7 +612,10 @@ class StructShape(OptionShape):
         return isinstance(value, self.cls)
 
     def match_tags(self, data: Mapping[str, Any]) -> list[bool]:
-        """Return whether the data has a valid value, for each required choice that it sets."""
+        """Return one boolean per tag in `data`: whether its value is valid for this struct.
+
+        A tag is a required field with a fixed set of choices.
+        """
         return [
             any(data[key] == written for written, _ in option.shape.choices)
             for key, option in self.fields.items()
@@ -619,7 +623,7 @@ class StructShape(OptionShape):
         ]
 
     def similarity(self, data: Mapping[str, Any]) -> tuple[int, ...]:
-        """Rank this struct among the members of a union as the one that the user meant."""
+        """Return a sort key for how closely `data` resembles this struct. Higher is closer."""
         fields, wrong_tags = self.fields, self.match_tags(data).count(False)
         is_given = [key in data for key, option in fields.items() if option.is_required]
         known = sum(key in fields for key in data)
@@ -684,7 +688,7 @@ class StructShape(OptionShape):
         )
         for key, option in self.fields.items():
             field_value = getattr(value, option.name)
-            # 0 == False
+            # Python treats 0 and False as equal.
             is_same_kind = isinstance(field_value, bool) == isinstance(option.default, bool)
             is_default = is_same_kind and field_value == option.default
             if field_value is not UNSET and not (omit_defaults and is_default):

@@ -1,4 +1,4 @@
-"""Modules that are imported by name: of the user's own, and those that only a checkout has."""
+"""Import user-defined plugins and development-only modules by name."""
 
 from __future__ import annotations
 
@@ -11,18 +11,22 @@ from weaklink.harness.base.errors import UserError
 
 # Earlier versions were imported under these top-level names.
 LEGACY_PACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
-DEV_PACKAGES = ("weaklink.bugs", "weaklink.papers")  # the folders of bench/ that no wheel has
+DEV_PACKAGES = ("weaklink.bugs", "weaklink.papers")  # Directories of bench/, not in the wheel.
 
 
 def import_object(import_path: str) -> Any:
-    """What "module:name" names, imported now. Raises UserError that says why that cannot be."""
+    """Import and return the object that "module:name" refers to.
+
+    Raises:
+        UserError: If the import fails.
+    """
     module, _, name = import_path.partition(":")
     try:
         return getattr(import_module(module), name)
     except ModuleNotFoundError as error:
-        hint = "" if module.startswith("weaklink.") else "; PYTHONPATH says where to look"
+        hint = "" if module.startswith("weaklink.") else "; add its directory to PYTHONPATH"
         if Path(f"{error.name}.py").is_file():
-            hint = f"; {error.name}.py is here: put PYTHONPATH=. before the command"
+            hint = f"; {error.name}.py is in the current directory: run with PYTHONPATH=."
         elif error.name in LEGACY_PACKAGE_NAMES:
             hint += "; if you meant Weaklink's package, import its public names from `weaklink`"
         raise UserError(f"{error}{hint}", code=ErrorCode.IMPORT_FAILED) from error
@@ -31,14 +35,17 @@ def import_object(import_path: str) -> Any:
 
 
 def import_dev_module(name: str) -> Any:
-    """A module of weaklink.bugs or weaklink.papers. Raises UserError where
-    weaklink was installed without them."""
+    """Import a module of `weaklink.bugs` or `weaklink.papers`.
+
+    Raises:
+        UserError: If Weaklink was installed without these packages.
+    """
     try:
         return import_module(name)
     except ModuleNotFoundError as error:
         if error.name not in DEV_PACKAGES:
             raise
-        message = "planted bugs and papers' measurements come with a checkout of the project only"
+        message = "seeded bugs and paper reproductions require a source checkout of Weaklink"
         raise UserError(
             f"{message} (pip install -e CHECKOUT)", code=ErrorCode.IMPORT_FAILED
         ) from error

@@ -1,4 +1,4 @@
-"""Randomness: one seed a run, one named stream a component."""
+"""Derive an independent random stream for each component from the seed of a run."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from random import Random
 
 
 def random_stream(seed: int | str, name: str) -> Random:
-    """The random stream of one component: the same seed and name give the same draws.
+    """Create the deterministic random generator for a seed and a component name.
 
-    Streams are apart so that a new draw in one component does not shift the others. Seeding with a
-    string hashes it with SHA-512, so PYTHONHASHSEED has no say.
+    With separate streams, an extra draw in one component does not affect the others. `Random`
+    hashes a string seed with SHA-512, so the result does not depend on PYTHONHASHSEED.
 
     >>> random_stream(7, "network").random() == random_stream(7, "network").random()
     True

@@ -1,24 +1,25 @@
-"""A recipe: a client's operation made of several operations of the system, in one straight line.
+"""Recipes: client operations that are composed of several operations of the system.
 
-A workload puts it around the system's client (Workload.wrap), so that the history holds the
-recipe's own operations ("acquire") and the system sees what they are made of.
+A workload wraps the system's client in a `RecipeClient` (see `Workload.wrap_client`). The history
+then records the recipe's operations, such as "acquire", while the system receives the
+sub-operations.
 
-    class Counter(Recipe):
+    class Counter(RecipeClient):
         def run(self, op, now):
             while True:
-                got = yield Do("getData", "/counter")
+                got = yield SubOp("getData", "/counter")
                 if got.type != OK:
                     return fail(op, got.error)
                 data, stat = got.value
-                done = yield Do("setData", ["/counter", data + 1, stat["version"]])
+                done = yield SubOp("setData", ["/counter", data + 1, stat["version"]])
                 if done.type == OK:
                     return ok(op, data + 1, position=done.position)
                 if done.type == INFO:
                     return info(op, done.error)
 
-Lines that the system's client observes (watch events) are recorded as ever, and lie in the recipe's
-mailbox from the moment they come until an Await takes them or `clear` empties it; so none is lost
-between a read that sets a watch and the Await for it.
+The inner client's observations, such as watch events, are recorded as usual. They also stay in the
+recipe's mailbox until `AwaitEvent` consumes them or `clear_mailbox` is called, so no event is lost
+between setting a watch and waiting for it.
 """
 
 from __future__ import annotations
@@ -43,12 +44,15 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, WATCH, Op, info
 
-RECIPE_TIMER = "recipe"  # the recipe's own timer; the inner client's keep their names
+RECIPE_TIMER = "recipe"  # The inner client's timers keep their names.
 
 
 class SubOp(Struct, frozen=True, gc=False):
-    """Let the system's client do this operation; answered by its completion, whatever its type.
-    Without a `node` it goes to the one that the recipe's own operation names, if any."""
+    """A step that runs one operation on the inner client, and evaluates to its completion.
+
+    The completion may be ok, fail or info. `node` defaults to the node of the recipe's operation,
+    if it has one.
+    """
 
     f: str
     value: Any = None
@@ -57,36 +61,46 @@ class SubOp(Struct, frozen=True, gc=False):
 
 
 class PipelinedOps(Struct, frozen=True, gc=False):
-    """Let the system's client do these operations, each sent without waiting for the one before;
-    answered by the list of their completions, in order."""
+    """A step that sends several operations without waiting between them.
+
+    It evaluates to the list of their completions, in the same order.
+    """
 
     ops: tuple[SubOp, ...]
 
 
 class AwaitEvent(Struct, frozen=True, gc=False):
-    """Wait for an observed line that fits, at most `timeout` ns; answered by it, or by None. One that
-    lies in the mailbox already is taken at once, the oldest first."""
+    """A step that waits up to `timeout` ns for an observation that satisfies `predicate`.
+
+    It evaluates to the observation, or to None on a timeout. If the mailbox already has matches,
+    the oldest is returned immediately.
+    """
 
     predicate: Callable[[Op], bool]
     timeout: Nanos
 
 
 class RecipeSleep(Struct, frozen=True, gc=False):
-    """Go on after `delay` ns; the system's client goes on meanwhile (it keeps its session)."""
+    """A step that waits `delay` ns. The inner client keeps its session alive meanwhile."""
 
     delay: Nanos
 
 
 class PauseClient(Struct, frozen=True, gc=False):
-    """Pause for `duration` ns, with the system's client, like a paused process: messages and timers are
-    handed over in order when the time is over."""
+    """A step that suspends the recipe and the inner client for `duration` ns.
+
+    As with a paused process, messages and timers are delivered in order afterwards.
+    """
 
     duration: Nanos
 
 
 class CrashClient(Struct, frozen=True, gc=False):
-    """End here: the operation completes as info "client died", and nothing is sent any more, so
-    that the session of the system's client runs out."""
+    """A step that simulates a client crash.
+
+    The operation completes as info with the error "client died". The inner client sends nothing
+    more, so its session expires.
+    """
 
 
 RecipeStep = SubOp | PipelinedOps | AwaitEvent | RecipeSleep | PauseClient | CrashClient
@@ -94,13 +108,19 @@ RecipeCoroutine = Generator[RecipeStep, Any, Op]
 
 
 class RecipeClient:
-    """A ClientCore around a system's. Subclasses write `run`; what an object keeps outlives its
-    operations.
+    """A client state machine that composes operations from those of an inner client.
 
-    `timeout` (ns) is the time for a whole operation: when it has passed, the operation completes as
-    info timeout at its next step (a frozen or waiting one at once; an inner operation ends by its
-    own limit). `request_count` and `event_count` count the inner operations begun, and the watch events
-    received, since the operation began. `now` is the time of what is being handled.
+    Subclasses implement `run`. Instance attributes persist between operations.
+
+    Attributes:
+        inner: The system's client.
+        timeout: The time limit of a whole operation, in nanoseconds. Once it has passed, the
+            operation completes as info "timeout" at its next step. A sleep or wait is interrupted,
+            but a sub-operation runs until its own timeout.
+        request_count: The number of sub-operations that the current operation has started.
+        event_count: The number of watch events received during the current operation.
+        now: The time of the input that is being handled.
+        mailbox: The observations that no `AwaitEvent` has consumed, oldest first.
     """
 
     def __init__(self, inner: ClientStateMachine, timeout: Nanos) -> None:
@@ -112,24 +132,24 @@ class RecipeClient:
         self._op: Op | None = None
         self._coroutine: RecipeCoroutine | None = None
         self._pending_step: RecipeStep | None = None
-        self._completions: dict[int, Op] = {}  # of a pipeline, by place
+        self._completions: dict[int, Op] = {}  # By index in the current pipeline.
         self._deadline: Nanos = 0
         self._wake_at: Nanos = 0
         self._crashed = False
         self._paused_inputs: deque[tuple[NodeId | None, Any]] | None = None
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """One operation, from its invocation to its completion."""
+        """Perform one operation as a generator that yields steps and returns the completion."""
         raise NotImplementedError
 
     def clear_mailbox(self) -> None:
-        """Forget the observed lines that nobody has waited for."""
+        """Discard the observations that no `AwaitEvent` has consumed."""
         self.mailbox.clear()
 
-    # --- ClientCore
+    # --- ClientStateMachine
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Begin a recipe."""
+        """Start the recipe for an operation."""
         assert self._op is None, f"{op.f} invoked while {self._op} is open"
         self._op, self._coroutine = op, self.run(op, now)
         self._deadline = now + self.timeout
@@ -138,7 +158,7 @@ class RecipeClient:
         return self._resume(None, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Hand a message to the system's client."""
+        """Forward a message to the inner client, or buffer it during a pause."""
         self.now = now
         if self._crashed:
             return ()
@@ -148,7 +168,7 @@ class RecipeClient:
         return self._intercept_effects(self.inner.receive(source, message, now), now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """A timer of the recipe, or of the system's client."""
+        """Handle the recipe's timer, or forward a timer to the inner client."""
         self.now = now
         if self._crashed:
             return ()
@@ -162,13 +182,13 @@ class RecipeClient:
     # --- steps
 
     def _on_wake(self, now: Nanos) -> Iterator[Effect]:
-        """Go on after a wait whose own time, or the operation's, is over."""
+        """End the current sleep, wait or pause, and resume the recipe or time it out."""
         step = self._pending_step
         if step is None or isinstance(step, (SubOp, PipelinedOps)):
             return
         if isinstance(step, PauseClient):
             yield from self._deliver_paused_inputs(now)
-        if self._pending_step is not step:  # what waited through the freeze has ended it
+        if self._pending_step is not step:  # A buffered input has already ended the step.
             return
         if now >= self._deadline and self._wake_at >= self._deadline:
             yield from self._time_out()
@@ -176,7 +196,7 @@ class RecipeClient:
             yield from self._resume(None, now)
 
     def _deliver_paused_inputs(self, now: Nanos) -> Iterator[Effect]:
-        """Hand over the messages and timers of a freeze."""
+        """Deliver the messages and timers that were buffered during a pause."""
         inputs, self._paused_inputs = self._paused_inputs, None
         for source, item in inputs or ():
             if source is None:
@@ -185,7 +205,7 @@ class RecipeClient:
                 yield from self._intercept_effects(self.inner.receive(source, item, now), now)
 
     def _resume(self, result: Any, now: Nanos) -> Iterable[Effect]:
-        """Run the recipe up to its next wait."""
+        """Send `result` to the recipe, and run it until it blocks or returns."""
         assert self._coroutine is not None
         effects: list[Effect] = []
         self._pending_step = None
@@ -205,7 +225,7 @@ class RecipeClient:
         if isinstance(step, SubOp):
             return self._invoke_inner(step, -1, now)
         if isinstance(step, PipelinedOps):
-            assert step.ops, "a pipeline of nothing"
+            assert step.ops, "PipelinedOps needs at least one operation"
             self._completions = {}
             batches = [
                 self._invoke_inner(sub_op, index, now) for index, sub_op in enumerate(step.ops)
@@ -221,7 +241,7 @@ class RecipeClient:
         return self._set_wake_timer(duration, now, self._deadline)
 
     def _invoke_inner(self, step: SubOp, index: int, now: Nanos) -> Iterable[Effect]:
-        """Begin an inner operation; its completion says by its index where in a pipeline it is."""
+        """Start a sub-operation. `index` is its position in a pipeline, or -1."""
         assert self._op is not None
         self.request_count += 1
         node = self._op.node if step.node is None else step.node
@@ -233,7 +253,7 @@ class RecipeClient:
         return (SetTimer(RECIPE_TIMER, max(0, self._wake_at - now)),)
 
     def _take_event(self, step: AwaitEvent) -> Op | None:
-        """Take the oldest event that fits from the mailbox; None for none."""
+        """Remove and return the oldest matching event in the mailbox, or None."""
         for index, event in enumerate(self.mailbox):
             if step.predicate(event):
                 del self.mailbox[index]
@@ -251,11 +271,13 @@ class RecipeClient:
         self._op = self._coroutine = self._pending_step = None
         return (CancelTimer(RECIPE_TIMER), CompleteOp(op))
 
-    # --- the system's client
+    # --- the inner client
 
     def _intercept_effects(self, effects: Iterable[Effect], now: Nanos) -> Iterable[Effect]:
-        """Pass on what the system's client asks for, but keep its completions for the recipe, and a
-        copy of what it observes."""
+        """Return the inner client's effects, diverting its completions to the recipe.
+
+        Observations are both forwarded and copied to the mailbox.
+        """
         forwarded: list[Effect] = []
         for effect in effects:
             if isinstance(effect, CompleteOp):
@@ -268,10 +290,10 @@ class RecipeClient:
 
     def _on_inner_complete(self, op: Op, now: Nanos) -> Iterable[Effect]:
         step = self._pending_step
-        assert isinstance(step, (SubOp, PipelinedOps)), f"nobody waits for {op}"
+        assert isinstance(step, (SubOp, PipelinedOps)), f"unexpected completion: {op}"
         if isinstance(step, SubOp):
             return self._resume(op, now)
-        assert op.index not in self._completions, f"answered twice: {op}"
+        assert op.index not in self._completions, f"duplicate completion: {op}"
         self._completions[op.index] = replace(op, index=-1)
         if len(self._completions) < len(step.ops):
             return ()

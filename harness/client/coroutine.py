@@ -1,19 +1,19 @@
-"""A script: a client's protocol written as one straight-line function, run as a ClientCore.
+"""Write a client's protocol as a generator function, and run it as a state machine.
 
-    class Client:
-        def __init__(self, home, nodes, timeout):
-            self.home = home            # what outlives an operation is kept by the owner
-            self.core = Script(self.run, timeout=timeout)
+    class Session:
+        def __init__(self, home, timeout):
+            self.home = home  # State that outlives an operation.
+            self.client = CoroutineClient(self.run, timeout=timeout)
 
         def run(self, op, now):
-            reply = yield Ask(self.home, Get(id=7, key=op.key), wait=250 * MS)
-            if reply is None:           # `wait` has passed
+            reply = yield SendAndWait(self.home, Get(id=7, key=op.key), timeout=250 * MS)
+            if reply is None:  # Timed out.
                 yield Sleep(10 * MS)
-                ...                     # ask another node; the same message id is the same request
+                ...  # Retry on another node, with the same message id.
             return ok(op, reply.message.value, node=reply.source)
 
-The script need not watch the operation's time limit: when that has passed, the trampoline closes
-it and completes the operation itself.
+The generator does not have to check the operation's timeout. When it expires, `CoroutineClient`
+closes the generator and completes the operation.
 """
 
 from __future__ import annotations
@@ -37,11 +37,19 @@ from weaklink.harness.contracts.state_machine import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
 
-COROUTINE_TIMER = "script"  # the only timer a script uses
+COROUTINE_TIMER = "script"  # The only timer that `CoroutineClient` sets.
 
 
 class SendAndWait(Struct, frozen=True, gc=False):
-    """Send a message and wait at most `timeout` ns for its reply, from whichever node it comes."""
+    """A coroutine step that sends a request and waits for its reply from any node.
+
+    The `yield` evaluates to a `ReceivedReply`, or to None on a timeout.
+
+    Attributes:
+        to: The destination node.
+        message: The request.
+        timeout: The longest time to wait, in nanoseconds.
+    """
 
     to: NodeId
     message: Message
@@ -49,13 +57,22 @@ class SendAndWait(Struct, frozen=True, gc=False):
 
 
 class Sleep(Struct, frozen=True, gc=False):
-    """Go on after `delay` ns; what arrives meanwhile is ignored."""
+    """A coroutine step that waits, and ignores any messages that arrive meanwhile.
+
+    Attributes:
+        delay: The time to wait, in nanoseconds.
+    """
 
     delay: Nanos
 
 
 class ReceivedReply(Struct, frozen=True, gc=False):
-    """What an Ask is answered with (None instead where nothing came in time)."""
+    """The reply to a `SendAndWait`.
+
+    Attributes:
+        source: The node that replied.
+        message: The reply.
+    """
 
     source: NodeId
     message: Message
@@ -66,17 +83,21 @@ ClientCoroutineFunction = Callable[[Op, Nanos], ClientCoroutine]
 
 
 def has_same_id(request: Message, reply: Message) -> bool:
-    """Whether `reply` answers `request`: both have one `id`."""
+    """Return whether a reply has the same `id` field as the request."""
     return bool(getattr(reply, "id", UNSET) == request.id)
 
 
 class CoroutineClient:
-    """A ClientCore that runs one script an operation.
+    """A client state machine that runs a generator function for each operation.
 
-    `run(op, now)` yields Ask or Sleep (or Send, Note: carried out at once, answered None) and
-    returns the completed op. At `timeout` ns after the invocation an operation that is not over
-    completes as timeout: fail for a read, which changes nothing, else info.
-    `matches(asked, heard)` tells a reply from late ones.
+    Args:
+        run: Called as `run(op, now)`. It yields `SendAndWait` or `Sleep` to wait, or `Send` or
+            `ReportState`, which take effect immediately and evaluate to None. It returns the
+            completion, created with `ok`, `fail` or `info`.
+        timeout: The time limit of an operation, in nanoseconds. When it expires, a "read" completes
+            as fail and any other operation as info, with the error "timeout".
+        matches: Called as `matches(request, reply)` to distinguish the awaited reply from late
+            replies to earlier requests. The default compares their `id` fields.
     """
 
     def __init__(
@@ -89,29 +110,57 @@ class CoroutineClient:
         self._run = run
         self._timeout = timeout
         self._matches = matches
-        self._op: Op | None = None  # None: idle
+        self._op: Op | None = None  # None while idle.
         self._coroutine: ClientCoroutine | None = None
-        self._pending_request: Any = None  # the message that is waited on; None while sleeping
+        self._pending_request: Any = None  # The request awaiting a reply, or None while sleeping.
         self._deadline = self._wake_at = 0
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Begin an operation."""
+        """Start an operation, and run its coroutine until it first waits.
+
+        Args:
+            op: The invocation. No other operation may be pending.
+            now: The current time, in nanoseconds.
+
+        Returns:
+            The effects for the driver to execute.
+
+        Raises:
+            TypeError: If the coroutine yields an unsupported step, or does not return an `Op`.
+        """
         assert self._op is None, f"{op.f} invoked while {self._op} is open"
         coroutine: Any = self._run(op, now)
-        if not isinstance(coroutine, GeneratorType):  # it never waits
+        if not isinstance(coroutine, GeneratorType):  # A plain function that never waits.
             return self._complete(coroutine, [])
         self._op, self._coroutine = op, coroutine
         self._deadline = now + self._timeout
         return self._resume(None, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """A message has come; only the reply that is waited for counts."""
+        """Resume the coroutine if a message is the awaited reply, and ignore it otherwise.
+
+        Args:
+            source: The sender.
+            message: The message.
+            now: The current time, in nanoseconds.
+
+        Returns:
+            The effects for the driver to execute.
+        """
         if self._pending_request is None or not self._matches(self._pending_request, message):
             return ()
         return self._resume(ReceivedReply(source, message), now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """A wait, a sleep or the operation's time is over."""
+        """Resume the coroutine after a wait, or time out the operation.
+
+        Args:
+            name: The name of the timer that fired.
+            now: The current time, in nanoseconds.
+
+        Returns:
+            The effects for the driver to execute.
+        """
         if self._op is None or name != COROUTINE_TIMER:
             return ()
         if self._wake_at < self._deadline:
@@ -122,7 +171,7 @@ class CoroutineClient:
         return self._complete(complete(self._op, "timeout"), [])
 
     def _resume(self, reply: ReceivedReply | None, now: Nanos) -> Iterable[Effect]:
-        """Run the script up to its next wait."""
+        """Send `reply` to the coroutine, and run it until it waits or returns."""
         assert self._coroutine is not None
         effects: list[Effect] = []
         try:
@@ -138,9 +187,9 @@ class CoroutineClient:
         elif isinstance(step, Sleep):
             self._pending_request, delay = None, step.delay
         else:
-            raise self._usage_error(f"yielded {step!r}", "Ask, Sleep, Send or Note")
+            raise self._usage_error(f"yielded {step!r}", "SendAndWait, Sleep, Send or ReportState")
         if not isinstance(delay, int):
-            raise self._usage_error(f"waits {delay!r}", "whole ns, such as SECOND // 10")
+            raise self._usage_error(f"waits {delay!r}", "integer nanoseconds, such as SECOND // 10")
         self._wake_at = min(now + delay, self._deadline)
         effects.append(SetTimer(COROUTINE_TIMER, max(0, self._wake_at - now)))
         return effects

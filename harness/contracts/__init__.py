@@ -1,1 +1,1 @@
-"""Contracts: what systems, workloads, nemeses, drivers and checkers promise the engine."""
+"""The interfaces that systems, workloads, nemeses, drivers and checkers implement."""

@@ -1,4 +1,4 @@
-"""A result: what a checker says of a history, and why."""
+"""The checker interface, and the verdicts and counterexamples that checkers return."""
 
 from __future__ import annotations
 
@@ -20,7 +20,13 @@ if TYPE_CHECKING:
 
 
 class Verdict(StrEnum):
-    """The conclusion of a checker, in order of increasing severity."""
+    """The conclusion of a checker, in order of increasing severity.
+
+    Attributes:
+        VALID: The history satisfies the checked property.
+        UNKNOWN: The checker could not decide, for example because it reached a time limit.
+        INVALID: The history violates the property.
+    """
 
     VALID = "valid"
     UNKNOWN = "unknown"
@@ -40,11 +46,15 @@ def worst_verdict(verdicts: Iterable[Verdict]) -> Verdict:
 
 
 class DependencyEdge(Struct, frozen=True):
-    """One operation must come before another, and why.
+    """An ordering constraint: one operation must precede another.
 
-    Operations are named by the index of their invocation. `kind`: rt (real time), wr (reads-from),
-    ww (version order), rw (overwritten); of what is no register taken, seen, order and unseen; or
-    other words where a model has them.
+    Attributes:
+        source: The invocation index of the earlier operation.
+        target: The invocation index of the later operation.
+        kind: The reason. For registers it is "rt" (real time), "wr" (reads-from), "ww" (version
+            order) or "rw" (anti-dependency). Other models use "taken", "seen", "order", "unseen" or
+            names that they define.
+        label: The text to show on the edge.
     """
 
     source: int
@@ -54,8 +64,13 @@ class DependencyEdge(Struct, frozen=True):
 
 
 class FoldedChain(Struct, frozen=True):
-    """A chain of operations that is drawn as one arrow from one operation to another: each follows
-    from the one before. `ops` are those between, in order; all by the index of their invocation."""
+    """A chain of dependent operations that is plotted as a single arrow.
+
+    Attributes:
+        source: The invocation index of the first operation.
+        target: The invocation index of the last operation.
+        ops: The invocation indices of the operations between them, in order.
+    """
 
     source: int
     target: int
@@ -63,8 +78,13 @@ class FoldedChain(Struct, frozen=True):
 
 
 class LinearizationStep(Struct, frozen=True):
-    """One operation of an order, by the index of its invocation, with the state of the object
-    before and after it in words."""
+    """One step of a linearization.
+
+    Attributes:
+        op: The invocation index of the operation.
+        before: A description of the model's state before the operation.
+        after: A description of the state after it.
+    """
 
     op: int
     before: str
@@ -72,8 +92,13 @@ class LinearizationStep(Struct, frozen=True):
 
 
 class IllegalNextOp(Struct, frozen=True):
-    """An operation that could come next in an order after so many of its steps (`place`), and in
-    words why it cannot."""
+    """An operation that real time allows next in a linearization, but the model rejects.
+
+    Attributes:
+        op: The invocation index of the operation.
+        why: The reason why the model rejects it.
+        place: The number of linearization steps that precede it.
+    """
 
     op: int
     why: str
@@ -81,12 +106,18 @@ class IllegalNextOp(Struct, frozen=True):
 
 
 class PartialLinearization(Struct, frozen=True):
-    """A partial linearization: from state `start` the operations of `steps`, one after the other,
-    and then nothing more, for the reasons in `refusals`. Of these the first is the operation that
-    must come next, since it is the first to return of those that are left; last are the places
-    where that one had been refused before. `earlier` steps before
-    `start` are left out; where `assumed` the object may have been in this state before the first.
-    `whole` says that it is of all operations up to the violation, and not of the core.
+    """A legal sequence of operations that cannot be extended.
+
+    Attributes:
+        start: A description of the state before the first step.
+        steps: The linearized operations, in order.
+        refusals: The operations that cannot follow. The first is the remaining operation that
+            returns earliest, which must therefore be linearized next. The last entries are the
+            earlier positions at which that operation was also rejected.
+        earlier: The number of steps before `start` that are omitted.
+        assumed: Whether `start` is only one of the states that the object may have been in.
+        whole: Whether this covers all operations up to the violation, instead of only the minimal
+            counterexample.
     """
 
     start: str
@@ -97,30 +128,45 @@ class PartialLinearization(Struct, frozen=True):
     whole: bool = False
 
 
-# In `Anomaly.starts`: stands for every value that no operation mentions.
+# In `Anomaly.start_states`, this represents every value that no operation mentions.
 OTHER_VALUE = "another value"
 
 
 class Anomaly(Struct, frozen=True):
-    """Why one part of a history is not legal: what to draw and what to say.
+    """A counterexample, with the information needed to explain and plot it.
 
-    `violating_op` is the invocation index of the operation that cannot be placed; `counterexample` the few operations
-    that contradict one another; `window` the stretch of time (ns) worth drawing, `window_ops` the
-    operations in it (both by invocation index); `edges` what forces the contradiction; `description`
-    says it in words; `observations` are the indices of lines that complete nothing (a watch event, the end
-    of a session) and bear on it. `violation_label` says in a few words what is wrong with the operation at
-    `violating_op`; `position_labels` say of operations where in the system's own order they are ("zxid 1:35");
-    `notes` are lines to be read beside the picture, such as entries of the log. The picture goes on
-    `plot_until` then, where something that came after the core bears on it. `headline` is the picture's
-    title: what happened to the user's data, in a few words.
+    Operations are identified by the index of their invocation.
 
-    `kind` is the kind of violation, as the algorithm that found it calls it. `verified` says
-    whether the core was judged once more, alone, and found to contradict itself (None: nobody
-    did): with its chains (`folded_chains`), with operations that may as well not have happened
-    (`optional_ops`; without `start_states`, their answers do not matter), and from any of the states that
-    the core may begin in (`start_states`, in words; empty: from the very beginning). `omitted_op_count` is how many
-    operations belong to the contradiction besides `counterexample`, where they are too many to list.
-    `partial_linearizations` are the longest partial orders of the core, each with why it stops.
+    Attributes:
+        description: The full explanation.
+        violating_op: The operation that cannot be linearized.
+        counterexample: A small set of operations that contradict each other.
+        window_ops: The operations in `window`.
+        window: The start and end of the interval to plot, in nanoseconds.
+        edges: The ordering constraints that cause the contradiction.
+        key: The affected key, or None.
+        observations: The indices of relevant events that complete no operation, such as watch
+            events and session expirations.
+        violation_label: A short phrase that says what is wrong with `violating_op`.
+        position_labels: Pairs of an operation and its position in the system's own order, such as
+            "zxid 1:35".
+        notes: Lines to show next to the plot, such as log entries.
+        kind: The kind of violation, as named by the algorithm that found it.
+        verified: Whether a separate check of the counterexample confirmed the contradiction. None
+            if there was no such check. It includes `folded_chains` and `optional_ops`, and starts
+            from each of `start_states`.
+        folded_chains: Chains of operations that are plotted as single arrows.
+        optional_ops: Operations that may or may not have taken effect in that check. Without
+            `start_states`, their results are ignored.
+        start_states: Descriptions of the states in which the counterexample may start. Empty if it
+            starts in the initial state.
+        partial_linearizations: The longest legal orders of the counterexample's operations.
+        omitted_op_count: The number of further operations in the contradiction, if there are too
+            many to list.
+        plot_until: A later end time for the plot, if events after the counterexample are relevant.
+        similar_ops: Other operations of the counterexample to which `violation_label` applies.
+        headline: The title of the plot: a short statement of what happened to the user's data.
+        finding: The machine-readable form of the violation.
     """
 
     description: str
@@ -142,14 +188,17 @@ class Anomaly(Struct, frozen=True):
     partial_linearizations: tuple[PartialLinearization, ...] = ()
     omitted_op_count: int = 0
     plot_until: Nanos | None = None
-    similar_ops: tuple[int, ...] = ()  # others of the core of which `name` is true as well
+    similar_ops: tuple[int, ...] = ()
     headline: str = ""
     finding: Finding | None = None
 
     @property
     def graph(self) -> nx.DiGraph[int]:
-        """What forces the contradiction: nodes are operations of the core, edges carry `kind` and
-        `label`. The contradiction is a cycle where one is known."""
+        """The dependency graph of the counterexample's operations.
+
+        Edges have the attributes `kind` and `label`. If the contradiction is known to be a cycle,
+        the graph contains it.
+        """
         import networkx as nx
 
         graph: nx.DiGraph[int] = nx.DiGraph()
@@ -160,7 +209,14 @@ class Anomaly(Struct, frozen=True):
 
 
 class LogExcerpt(Struct, frozen=True):
-    """Node output that shows a bug: a summary (`sentence`), and `lines` to display verbatim."""
+    """Node output that shows a bug.
+
+    Attributes:
+        sentence: A one-sentence summary.
+        node: The node that wrote the output.
+        time: The time of the output, in nanoseconds since the start of the run.
+        lines: The lines to display verbatim.
+    """
 
     sentence: str
     node: str
@@ -169,7 +225,7 @@ class LogExcerpt(Struct, frozen=True):
 
 
 def format_log_excerpts(excerpts: Sequence[LogExcerpt], cause: str | None) -> list[str]:
-    """The lines that show these quotes below a cause, which may be the sentence of one."""
+    """Return the lines that display log excerpts, omitting a summary that repeats `cause`."""
     return [
         line
         for excerpt in excerpts
@@ -180,14 +236,15 @@ def format_log_excerpts(excerpts: Sequence[LogExcerpt], cause: str | None) -> li
 class CheckResult(Struct, frozen=True):
     """The verdict of a checker, with its reasons.
 
-    Use `Result.invalid` and `Result.unknown` to create a result from a finding. A user-defined
-    checker may instead pass only a verdict and a cause, as in `Result("invalid", "n2 is silent")`.
+    Use `CheckResult.invalid` and `CheckResult.unknown` to create a result from a finding. A
+    user-defined checker may instead pass only a verdict and a cause, as in `CheckResult("invalid",
+    "n2 is silent")`.
 
     Attributes:
         verdict: The verdict. A string is converted; an unrecognized one raises ValueError.
         cause: The full explanation, for people. None if the verdict is valid.
         data: JSON-compatible statistics.
-        anomalies: The counterexamples to draw.
+        anomalies: The counterexamples to plot.
         headline: A one-sentence summary of a violation. Defaults to the headline of the first
             anomaly, or else to the beginning of the cause.
         quotes: The node output that shows the violation, if any.
@@ -207,22 +264,39 @@ class CheckResult(Struct, frozen=True):
             force_setattr(self, "verdict", Verdict(self.verdict))
 
     def has_code(self, *codes: str) -> bool:
-        """Return whether any finding has one of these codes."""
+        """Return whether any finding has one of the given codes.
+
+        Args:
+            *codes: Finding codes, such as "not-linearizable".
+        """
         return any(finding.code in codes for finding in self.findings)
 
     @classmethod
     def invalid(cls, finding: Finding, data: dict[str, Any] | None = None) -> CheckResult:
-        """Create an invalid result whose cause is the finding's message."""
+        """Create a result with the verdict `invalid`.
+
+        Args:
+            finding: The violation. Its message becomes the result's cause.
+            data: JSON-compatible statistics.
+        """
         return cls(Verdict.INVALID, finding.message, data or {}, findings=(finding,))
 
     @classmethod
     def unknown(cls, finding: Finding, data: dict[str, Any] | None = None) -> CheckResult:
-        """Create an unknown result whose cause is the finding's message."""
+        """Create a result with the verdict `unknown`.
+
+        Args:
+            finding: The reason why there is no verdict. Its message becomes the result's cause.
+            data: JSON-compatible statistics.
+        """
         return cls(Verdict.UNKNOWN, finding.message, data or {}, findings=(finding,))
 
 
 class CheckBudget(Protocol):
-    """What a check may use; made at the edge, since checkers see no clock."""
+    """The time and memory limits of a check.
+
+    The caller provides the budget, because checkers do not read a clock.
+    """
 
     def exceeded_limit(self) -> Finding | None:
         """Return the limit that was reached, or None. Cheap to call."""
@@ -230,33 +304,57 @@ class CheckBudget(Protocol):
 
 
 class Checker(Protocol):
-    """Judges a history; pure: it draws and writes nothing."""
+    """Checks a history against a property, without performing any I/O.
+
+    Attributes:
+        name: The name shown in results.
+    """
 
     name: str
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """The verdict; never raises for what a history may contain."""
+        """Check a history. Must not raise an exception, whatever the history contains.
+
+        Args:
+            history: The recorded history.
+            budget: The resource limits. A long check should poll it, and return `unknown` once a
+                limit is exceeded.
+
+        Returns:
+            The verdict, with its reasons.
+        """
         ...
 
 
 class ViolationAlarm(Struct, frozen=True):
-    """A violation seen while a history is recorded: the time of the completion that shows it, and
-    a sentence."""
+    """A violation that was detected while the history was being recorded.
+
+    Attributes:
+        time: The time of the completion that revealed it, in nanoseconds.
+        description: A one-sentence explanation.
+    """
 
     time: Nanos
     description: str
 
 
 class OnlineChecker(Protocol):
-    """Judges a history while it is recorded, for a run that is to end at an alarm. `feed` it every
-    line; `alarm` is there once the history is invalid, whatever comes."""
+    """Checks a history as it is recorded, so that a run can stop at the first violation.
+
+    Attributes:
+        alarm: The violation, once no future event can make the history valid. None until then.
+    """
 
     alarm: ViolationAlarm | None
 
     def feed(self, op: Op) -> None:
-        """Take the next line of the history."""
+        """Process the next event of the history.
+
+        Args:
+            op: The event. Every event must be passed, in order.
+        """
         ...
 
     def close(self) -> None:
-        """Judge what is left: no more lines come."""
+        """Check the remaining events at the end of the history."""
         ...

@@ -1,4 +1,4 @@
-"""The interface of the drivers, which carry out effects, commands and fault actions."""
+"""The interface of drivers, which execute effects, commands and fault actions."""
 
 from __future__ import annotations
 
@@ -26,50 +26,64 @@ from weaklink.harness.history.op import Op
 
 
 class InvokeCommand(Struct, frozen=True, gc=False):
-    """Give this invocation to the client of `op.process`. The client is made when its process is
-    first seen; `thread` (0 to concurrency - 1) is the worker it runs on, and its home is node
-    `thread mod n`."""
+    """Tells the driver to pass an invocation to the client of `op.process`.
+
+    The driver creates the client when it first sees the process.
+
+    Attributes:
+        thread: The worker thread, from 0 to `concurrency - 1`. Its home node is `thread` modulo the
+            number of nodes.
+        op: The invocation.
+    """
 
     thread: int
     op: Op
 
 
 class InjectCommand(Struct, frozen=True, gc=False):
-    """Carry out this nemesis op, then report its completion."""
+    """Tells the driver to execute the nemesis operation `op` and report its completion."""
 
     op: Op
 
 
 class WakeCommand(Struct, frozen=True, gc=False):
-    """Call `woken` at this time (ns since the run's start). Replaces any earlier Wake."""
+    """Tells the driver to call `on_wake` later. It replaces any earlier `WakeCommand`.
+
+    Attributes:
+        time: When to call it, in nanoseconds since the start of the run.
+    """
 
     time: Nanos
 
 
 class StopCommand(Struct, frozen=True, gc=False):
-    """Nothing is left to do and nothing is open: the run is over."""
+    """Tells the driver that the run is over, and that no operation is pending."""
 
 
 DriverCommand = InvokeCommand | InjectCommand | WakeCommand | StopCommand
 
 
 class InterpreterPort(Protocol):
-    """The interpreter, as a driver sees it. Times are ns since the run's start."""
+    """The methods of the interpreter that a driver calls.
+
+    Each takes the current time `now`, in nanoseconds since the start of the run, and returns the
+    commands that the driver must execute.
+    """
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
-        """The first commands, once the cluster is ready."""
+        """Start the workload. Called once, when the cluster is ready."""
         ...
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """Take the completion of an operation of a client or the nemesis."""
+        """Handle the completion of a client or nemesis operation."""
         ...
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """Take what a client has seen, or a node said of itself, that completes nothing."""
+        """Handle an event that completes no operation, such as a watch event or a role change."""
         ...
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
-        """Go on, since the time of the last Wake has come."""
+        """Continue at the time that the last `WakeCommand` requested."""
         ...
 
 
@@ -90,9 +104,11 @@ class SystemSpec(Struct, frozen=True):
 
 
 def reject_reconfiguration(node: NodeId, options: Mapping[str, Any]) -> System:
-    """For a system that nobody can make again."""
+    """Raise InfrastructureError: the default for systems that cannot be reconfigured."""
     raise InfrastructureError(
-        "this system has no other version", code=ErrorCode.UPGRADE_UNAVAILABLE, node=node
+        "this system cannot be upgraded or reconfigured",
+        code=ErrorCode.UPGRADE_UNAVAILABLE,
+        node=node,
     )
 
 
@@ -103,10 +119,10 @@ ClientFactory = Callable[[NodeId, NodeId, Random], ClientStateMachine]
 
 
 class DriverConfigHook(Protocol):
-    """Changes a run's setup after it has been built, for example to inject a mutation.
+    """Changes a `DriverConfig` after it has been built, for example to inject a mutation.
 
-    A driver that rebuilds the setup in another process pickles the hook, applies it there, and
-    copies `effect` back when the run ends.
+    A driver that rebuilds the configuration in another process pickles the hook, applies it there,
+    and copies `effect` back when the run ends.
 
     Attributes:
         effect: A description of what the hook did during the run. Empty until then.
@@ -115,21 +131,32 @@ class DriverConfigHook(Protocol):
     effect: str
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        """Return the changed setup."""
+        """Return a modified copy of `config`."""
         ...
 
 
 class DriverConfig(Struct, frozen=True):
-    """All that a driver is told of a run. `nemesis` is the composition of all packages.
+    """Everything that a driver needs to execute a run.
 
-    `options` are the plan's own words for this driver (latency, base_port, ...). `directory` is where
-    node logs and data go; the simulator may be given None and then writes nothing. Threads
-    `k * pipeline` to `(k + 1) * pipeline - 1` share one client (named after the first process).
-    `service_times`: how long nodes are busy with messages; only the simulator can say. `hosts`: where the
-    nodes live (a plan's word: "local", "namespaces", or a list of ssh:// addresses); only the live
-    driver can do others than local. `properties`: what is to be asked meanwhile, and in the end.
-    `reconfigure` makes the system again for a node that is upgraded, whose service has these options,
-    too. `triggers` are those that faults wait for (harness/faults/triggers.py).
+    Attributes:
+        spec: The description from which another process can rebuild the system.
+        system: The system under test.
+        nemesis: The composition of all nemesis packages.
+        seed: The seed of the run.
+        concurrency: The number of client threads.
+        directory: The directory for node logs and data. With None, the simulator writes no files.
+        options: The plan's `driver_options`, such as `latency` and `base_port`.
+        pipeline: The number of consecutive threads that share one client. The client is named after
+            the first of their processes.
+        service_times: How long nodes are busy with each message. Only the simulator supports this.
+        hosts: Where nodes run: "local", "namespaces", or ssh:// addresses. Only the live driver
+            supports values other than "local".
+        properties: The properties whose queries are evaluated during and after the run.
+        reconfigure: Rebuilds the system for a node that is upgraded, given the additional options
+            of the node's service.
+        triggers: The triggers that faults wait for; see harness/faults/triggers.py.
+        wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
+        hook: The hook that has been applied; see `with_hook`.
     """
 
     spec: SystemSpec
@@ -146,14 +173,14 @@ class DriverConfig(Struct, frozen=True):
     reconfigure: Callable[[NodeId, Mapping[str, Any]], System] = reject_reconfiguration
     triggers: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None
-    hook: DriverConfigHook | None = None  # The hook that has been applied; see `with_hook`.
+    hook: DriverConfigHook | None = None
 
     def with_hook(self, hook: DriverConfigHook | None) -> DriverConfig:
-        """Return this setup as changed by `hook`, or unchanged for None."""
+        """Return this configuration with `hook` applied, or unchanged if it is None."""
         return replace(hook.install(self), hook=hook) if hook else self
 
     def driver_options(self, cls: type[OptionsT]) -> OptionsT:
-        """Convert one driver's options. Raises OptionErrors."""
+        """Convert the options that the struct `cls` declares. Raises OptionErrors."""
         return select_options(cls, self.options)
 
     def create_client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
@@ -163,7 +190,7 @@ class DriverConfig(Struct, frozen=True):
 
 
 class DriverResult(Struct, frozen=True):
-    """What a driver knows at the end of a run.
+    """The outcome of a run, as reported by the driver.
 
     Attributes:
         node_states: The final state of each node.
@@ -183,18 +210,29 @@ class DriverResult(Struct, frozen=True):
 
 
 class DriverStatus(Struct, frozen=True):
-    """For the progress bar; a driver calls `on_status` with it about four times a second.
-    Where nodes are processes, it does so a last time just before it ends them."""
+    """A progress update, which a driver passes to `on_status` about four times per second.
+
+    If nodes are processes, the last update comes just before the driver stops them.
+
+    Attributes:
+        now: The time since the start of the run, in nanoseconds.
+        view: The current state of the cluster.
+    """
 
     now: Nanos
     view: ClusterView
 
 
 class Driver(Protocol):
-    """Runs one test. Every way out of `drive` heals and reaps: what it started is gone."""
+    """Executes one run.
+
+    Attributes:
+        kind: Which driver this is.
+        supported_actions: The `Action` types that it can execute.
+    """
 
     kind: DriverKind
-    supported_actions: frozenset[type]  # the Action types it can do
+    supported_actions: frozenset[type]
 
     def drive(
         self,
@@ -202,8 +240,22 @@ class Driver(Protocol):
         interpreter: InterpreterPort,
         on_status: Callable[[DriverStatus], None],
     ) -> DriverResult:
-        """Start the cluster, wait until it is ready, run until Stop, collect dumps, stop all.
-        Raises InfrastructureError where a node does not become ready."""
+        """Start the cluster, run the interpreter until `StopCommand`, and stop the cluster.
+
+        Whether it returns or raises, the driver heals all faults and stops everything that it
+        started.
+
+        Args:
+            config: The configuration of the run.
+            interpreter: The source of commands. It is started once the cluster is ready.
+            on_status: Receives progress updates.
+
+        Returns:
+            The final node states, with the metrics and failures of the run.
+
+        Raises:
+            InfrastructureError: If a node does not become ready.
+        """
         ...
 
 

@@ -4,9 +4,10 @@ An adapter subclasses `ExternalSystem` and implements two methods, `launch` and 
 declares its properties in three structs, and adds features by implementing the methods of the
 optional `Supports...` protocols. See docs/how-to/adapter.md.
 
-The rest of the harness sees an ordinary client state machine (`GatewayClient`). It sends each operation as
-a message to a gateway in the live driver, which calls the adapter's client and sends the completion
-back. Composite operations, timeouts and pipelining therefore work as for any other system.
+The rest of the harness sees an ordinary client state machine, `GatewayClient`. It sends each
+operation as a message to a gateway in the live driver, which calls the adapter's client and sends
+the completion back. Composite operations, timeouts and pipelining therefore work as for any other
+system.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from weaklink.harness.contracts.system import System, SystemCapabilities, all_no
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info
 
-TIMEOUT_TIMER = "limit"  # the only timer of a caller
+TIMEOUT_TIMER = "limit"  # The only timer that `GatewayClient` sets.
 # How Go's runtime reports a bug. A plain "panic" is also how programs give up on a full disk.
 GO_FATAL_LOG_PATTERNS = (r"^panic: runtime error", r"^fatal error: (concurrent map|sync: )")
 GO_CLOCK_UNSUPPORTED_REASON = "it is written in Go, and reads the clock without the C library"
@@ -90,6 +91,9 @@ class NodeAddress(Struct, frozen=True):
     def endpoint(self, port: str) -> str:
         """Return "address:port" for a named port.
 
+        Args:
+            port: A key of `ports`, such as "client".
+
         >>> NodeAddress("n1", "10.0.0.1", {"client": 2379}).endpoint("client")
         '10.0.0.1:2379'
         """
@@ -115,28 +119,32 @@ class LaunchSpec(Struct, frozen=True):
 
 @cache
 def database_password() -> str:
-    """The password of all databases that this process starts; the same for a node that is started
-    with other options as for those before it."""
+    """Return the random password of all databases that this process starts.
+
+    It is cached so that a node keeps its password when the system is rebuilt with other options.
+    """
     password = secrets.token_hex(16)
     register_secret(password)
     return password
 
 
 def format_client_error(error: BaseException) -> str:
-    """What an error of some library says, or its name where it says nothing.
+    """Return an exception's message, or the name of its type if the message is empty.
 
     >>> format_client_error(OSError("gone")), format_client_error(TimeoutError())
     ('gone', 'TimeoutError')
     """
-    # asyncio's, which is hard to read
+    # asyncio.IncompleteReadError has a cryptic message.
     if isinstance(error, EOFError) and hasattr(error, "partial"):
-        return "the connection was closed before the whole answer was there"
+        return "the connection was closed before the response was complete"
     return str(error) or type(error).__name__
 
 
 def complete_from_exception(op: Op, error: BaseException, read_operations: Collection[str]) -> Op:
-    """What an operation came to whose client raised this: nobody knows, unless it only `read_operations`. An
-    answer that no client understands is told with the words of who did not.
+    """Create the completion of an operation whose client raised an exception.
+
+    It is fail if the operation is in `read_operations`, and info otherwise. An I/O error is
+    recorded as a lost connection, and any other exception as a malformed response.
 
     >>> from weaklink.harness.history.op import invoke
     >>> complete_from_exception(invoke("read"), EOFError("closed"), {"read"}).error
@@ -155,7 +163,7 @@ def complete_from_exception(op: Op, error: BaseException, read_operations: Colle
 
 
 def decode_stored_value(data: bytes) -> Any:
-    """What bytes that a database keeps stand for: JSON, or a text that somebody else wrote.
+    """Decode a stored value as JSON, or else as plain text. Empty data means None.
 
     >>> decode_stored_value(b"a"), decode_stored_value(b""), decode_stored_value(b"[1]")
     ('a', None, [1])
@@ -169,7 +177,7 @@ def decode_stored_value(data: bytes) -> Any:
 
 
 def sort_elements(elements: Iterable[Any]) -> list[Any]:
-    """The elements of a set, sorted; of several kinds, kind by kind.
+    """Sort values of mixed types, by the name of the type and then by value.
 
     >>> sort_elements([10, "a", 9])
     [9, 10, 'a']
@@ -209,7 +217,13 @@ class ExternalClient(Protocol):
 
 
 class GatewayRequest(Struct, frozen=True, tag=True):
-    """To a gateway: do this, and say so under this token. `pinned`: at this node and no other."""
+    """Asks a gateway to perform an operation.
+
+    Attributes:
+        request_id: Identifies the request in later messages.
+        op: The invocation.
+        pinned: Whether the operation must use this gateway's node, without failover.
+    """
 
     request_id: int
     op: Op
@@ -217,36 +231,42 @@ class GatewayRequest(Struct, frozen=True, tag=True):
 
 
 class GatewayCancel(Struct, frozen=True, tag=True):
-    """To a gateway: nobody waits for this any more."""
+    """Tells a gateway that the client is no longer waiting for a request."""
 
     request_id: int
 
 
 class GatewayStarted(Struct, frozen=True, tag=True):
-    """From a gateway: the client is there, and only now the operation's time begins."""
+    """Reports that a gateway's client is open, which starts the operation's timeout."""
 
     request_id: int
 
 
 class GatewayResponse(Struct, frozen=True, tag=True):
-    """From a gateway: an operation's completion."""
+    """Carries the completion of an operation back from a gateway."""
 
     request_id: int
     op: Op
 
 
 class GatewayObservation(Struct, frozen=True, tag=True):
-    """From a gateway: a line of the history that completes no operation."""
+    """Carries an event that completes no operation, such as a watch event, from a gateway."""
 
     op: Op
 
 
 class SimulationSupport(Enum):
-    """How the process simulator can run an external system."""
+    """How the process simulator can run an external system.
+
+    Attributes:
+        NONE: The system runs only live.
+        PYTHON: The nodes may be Python programs, which run inside the simulation.
+        NATIVE_SERVER: The system is one native server that accepts connections and opens none.
+    """
 
     NONE = auto()
-    PYTHON = auto()  # The nodes may be Python programs, which run inside the simulation.
-    NATIVE_SERVER = auto()  # One native server that accepts connections and opens none.
+    PYTHON = auto()
+    NATIVE_SERVER = auto()
 
 
 class ExternalCapabilities(SystemCapabilities, frozen=True, kw_only=True):
@@ -392,11 +412,18 @@ class ExternalSystem(System):
         """Return whether one of the optional protocols is available.
 
         Override this if the availability depends on the adapter's options.
+
+        Args:
+            protocol: One of the `Supports...` classes.
         """
         return isinstance(self, protocol)
 
     def service_of(self, node: NodeId) -> ExternalSystem:
-        """Return the adapter that runs a node: this one, unless it consists of `services`."""
+        """Return the adapter that runs a node: this one, unless it consists of `services`.
+
+        Args:
+            node: The node's name.
+        """
         return self
 
     def startup_stages(self) -> Sequence[Collection[str]]:
@@ -409,11 +436,21 @@ class ExternalSystem(System):
         return [[bootstrap_node], others] if bootstrap_node else [others]
 
     def url_placeholders(self, addresses: NodeAddresses) -> Mapping[str, str]:
-        """Return the placeholders by which commands can refer to nodes, with their values."""
+        """Return the placeholders by which commands can refer to nodes, with their values.
+
+        Args:
+            addresses: The addresses of all nodes.
+        """
         return {name: node_url(self, node) for name, node in addresses.items() if node.ports}
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """Create the state machine that passes operations to clients from `open_client`."""
+        """Create the state machine that passes operations to clients from `open_client`.
+
+        Args:
+            client_id: The client's name.
+            home: The node to send requests to, unless an operation sets `op.node`.
+            rng: Unused.
+        """
         return GatewayClient(home, self)
 
     @property
@@ -429,6 +466,9 @@ class SupportsReadiness(Protocol):
     async def ready(self, node: NodeAddress, /) -> bool:
         """Return whether a node can serve requests. Polled after it accepts connections.
 
+        Args:
+            node: The node to probe.
+
         Raises:
             Exception: Any exception means that the node is not ready yet.
         """
@@ -440,7 +480,11 @@ class SupportsRoles(Protocol):
     """Role discovery, which lets faults target the `roles` that the system declares."""
 
     async def role(self, node: NodeAddress, /) -> Role | None:
-        """Return the role that a node reports, or None if it reports none. Polled during a run."""
+        """Return the role that a node reports, or None if it reports none.
+
+        Args:
+            node: The node to query. The harness polls each node during the run.
+        """
         ...
 
 
@@ -449,9 +493,12 @@ class SupportsStateDump(Protocol):
     """Access to the state of each node, which enables the convergence checker."""
 
     async def dump(self, node: NodeAddress, /) -> Any:
-        """Return a node's state as JSON-compatible data, or None if the node holds no replica.
+        """Return a node's state as JSON-compatible data, or None if it holds no replica.
 
         Two nodes that have applied the same writes must return equal values.
+
+        Args:
+            node: The node to read from.
         """
         ...
 
@@ -478,7 +525,11 @@ class SupportsBackup(Protocol):
     ) -> Sequence[str]:
         """Return the command that creates a stopped node's `data` directory from a backup.
 
-        The arguments are the same as for `backup`.
+        Args:
+            node: The node to restore.
+            addresses: The addresses at which this node reaches all nodes.
+            directory: The node's own directory.
+            file: The path of the backup.
         """
         ...
 
@@ -488,7 +539,11 @@ class SupportsVersion(Protocol):
     """Version reporting, which gives evidence that an upgrade took effect."""
 
     async def version(self, node: NodeAddress, /) -> str:
-        """Return the version that a running node reports, or "" if it reports none."""
+        """Return the version that a running node reports, or "" if it reports none.
+
+        Args:
+            node: The node to query.
+        """
         ...
 
 
@@ -509,7 +564,11 @@ class SupportsUrl(Protocol):
     """Connection URLs for other services and commands. The default is "address:port"."""
 
     def url(self, node: NodeAddress, /) -> str:
-        """Return the URL that client libraries use to connect to a node."""
+        """Return the URL that client libraries use to connect to a node.
+
+        Args:
+            node: The node's address and ports.
+        """
         ...
 
 
@@ -525,6 +584,10 @@ class SupportsSetupTasks(Protocol):
 
     async def run_setup_task(self, name: str, addresses: NodeAddresses, /) -> None:
         """Run one setup task.
+
+        Args:
+            name: One of `setup_tasks`.
+            addresses: The addresses of all nodes.
 
         Raises:
             InfrastructureError: If the task failed. It is retried until the start-up timeout.
@@ -607,24 +670,24 @@ class _PendingRequest(Struct, frozen=True):
 
 
 class GatewayClient:
-    """A ClientCore that hands operations to gateways. Several may be open at a time.
+    """A client state machine that sends operations to gateways. Several may be pending.
 
-    An operation whose time is over ends as `timeout`: fail where it only reads, else info.
+    On a timeout, a read completes as fail and any other operation as info.
     """
 
     def __init__(self, home: NodeId, system: ExternalSystem) -> None:
         self._home, self._settings = home, system.client_settings
         self._startup_timeout = round(system.node_settings.startup_timeout_s * SECOND)
-        self._pending: dict[int, _PendingRequest] = {}  # by token
+        self._pending: dict[int, _PendingRequest] = {}  # By request ID.
         self._last_request_id = 0
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Ask the node that it names, or the client's own."""
+        """Send an operation to the gateway of `op.node`, or else of the home node."""
         self._last_request_id += 1
         pinned = op.node is not UNSET
         node = op.node if isinstance(op.node, str) else self._home
         timeout = self._timeout_for(op)
-        if self._settings.slow_start:  # until it has begun
+        if self._settings.slow_start:  # Applies until `GatewayStarted` arrives.
             timeout += self._startup_timeout
         self._pending[self._last_request_id] = _PendingRequest(op, node, now + timeout)
         return (
@@ -633,7 +696,7 @@ class GatewayClient:
         )
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """An answer, unless its time was over; or something else that the client has seen."""
+        """Handle a message from a gateway. A response that arrives too late is ignored."""
         if isinstance(message, GatewayObservation):
             return (RecordObservation(message.op),)
         if isinstance(message, GatewayStarted):
@@ -651,7 +714,7 @@ class GatewayClient:
         return (self._reset_timer(now), CompleteOp(message.op))
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Time out the operations whose time is over."""
+        """Cancel and complete the operations whose deadline has passed."""
         expired = {
             request_id: request
             for request_id, request in self._pending.items()
@@ -671,7 +734,7 @@ class GatewayClient:
         return self._settings.operation_timeouts.get(op.f, self._settings.timeout)
 
     def _reset_timer(self, now: Nanos) -> Effect:
-        """Wake up for the operation whose time is over first."""
+        """Return the effect that sets the timer to the earliest deadline, or cancels it."""
         if not self._pending:
             return CancelTimer(TIMEOUT_TIMER)
         return SetTimer(

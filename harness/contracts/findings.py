@@ -58,7 +58,7 @@ class FindingCode(StrEnum):
     def finding(self, message: str, /, **fields: Any) -> Finding:
         """Create a finding with this code, omitting fields that are None.
 
-        >>> finding = FindingCode.FAULT_NOT_APPLIED.finding("kill failed", fault="kill", requested=3)
+        >>> finding = FindingCode.FAULT_NOT_APPLIED.finding("no kill", fault="kill", requested=3)
         >>> finding.code, finding.identity, finding.details
         ('fault-not-applied', {'fault': 'kill'}, {'requested': 3})
         """

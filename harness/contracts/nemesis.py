@@ -1,8 +1,9 @@
-"""Faults: what a nemesis may ask a driver to do, and what it sees of the cluster.
+"""The nemesis interface: fault actions, their results, and the view of the cluster.
 
-A nemesis op ("start-partition") is turned by a Nemesis into Actions, purely; a driver carries them
-out and answers each with an Outcome; `Nemesis.done` makes the op's completion of them. Every start
-op's completion says what was done, and every end op's carries the proof that it had happened.
+A `Nemesis` translates an operation such as "start-partition" into actions, without side effects.
+The driver executes them and returns an `ActionResult` for each, from which `Nemesis.complete_op`
+builds the completion. The completion that starts a fault describes what was done. The one that ends
+it carries evidence that the fault took effect.
 """
 
 from __future__ import annotations
@@ -19,68 +20,93 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
 CUT, DELAY, LOSS, DUPLICATE, REORDER = "cut", "delay", "loss", "duplicate", "reorder"
-LINK_EFFECTS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # what can be done to a link
+LINK_EFFECTS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # The effects of network faults.
 
-# Words for nodes that a fault aims at: by what they say they are, or by how many (nemesis.target).
+# Fault targets that select nodes by their reported role, or by count; see nemesis/target.py.
 ROLE_TARGETS = ("leader", "head", "tail", "middle", "manager", "follower")
 QUORUM_SAFE = "quorum-safe"
 TRIGGER_NODE = "trigger-node"  # the node at which a fault's trigger fired
 COUNT_TARGETS = ("one", QUORUM_SAFE, "minority", "majority", "minority-third", "primaries", "all")
 
-REPLACE_NODE = "replace-node"  # of an administrator: exchange a member for a new one of its name
+REPLACE_NODE = "replace-node"  # Admin operation: replace a member with a new one of the same name.
 
-CLIENTS = "clients"  # the name all clients share as one end of a link
+CLIENTS = "clients"  # Represents all clients as one end of a link.
 
-DirectedLink = tuple[NodeId, NodeId]  # directed: source, target; either may be CLIENTS
+DirectedLink = tuple[NodeId, NodeId]  # (source, target); either may be CLIENTS.
 
 
 class StartNode(Struct, frozen=True, tag=True):
-    """Start a node that is not running, from what it had persisted. With `wait_until_ready` it is also waited
-    for until it says that it serves, if nothing else is in its way, and for so long as the cluster
-    had at the beginning."""
+    """An action that starts a stopped node from its persisted state.
+
+    Attributes:
+        node: The node to start.
+        wait_until_ready: Whether to wait, up to the start-up timeout, until the node is ready. The
+            wait is skipped if another fault could keep the node from becoming ready.
+    """
 
     node: NodeId
     wait_until_ready: bool = False
 
 
 class KillNode(Struct, frozen=True, tag=True):
-    """End a node at once (SIGKILL), losing what it had not persisted."""
+    """An action that kills a node with SIGKILL. The node loses any state that it has not persisted.
+
+    Attributes:
+        node: The node to kill.
+    """
 
     node: NodeId
 
 
 class TerminateNode(Struct, frozen=True, tag=True):
-    """Ask a node to end (SIGTERM), as operators do, and end it if it has not after `grace_period` ns. A
-    core has nothing to put in order: it ends at once."""
+    """An action that stops a node gracefully with SIGTERM.
+
+    A state machine has nothing to clean up, so it stops immediately.
+
+    Attributes:
+        node: The node to stop.
+        grace_period: How long to wait before killing the node, in nanoseconds.
+    """
 
     node: NodeId
     grace_period: Nanos = 10 * SECOND
 
 
 class Reconfigure(Struct, frozen=True, tag=True):
-    """From its next start on, start a node as if the plan's `system` had these options, too: those
-    of another version, or other settings. Without any it is started as the plan says."""
+    """An action that changes a node's version or settings, effective from its next start.
+
+    Attributes:
+        node: The node to reconfigure.
+        options: Overrides for the options of the plan's `system`. Empty restores the plan's
+            options.
+    """
 
     node: NodeId
     options: Mapping[str, Any] = {}
 
 
 class Backup(Struct, frozen=True, tag=True):
-    """Take a backup of what the system holds, at this node, by the system's own way."""
+    """An action that backs up the system's data from `node`, with the system's own tool."""
 
     node: NodeId
 
 
 class RestoreBackup(Struct, frozen=True, tag=True):
-    """Have a node begin anew from the last backup, instead of what it has persisted. Only of a node
-    that is down."""
+    """An action that replaces the persisted state of a stopped `node` with the last backup."""
 
     node: NodeId
 
 
 class StartCommand(Struct, frozen=True, tag=True):
-    """Begin to run this command beside the clients, in which {n1} is where that node is, as a URL.
-    It may take `timeout` ns. When it is over a node line of f "state" says `ended(tag)`."""
+    """An action that starts a command, which runs concurrently with the clients.
+
+    When the command exits, a "state" event with the value `command_ended_state(tag)` is reported.
+
+    Attributes:
+        tag: Identifies the command for `AwaitCommand`.
+        command: The program and its arguments. A placeholder such as `{n1}` is that node's URL.
+        timeout: The time limit, in nanoseconds.
+    """
 
     tag: str
     command: tuple[str, ...]
@@ -88,34 +114,52 @@ class StartCommand(Struct, frozen=True, tag=True):
 
 
 class AwaitCommand(Struct, frozen=True, tag=True):
-    """Wait for the command of this tag. Done if it ended with 0."""
+    """An action that waits for the command with this `tag`, and succeeds if it exits with 0."""
 
     tag: str
 
 
 class PauseNode(Struct, frozen=True, tag=True):
-    """Stop a node's processor (SIGSTOP): it keeps its state and misses time."""
+    """An action that suspends a node with SIGSTOP. It keeps its state while time passes.
+
+    Attributes:
+        node: The node to pause.
+    """
 
     node: NodeId
 
 
 class ResumeNode(Struct, frozen=True, tag=True):
-    """Let a paused node go on (SIGCONT)."""
+    """An action that resumes a paused `node` with SIGCONT."""
 
     node: NodeId
 
 
 class DropLinks(Struct, frozen=True, tag=True):
-    """Drop every message on these directed links until Mend(tag)."""
+    """An action that drops every message on some links, until they are healed.
+
+    Attributes:
+        tag: Identifies the fault, so that `HealLinks` can remove it independently of others.
+        links: The directed links, as `(source, target)`. "clients" represents all clients.
+    """
 
     tag: str
     links: tuple[DirectedLink, ...]
 
 
 class ShapeLinks(Struct, frozen=True, tag=True):
-    """Disturb these directed links until Mend(tag): delay each message by `delay` plus or minus
-    up to `jitter` ns, and lose, double or reorder it with these probabilities. A double comes up to
-    `late` ns after the message."""
+    """An action that delays, drops, duplicates or reorders messages, until it is healed.
+
+    Attributes:
+        tag: Identifies the fault, so that `HealLinks` can remove it independently of others.
+        links: The directed links, as `(source, target)`. "clients" represents all clients.
+        delay: The delay added to each message, in nanoseconds.
+        jitter: The maximum deviation from `delay` in either direction, in nanoseconds.
+        loss: The probability that a message is dropped.
+        duplicate: The probability that a message is duplicated.
+        reorder: The probability that a message is reordered.
+        late: The maximum delay of a duplicate after the original, in nanoseconds.
+    """
 
     tag: str
     links: tuple[DirectedLink, ...]
@@ -128,36 +172,53 @@ class ShapeLinks(Struct, frozen=True, tag=True):
 
 
 class HealLinks(Struct, frozen=True, tag=True):
-    """Undo the Cut or Shape of this tag; others on the same links stay."""
+    """An action that removes the `DropLinks` or `ShapeLinks` fault with this `tag`.
+
+    Other faults on the same links remain active.
+    """
 
     tag: str
 
 
 class WipeNode(Struct, frozen=True, tag=True):
-    """Take all that a node had persisted. Only of a node that is down."""
+    """An action that deletes all persisted state of a stopped `node`."""
 
     node: NodeId
 
 
 class RunAdminOp(Struct, frozen=True, tag=True):
-    """Let an administrator's client of the system do this operation (its `f` is one of
-    System.supports, such as add-node and remove-node), and wait for it. The outcome's proof is
-    {"type": "ok", "value": ...} of the completion, with its "error" if it has one; done is false
-    unless it is ok."""
+    """An action that runs an operation on an administrative client and waits for it.
+
+    The action counts as applied only if the operation completes ok. Its evidence has the
+    completion's "type" and "value", and its "error" if there is one.
+
+    Attributes:
+        op: The invocation. Its `f`, such as "add-node", must be in `System.supports`.
+    """
 
     op: Op
 
 
 class BumpClock(Struct, frozen=True, tag=True):
-    """Move what a node's clock shows by so many ns, forward or (negative) back, as a wall clock
-    jumps. Its timers keep true time."""
+    """An action that makes a node's wall clock jump. Its timers are not affected.
+
+    Attributes:
+        node: The node whose clock jumps.
+        delta: The offset in nanoseconds. A negative value sets the clock back.
+    """
 
     node: NodeId
     delta: Nanos
 
 
 class StrobeClock(Struct, frozen=True, tag=True):
-    """Let a node's clock jump by `delta` ns and back, by turns of `period` ns."""
+    """An action that makes a node's clock jump back and forth.
+
+    Attributes:
+        node: The node whose clock jumps.
+        delta: The size of each jump, in nanoseconds.
+        period: The time between jumps, in nanoseconds.
+    """
 
     node: NodeId
     delta: Nanos
@@ -165,44 +226,67 @@ class StrobeClock(Struct, frozen=True, tag=True):
 
 
 class ResetClock(Struct, frozen=True, tag=True):
-    """Let a node's clock show again what it would have shown."""
+    """An action that removes the effects of clock faults from the clock of `node`."""
 
     node: NodeId
 
 
 class PowerFailure(Struct, frozen=True, tag=True):
-    """End a node at once, and with it what it has written since its last sync: all of that is lost
-    or, if `torn`, a part stays that ends within a record. A model of a power cut."""
+    """An action that kills a node and discards the data that it has not synced.
+
+    Attributes:
+        node: The node that loses power.
+        torn: Whether to keep a prefix of the unsynced data that ends in the middle of a record.
+    """
 
     node: NodeId
     torn: bool = False
 
 
 class SlowDisk(Struct, frozen=True, tag=True):
-    """Let each of a node's syncs take `delay` ns longer, until MendDisk(node, "slow")."""
+    """An action that slows down a node's disk syncs, until it is healed.
+
+    Attributes:
+        node: The affected node.
+        delay: The time added to each sync, in nanoseconds.
+    """
 
     node: NodeId
     delay: Nanos
 
 
 class FillDisk(Struct, frozen=True, tag=True):
-    """Leave no room on a node's disk, until MendDisk(node, "full"): what it writes is refused, and
-    a node that cannot write ends."""
+    """An action that fills a node's disk, until it is healed.
+
+    The node's writes fail, and a node that cannot write exits.
+
+    Attributes:
+        node: The affected node.
+    """
 
     node: NodeId
 
 
 class HealDisk(Struct, frozen=True, tag=True):
-    """Undo a SlowDisk ("slow") or a FillDisk ("full"). It starts no node."""
+    """An action that ends a disk fault. It does not restart the node.
+
+    Attributes:
+        node: The affected node.
+        fault: "slow" to end `SlowDisk`, or "full" to end `FillDisk`.
+    """
 
     node: NodeId
     fault: str
 
 
 class CorruptRecord(Struct, frozen=True, tag=True):
-    """Change bytes of a record that a node has made durable: of the one at this place among all but
-    the last, from 0 (the first) to below 1; or of the `last`. Only of a node that is down; it is
-    mended by a Wipe."""
+    """An action that corrupts a durable record of a stopped node. `WipeNode` repairs it.
+
+    Attributes:
+        node: The affected node.
+        position: The record's relative position among all records but the last, in [0, 1).
+        last: Whether to corrupt the last record instead.
+    """
 
     node: NodeId
     position: float = 0.0
@@ -210,37 +294,48 @@ class CorruptRecord(Struct, frozen=True, tag=True):
 
 
 ClockAction = BumpClock | StrobeClock | ResetClock
-# of a disk alone; a Crash ends the node, too
+# These affect only the disk. `PowerFailure` also kills the node.
 DiskAction = SlowDisk | FillDisk | HealDisk | CorruptRecord
-# which nobody can do to our own systems
+# These do not apply to state machine systems.
 ExternalSystemAction = Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand
 Action = (
-    StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode | DropLinks | ShapeLinks | HealLinks | RunAdminOp
-    | ClockAction | DiskAction | ExternalSystemAction
+    StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode
+    | DropLinks | ShapeLinks | HealLinks | RunAdminOp | ClockAction | DiskAction
+    | ExternalSystemAction
 )  # fmt: skip
 ALL_ACTIONS: frozenset[type] = frozenset(get_args(Action))
 EXTERNAL_SYSTEM_ACTIONS: frozenset[type] = frozenset(get_args(ExternalSystemAction))
 
-# What may be wrong with a node itself, until it is undone (View.ills).
+# The kinds of active faults in `ClusterView.node_faults`.
 CLOCK_SKEWED, DISK_SLOW, DISK_FULL, DISK_CORRUPTED = "clock", "slow", "full", "damaged"
 
 
 class ActionResult(Struct, frozen=True):
-    """What became of one action. `applied` is false where it was skipped, and `reason` says why.
+    """The result of one fault action.
 
-    `evidence` counts what the driver saw: for Kill {"signal": 9}, for Terminate how the node ended,
-    {"exit": 0} or {"signal": 15}, for Change {"was": "3.4.23"} where the node says its version, and
-    for a Start after it {"is": "3.5.1"}, for Save {"bytes": n}, for Load {"restored": 1}, for a
-    Finish {"exit": 0}, for Pause {"state": "stopped"}, for Wipe {"records": n} that were persisted,
-    or {"files": n} of a program, for Mend {"dropped": n, "delayed": n, "lost": n, "duplicated": n,
-    "reordered": n} over the time the tag was in force (only the counts that are not zero).
+    The evidence depends on the action:
 
-    For BumpClock and StrobeClock {"moved_ms": n}, by which readings of the node's own clock differ
-    from what they would have been; for ResetClock {"off_ms": n}, how far it was off until then. For
-    Crash {"signal": 9, "lost": records} and, of a torn one, {"torn": 1}; for MendDisk the syncs
-    that took longer {"slowed": n}, or the writes that found no room {"refused": n} and
-    {"ended": 1} where the node has ended of it and is down; for Corrupt {"damaged": 1}, and for a
-    Start that a damaged node refuses {"refused": 1}.
+    - `KillNode`: `{"signal": 9}`.
+    - `TerminateNode`: `{"exit": 0}` or `{"signal": 15}`.
+    - `Reconfigure`: `{"was": "3.4.23"}`, if the node reports its version.
+    - `StartNode`: `{"is": "3.5.1"}` after `Reconfigure`; `{"refused": 1}` if the data is corrupt.
+    - `Backup`: `{"bytes": n}`.
+    - `RestoreBackup`: `{"restored": 1}`.
+    - `AwaitCommand`: `{"exit": 0}`.
+    - `PauseNode`: `{"state": "stopped"}`.
+    - `WipeNode`: `{"records": n}`, or `{"files": n}` for an external program.
+    - `HealLinks`: the nonzero counts "dropped", "delayed", "lost", "duplicated" and "reordered".
+    - `BumpClock` and `StrobeClock`: `{"moved_ms": n}`, as measured on the node's clock.
+    - `ResetClock`: `{"off_ms": n}`, the offset before the reset.
+    - `PowerFailure`: `{"signal": 9, "lost": records}`, and `{"torn": 1}` for a torn write.
+    - `HealDisk`: the counts of "slowed" syncs or "refused" writes; `{"ended": 1}` if the node
+      exited.
+    - `CorruptRecord`: `{"damaged": 1}`.
+
+    Attributes:
+        applied: False if the action was skipped.
+        reason: Why it was skipped.
+        evidence: What the driver observed.
     """
 
     applied: bool
@@ -249,8 +344,13 @@ class ActionResult(Struct, frozen=True):
 
 
 class Role(Struct, frozen=True):
-    """The role that a node last reported ("leader", "head", ...), its term or epoch, and its group
-    where each of several groups has such roles."""
+    """The role that a node last reported.
+
+    Attributes:
+        name: The role, such as "leader" or "head".
+        epoch: The term or epoch in which the node has this role.
+        group: The replica group, if the system has several with separate roles.
+    """
 
     name: str
     epoch: int
@@ -258,32 +358,64 @@ class Role(Struct, frozen=True):
 
 
 class ClusterView(Struct, frozen=True):
-    """The cluster as the driver sees it now."""
+    """The current state of the cluster, as seen by the driver.
+
+    Attributes:
+        nodes: The replicas.
+        managers: The auxiliary processes.
+        up: The nodes and managers that are alive, including paused ones.
+        paused: The nodes and managers that are paused.
+        roles: The role that each node last reported.
+        members: The voting members, as last reported by a node. Empty if none has reported them.
+        node_faults: The active clock and disk faults, as `(node, kind)`. The kind is "clock",
+            "slow", "full" or "damaged".
+        isolated: The nodes that the plan's faults have partitioned from a majority.
+        services: The nodes of each service, if there are several services.
+    """
 
     nodes: tuple[NodeId, ...]
     managers: tuple[NodeId, ...]
     up: frozenset[NodeId]
     paused: frozenset[NodeId]
     roles: Mapping[NodeId, Role]
-    members: tuple[NodeId, ...] = ()  # who votes, as last said by a node; empty where none said
-    node_faults: frozenset[tuple[NodeId, str]] = frozenset()  # ("n1", "slow"): see CLOCK, SLOW, ...
-    isolated: frozenset[NodeId] = frozenset()  # by the plan's faults: from a majority of the nodes
-    services: Mapping[str, tuple[NodeId, ...]] = {}  # the nodes of each, where there are several
+    members: tuple[NodeId, ...] = ()
+    node_faults: frozenset[tuple[NodeId, str]] = frozenset()
+    isolated: frozenset[NodeId] = frozenset()
+    services: Mapping[str, tuple[NodeId, ...]] = {}
 
     def for_service(self, service: str) -> ClusterView:
-        """The same cluster, as a fault sees it that aims at one of its services: the nodes are that
-        service's, and all others are managers."""
+        """Return the view for a fault that targets one service.
+
+        Args:
+            service: The name of the service.
+
+        Returns:
+            A copy in which the service's nodes are the `nodes`, and all others are `managers`.
+        """
         nodes = self.services[service]
         others = tuple(node for node in (*self.nodes, *self.managers) if node not in nodes)
         return replace(self, nodes=nodes, managers=others)
 
     def is_running(self, node: NodeId) -> bool:
-        """Whether it is up, and not paused."""
+        """Return whether a node is up and not paused.
+
+        Args:
+            node: The name of a node or manager.
+        """
         return node in self.up and node not in self.paused
 
     def nodes_with_role(self, name: str) -> tuple[NodeId, ...]:
-        """Nodes and managers that claim this role at the highest epoch claimed by anyone up of
-        their group, in name order; for "leader" or "head" that is one or none a group."""
+        """Find the nodes and managers that currently claim a role.
+
+        Only nodes that are up count, and only the claims with the highest epoch in each group.
+
+        Args:
+            name: The role, such as "leader".
+
+        Returns:
+            The names in sorted order. For "leader" or "head", there is normally at most one per
+                group.
+        """
         claims = {n: r for n, r in self.roles.items() if r.name == name and n in self.up}
         latest_epochs: dict[int, int] = {}
         for role in claims.values():
@@ -295,40 +427,70 @@ ActionPlan = Sequence[Action] | Generator[Action, ActionResult, None]
 
 
 class Nemesis(Protocol):
-    """One kind of fault, pure. One of links has `disturbs` too, which of DEEDS it does to them;
-    what has none is taken to do them all."""
+    """Translates the operations of one kind of fault into actions, without side effects.
 
-    required_actions: frozenset[type]  # the Action types a driver must be able to do
-    # the operations that the system must support, for Administer
+    A network nemesis may also have the attribute `disturbs`: the subset of `LINK_EFFECTS` that it
+    uses. The default is all of them.
+
+    Attributes:
+        required_actions: The `Action` types that the driver must support.
+        required_operations: The operations that the system must support, for `RunAdminOp`.
+    """
+
+    required_actions: frozenset[type]
     required_operations: frozenset[str]
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """The actions that carry out a nemesis op; empty when there is nothing to do. Where one
-        depends on what became of another it is a generator, which is sent each one's outcome."""
+        """Plan the actions that implement a nemesis operation.
+
+        Args:
+            op: The invocation, such as "start-partition".
+            view: The current state of the cluster.
+            rng: The only source of randomness.
+
+        Returns:
+            The actions, which may be none. If an action depends on the result of an earlier one,
+                return a generator; the driver sends it each `ActionResult`.
+        """
         ...
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """The op's completion (type info), whose value is a FaultReport as a dict."""
+        """Build the completion of a nemesis operation.
+
+        Args:
+            op: The invocation.
+            actions: The actions that were executed.
+            results: The result of each action.
+
+        Returns:
+            An op of type info, whose value is a `FaultReport` converted to a dict.
+        """
         ...
 
 
 def command_ended_state(tag: str) -> str:
-    """What is said when the command of a Run is over."""
+    """Return the state that is reported when the `StartCommand` with this tag exits."""
     return f"{tag} ended"
 
 
 def has_clock_faults(nemesis: Nemesis) -> bool:
-    """Whether this may set a node's clock back: then it must not begin at zero."""
+    """Return whether a nemesis can move node clocks, which then must not start at zero."""
     return not nemesis.required_actions.isdisjoint((BumpClock, StrobeClock))
 
 
 class FaultReport(Struct, frozen=True, omit_defaults=True):
-    """The value of a nemesis op's completion: what it did.
+    """The value of a nemesis completion: a report of what the operation did.
 
-    `fault` is the kind ("partition"); `state` is installed, skipped or healed; `targets` the nodes
-    it hit; `shape` says it in words ("[n1] | [n2 n3]"); `why` explains a skip; `proof` sums up
-    the drivers' proofs; `package` tells two packages of one kind apart. For a partition that does
-    not have two sides, `blocked` maps each node to those from which it receives nothing.
+    Attributes:
+        fault: The kind of fault, such as "partition".
+        state: "installed", "skipped" or "healed".
+        package: Distinguishes nemesis packages of the same kind.
+        targets: The affected nodes.
+        shape: A short description, such as "[n1] | [n2 n3]".
+        why: The reason why the fault was skipped.
+        proof: The combined evidence of the actions.
+        blocked: For a partition that does not have two sides, maps each node to the nodes from
+            which it receives nothing.
     """
 
     fault: str
@@ -341,11 +503,17 @@ class FaultReport(Struct, frozen=True, omit_defaults=True):
     blocked: dict[NodeId, tuple[NodeId, ...]] = {}
 
 
-CUSTOM_FAULT = "fault"  # the kind of all that a plan's own code does
+CUSTOM_FAULT = "fault"  # The kind of all user-defined faults.
 
 
 class FaultKind(Struct, frozen=True):
-    """A kind of fault as histories know it: the ops that start it, and those that end it."""
+    """A kind of fault, as recorded in histories.
+
+    Attributes:
+        name: The name of the kind.
+        start_ops: The nemesis operations that start the fault.
+        end_ops: The nemesis operations that end it.
+    """
 
     name: str
     start_ops: tuple[str, ...]
@@ -384,5 +552,5 @@ def fault_history_name(fault: str) -> str:
 
 
 def find_fault_kind(f: str) -> FaultKind | None:
-    """The kind of fault that a nemesis op starts or ends."""
+    """Return the kind of fault that the nemesis operation `f` starts or ends, if any."""
     return next((kind for kind in FAULT_KINDS if f in kind.start_ops or f in kind.end_ops), None)

@@ -1,7 +1,7 @@
-"""Custom operations: request templates whose values are drawn anew for each invocation.
+"""Custom operations: request templates whose values are generated for each invocation.
 
 `{unique}` is a number that no other invocation has, `{1..5}` is a number in that range,
-`{red|green}` is one of those words, and `{order.id}` is the `id` that an earlier `order` sent or
+`{red|green}` is one of those strings, and `{order.id}` is the `id` that an earlier `order` sent or
 captured. A value is named after the JSON field that it fills, unless the template names it:
 `{amount=1..100}`. Within one invocation, equal placeholders have equal values.
 """
@@ -32,8 +32,8 @@ UNIQUE = "unique"
 GENERATED_PLACEHOLDER = re.compile(
     r"\{(?:([a-z_]\w*)=)?(unique|-?\d+\.\.-?\d+|[\w-]+(?:\|[\w-]+)+|[a-z][\w-]*\.\w+)\}"
 )
-MAX_REMEMBERED_OPS = 1_000  # operations of a kind that later ones may take a value of
-COUNT_FIELD = "count"  # {order.count}: how many there were
+MAX_REMEMBERED_OPS = 1_000  # Per operation name: how many recent operations can be referenced.
+COUNT_FIELD = "count"  # `{order.count}` is the number of `order` operations.
 
 OperationName = Annotated[str, Meta(pattern=r"^[a-z][\w-]*$", title="a name such as order")]
 
@@ -46,11 +46,11 @@ class OperationOptions(ServiceRequest):
     """
 
     weight: Annotated[float, Meta(gt=0)] = 1.0
-    key_order: KeyOrder = ()  # Values are named and drawn in the order in which they are written.
+    key_order: KeyOrder = ()  # Values are named and generated in the order of the keys.
 
 
 class OperationsOptions(WorkloadOptions):
-    """Custom operations against the plan's own services. The plan's properties judge them.
+    """Custom operations against the plan's services, checked by the plan's properties.
 
     Attributes:
         operations: The operations, by name.
@@ -88,7 +88,7 @@ class OperationTemplate(Struct, frozen=True):
 
 
 def is_field_reference(expression: str) -> bool:
-    """Whether a word stands for something of an earlier operation.
+    """Return whether a placeholder refers to a field of an earlier operation.
 
     >>> is_field_reference("order.id"), is_field_reference("1..5"), is_field_reference("a|b")
     (True, False, False)
@@ -129,6 +129,7 @@ def parse_operations(options: OperationsOptions) -> dict[str, OperationTemplate]
 def _check_expression(
     path: tuple[str | int, ...], expression: str, templates: Mapping[str, OperationTemplate]
 ) -> Iterator[OptionError]:
+    """Yield an error if a placeholder is an empty range or an invalid reference."""
     first, is_range, last = expression.partition("..")
     if is_range and int(first) > int(last):
         message = f"the range {{{expression}}} is empty; write {{{last}..{first}}}"
@@ -159,7 +160,11 @@ def _parse_operation(name: str, options: OperationOptions) -> OperationTemplate:
 
 
 def _name_placeholders(template: Any, expressions: dict[str, str], field: str) -> Any:
-    """The template with a name for each word that is drawn, which `expressions` then has."""
+    """Replace each generated placeholder, such as `{1..5}`, with a plain `{name}`.
+
+    Each name is added to `expressions` with its expression. `field` is the key that holds
+    `template`, which is the preferred name.
+    """
     if isinstance(template, Mapping):
         return {
             _name_placeholders(key, expressions, ""): _name_placeholders(
@@ -192,7 +197,10 @@ def _name_placeholders(template: Any, expressions: dict[str, str], field: str) -
 
 
 class OperationSampler:
-    """Draws operations of these kinds, by their weights, and remembers what came of them."""
+    """Generates random invocations from weighted templates.
+
+    It remembers the values of acknowledged operations, so that later operations can refer to them.
+    """
 
     def __init__(self, templates: Mapping[str, OperationTemplate], rng: Random) -> None:
         self._templates, self._rng = templates, rng
@@ -205,7 +213,7 @@ class OperationSampler:
         self._unique_counter = 0
 
     def sample(self) -> tuple[str, dict[str, Any]]:
-        """A kind of which all that it needs is there, and its values by name."""
+        """Choose an operation whose dependencies have succeeded, and return `(name, values)`."""
         eligible = [
             t
             for t in self._templates.values()
@@ -237,6 +245,6 @@ class OperationSampler:
         return self._rng.randint(min(first, last), max(first, last))
 
     def record_ok(self, name: str, values: Any) -> None:
-        """An operation was answered ok, with these values."""
+        """Remember the values of an acknowledged operation, if other operations refer to it."""
         if name in self._acknowledged and isinstance(values, Mapping):
             self._acknowledged[name].append(values)

@@ -238,7 +238,7 @@ class QueryProperty(Struct, frozen=True):
     def _check_each_operation(
         self, results: Any, acknowledged: AcknowledgedOps
     ) -> PropertyViolation | None:
-        """Whether each operation's own question was answered as it should be."""
+        """Check the `(fields, result)` pairs of a query that was sent once per operation."""
         violations = []
         for fields, result in results:
             expect = _bind_expectation(self.expect, self.for_each, fields)
@@ -252,20 +252,25 @@ class QueryProperty(Struct, frozen=True):
             f" ({len(violations):,} of {len(results):,} in all)" if len(violations) > 1 else ""
         )
         related_values = [value for fields, _ in violations for value in fields.values()]
-        summary = f"{len(violations):,} of {len(results):,} acknowledged {_pluralize_name(self.for_each)} went wrong"
+        summary = (
+            f"{len(violations):,} of {len(results):,} acknowledged "
+            f"{_pluralize_name(self.for_each)} went wrong"
+        )
         return replace(
             first,
             message=f"{operation}: {first.message}{total_suffix}",
             related_values=related_values,
-            label="not as promised",
+            label="unexpected result",
             summary=summary,
         )
 
     def _check_contains_each(
         self, result: Any, name: str, values: Mapping[str, bool]
     ) -> PropertyViolation | None:
-        """Whether a list has what clients were told that it has; `values` are those of operations,
-        and whether each was answered ok."""
+        """Check that a result contains the values that the operations called `name` sent.
+
+        `values` maps each value to whether its operation was acknowledged.
+        """
         occurrences = Counter(map(format_query_value, _iter_items(result)))
         missing = [
             value
@@ -300,9 +305,17 @@ class QueryProperty(Struct, frozen=True):
 
 
 class PropertyViolation(Struct, frozen=True):
-    """Why an answer breaks a promise, in words; the values that tell which operations have to do
-    with it, what is wrong with these in a word or two, and how many are still to come.
-    `summary` says it in the user's own nouns: "19 of 336 acknowledged jobs lost"."""
+    """The way in which a query result violates a property.
+
+    Attributes:
+        code: The code of the finding.
+        message: The explanation.
+        related_values: Values that identify the operations involved.
+        label: A word or two that says what is wrong with these operations.
+        missing_count: The number of expected values that have not appeared yet.
+        summary: A headline in the user's terms, such as "19 of 336 acknowledged jobs lost".
+        found: The query result, if it is a single wrong value.
+    """
 
     code: FindingCode
     message: str
@@ -310,27 +323,26 @@ class PropertyViolation(Struct, frozen=True):
     label: str = "found"
     missing_count: int = 0
     summary: str = ""
-    found: str | None = None  # The query result, if it is a single wrong value.
+    found: str | None = None
 
 
 class AcknowledgedOps:
-    """What clients had been told at some moment: of each kind of operation the values of those that
-    were answered ok (`acknowledged_values`), and of those of which nobody knows."""
+    """The values of the acknowledged and indeterminate operations so far, by operation name."""
 
     def __init__(self) -> None:
         self._ops: dict[str, dict[int, tuple[Mapping[str, Any], bool]]] = {}
 
     def record(self, name: str, op_index: int, values: Any, *, is_acknowledged: bool) -> None:
-        """An operation with these values may have been done, or (`is_acknowledged`) was."""
+        """Record an operation that was acknowledged, or that may have taken effect."""
         if isinstance(values, Mapping):
             self._ops.setdefault(name, {})[op_index] = values, is_acknowledged
 
     def discard(self, name: str, op_index: int) -> None:
-        """It was refused."""
+        """Forget an operation that definitely failed."""
         self._ops.get(name, {}).pop(op_index, None)
 
     def field_values(self, name: str, field: str) -> dict[str, bool]:
-        """The values of a field as texts, and whether each is certainly there."""
+        """Map each formatted value of a field to whether an acknowledged operation had it."""
         acknowledged_by_value: dict[str, bool] = {}
         for values, is_acknowledged in self._ops.get(name, {}).values():
             if field in values:
@@ -341,12 +353,12 @@ class AcknowledgedOps:
         return acknowledged_by_value
 
     def count_bounds(self, name: str) -> tuple[int, int]:
-        """How many were certainly done, and how many may have been."""
+        """Return the minimum and maximum number of these operations that took effect."""
         ops = self._ops.get(name, {}).values()
         return sum(is_acknowledged for _, is_acknowledged in ops), len(ops)
 
     def acknowledged_values(self, name: str) -> list[Mapping[str, Any]]:
-        """The values of those that were answered ok."""
+        """Return the field values of each acknowledged operation with this name."""
         return [
             values
             for values, is_acknowledged in self._ops.get(name, {}).values()
@@ -382,17 +394,18 @@ def _compare_result(result: Any, expect: Expectation) -> PropertyViolation | Non
 
 
 def _check_count(result: Any, acknowledged: AcknowledgedOps, name: str) -> PropertyViolation | None:
+    """Check that a result is a possible count of the operations called `name`."""
     value = _unwrap_single(result)
     number, (min_count, max_count) = _to_number(value), acknowledged.count_bounds(name)
     if number is not None and min_count <= number <= max_count:
         return None
     bounds = f"{min_count:,}" if min_count == max_count else f"{min_count:,} to {max_count:,}"
-    message = f"found {format_query_value(value)}, though {bounds} {name} operations were done"
+    message = f"found {format_query_value(value)}, but {bounds} {name} operations took effect"
     return PropertyViolation(FindingCode.PROPERTY_WRONG_COUNT, message)
 
 
 def _pluralize_name(name: str) -> str:
-    """Several operations of a name.
+    """Return the English plural of an operation name.
 
     >>> [_pluralize_name(name) for name in ("job", "batch", "entry", "pay", "orders")]
     ['jobs', 'batches', 'entries', 'pays', 'orders']
@@ -417,7 +430,7 @@ def _unwrap_single(result: Any) -> Any:
 
 
 def _to_number(value: Any) -> float | None:
-    """A number, also where a store keeps it as a text; None for anything else."""
+    """Convert a number or a numeric string to a float. Return None for anything else."""
     try:
         return None if isinstance(value, bool) else float(value)
     except (TypeError, ValueError):
@@ -425,7 +438,7 @@ def _to_number(value: Any) -> float | None:
 
 
 def _iter_items(result: Any) -> Iterator[Any]:
-    """The elements of a list, or the names in a mapping; of rows what stands first."""
+    """Yield the elements of a list, the keys of a mapping, or the first column of rows."""
     for item in result if isinstance(result, (list, tuple, Mapping)) else ():
         yield item[0] if isinstance(item, (list, tuple)) and item else item
 
@@ -436,10 +449,12 @@ def _to_rows(result: Any) -> list[Any]:
 
 
 def format_query_value(value: Any) -> str:
-    """A value as people write it; the same for all that a store may give back of it: 5 and "5".
+    """Format a value for display and comparison, so that 5 and "5" are equal.
 
-    >>> format_query_value(5) == format_query_value("5"), format_query_value(None), format_query_value({"a": 1})
-    (True, 'nothing', '{"a": 1}')
+    >>> format_query_value(5) == format_query_value("5")
+    True
+    >>> format_query_value(None), format_query_value({"a": 1})
+    ('nothing', '{"a": 1}')
     """
     if value is None:
         return "nothing"
@@ -447,7 +462,7 @@ def format_query_value(value: Any) -> str:
 
 
 def _format_sample(values: Sequence[Any]) -> str:
-    """Some of them in words.
+    """Format the first few values or rows as a comma-separated list.
 
     >>> _format_sample([[5, 2], [6, 2]]), _format_sample([7])
     ('(5, 2), (6, 2)', '7')

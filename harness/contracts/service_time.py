@@ -1,4 +1,4 @@
-"""Costs: how long a node is busy with a message of each kind, first in first out."""
+"""Service times: how long a simulated node is busy with each message, in FIFO order."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from weaklink.harness.contracts.system import System, all_node_ids, check_node, 
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.node_state import NodeId
 
-MAX_SUGGESTED_KINDS = 12  # kinds that are named where one was not known
+MAX_SUGGESTED_KINDS = 12  # How many kinds the error for an unknown kind lists.
 
 
 def _parse_service_time(value: str | float) -> Nanos:
@@ -94,7 +94,13 @@ NO_SERVICE_TIMES = ServiceTimes()
 
 
 class MessageKind(Struct, frozen=True):
-    """The messages of one type, or only those whose `field` carries this operation."""
+    """A kind of message that can have a service time.
+
+    Attributes:
+        type: The message type.
+        field: The field that carries the operation, if the type carries several.
+        operation: Restricts the kind to messages with this operation. Empty for all messages.
+    """
 
     type: type
     field: str = ""
@@ -102,7 +108,14 @@ class MessageKind(Struct, frozen=True):
 
 
 class MessageCost(Struct):
-    """The cost of a message of one type: `default`, or `by_operation` the operation in its `field`."""
+    """The service time of one message type, in nanoseconds.
+
+    Attributes:
+        default: The time for operations that are not in `by_operation`.
+        field: The field of the message that carries the operation.
+        by_operation: The times of specific operations.
+        has_entries: Whether the time is charged once for each of the message's `entries`.
+    """
 
     default: Nanos = 0
     field: str = ""
@@ -110,7 +123,7 @@ class MessageCost(Struct):
     has_entries: bool = False
 
     def time_for(self, message: Message) -> Nanos:
-        """The time that this message costs."""
+        """Return the service time of a message, in nanoseconds."""
         cost = self.default
         if self.by_operation:
             cost = self.by_operation.get(_operation_name(getattr(message, self.field)), cost)
@@ -118,7 +131,7 @@ class MessageCost(Struct):
 
 
 class NodeServiceTimes:
-    """The time that messages cost at one node."""
+    """The service times of one node, scaled by its factor."""
 
     __slots__ = ("_receive", "_send")
 
@@ -129,12 +142,12 @@ class NodeServiceTimes:
         self._send = _build_message_costs(service_times.send, kinds, factor)
 
     def receive_time(self, message: Message) -> Nanos:
-        """The time it takes to handle this message; 0 where its kind has no cost."""
+        """Return the time to handle a message, in nanoseconds. The default is 0."""
         cost = self._receive.get(type(message))
         return 0 if cost is None else cost.time_for(message)
 
     def send_time(self, messages: Iterable[Message]) -> Nanos:
-        """The time it takes to send these messages."""
+        """Return the total time to send these messages, in nanoseconds."""
         with_costs = ((self._send.get(type(message)), message) for message in messages)
         return sum(cost.time_for(message) for cost, message in with_costs if cost is not None)
 
@@ -142,8 +155,10 @@ class NodeServiceTimes:
 def build_node_service_times(
     service_times: ServiceTimes, system: System
 ) -> dict[NodeId, NodeServiceTimes]:
-    """A Service for each node and manager; none where no message has a cost. Every kind must be
-    known."""
+    """Build the service times of each node and manager, or return {} if all are zero.
+
+    The options must have passed `check_service_times`.
+    """
     if not service_times:
         return {}
     kinds = list_message_kinds(system)
@@ -171,18 +186,23 @@ def check_service_times(service_times: ServiceTimes, system: System) -> Iterator
 
 
 def _suggest_kinds(unknown: str, kinds: Mapping[str, MessageKind]) -> str:
-    """The kind that may have been meant, and some of the known kinds: those with similar names,
-    then the system's own, then those of the systems inside it."""
+    """Return a hint for an unknown message kind: the closest match and some known kinds.
+
+    Similar names are listed first, then the system's own kinds, then those of embedded systems.
+    """
     similar = get_close_matches(unknown, sorted(kinds), n=MAX_SUGGESTED_KINDS)
     system_module = next(iter(kinds.values())).type.__module__  # a system's own messages come first
     rest = sorted(kinds, key=lambda name: (kinds[name].type.__module__ != system_module, name))
     suggestion = f"did you mean {similar[0]!r}? " if similar else ""
-    return f"{suggestion}Known: {join_truncated(dict.fromkeys([*similar, *rest]), MAX_SUGGESTED_KINDS)}"
+    known = join_truncated(dict.fromkeys([*similar, *rest]), MAX_SUGGESTED_KINDS)
+    return f"{suggestion}Known: {known}"
 
 
 def list_message_kinds(system: System) -> dict[str, MessageKind]:
-    """The kinds of a system's messages by name. Where two tags differ in capitals only, the one in
-    small letters has the small name, and the other its own."""
+    """Return a system's message kinds, by the name that plans use.
+
+    The name is the tag in lowercase. If that is the tag of another type, the original case is kept.
+    """
     carried = system.capabilities.carried_operations
     types = {_message_tag(type_): type_ for type_ in union_members(system.message)}
     kinds: dict[str, MessageKind] = {}
@@ -215,7 +235,7 @@ def _build_message_costs(
 
 
 def _operation_name(carried: Any) -> str:
-    """The name of what a message carries: of an operation (text), or a command (a Struct)."""
+    """Return the lowercase name of a carried operation, which is a string or a struct."""
     return (carried if isinstance(carried, str) else type(carried).__name__).lower()
 
 

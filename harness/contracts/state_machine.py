@@ -1,8 +1,8 @@
-"""A core: a node's or client's protocol as a pure state machine, and the effects it asks for.
+"""Nodes and clients as pure state machines, and the effects that they return.
 
-A core is given a message, a timer or an operation, and `now`; it returns effects, which a driver
-(harness/drivers/sim or harness/drivers/live) carries out in order. It has no clock, socket, file or
-global random.
+A state machine receives a message, a timer or an operation, together with the current time. It
+returns effects, which the simulator or the live driver executes in order. It uses no clock, socket,
+file or global randomness.
 """
 
 from __future__ import annotations
@@ -16,71 +16,107 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op
 
-Message = Any  # a msgspec Struct of the system's tagged union `System.message`; never mutated
-WalRecord = Any  # a msgspec Struct of the union `StateMachineSystem.record`; never mutated
+Message = Any  # An immutable msgspec Struct from the tagged union `System.message`.
+WalRecord = Any  # An immutable msgspec Struct from the union `StateMachineSystem.record`.
 
 
 class Send(Struct, frozen=True, gc=False):
-    """Send a message; it may be lost, delayed or (under a fault) doubled. No news of its fate."""
+    """An effect that sends a message.
+
+    The message may be lost, delayed or, under a fault, duplicated. The sender is not notified.
+
+    Attributes:
+        to: The destination node or client.
+        message: A member of the union `System.message`. It must not be modified afterwards.
+    """
 
     to: NodeId
     message: Message
 
 
 class Persist(Struct, frozen=True, gc=False):
-    """Append a record to the write-ahead file. A barrier: no later effect happens before it is
-    durable."""
+    """An effect that appends a record to the node's write-ahead log.
+
+    It is a barrier: no later effect happens before the record is durable.
+
+    Attributes:
+        record: A member of the union `StateMachineSystem.record`. It must not be modified
+            afterwards.
+    """
 
     record: WalRecord
 
 
 class PersistSnapshot(Struct, frozen=True, gc=False):
-    """Replace everything persisted so far by one record. A barrier, like Persist."""
+    """An effect that replaces the whole write-ahead log with `record`.
+
+    Like `Persist`, it is a barrier.
+    """
 
     record: WalRecord
 
 
 class CompactWal(Struct, frozen=True, gc=False):
-    """Replace everything persisted so far by one record with equal meaning. No barrier: a node that
-    stops before the record is durable finds the old records, and those after."""
+    """An effect that replaces the whole write-ahead log with one equivalent `record`.
+
+    It is not a barrier. A node that crashes before the record is durable recovers the old records
+    and any that were appended since.
+    """
 
     record: WalRecord
 
 
 class SetTimer(Struct, frozen=True, gc=False):
-    """Call `timer(name)` after `delay` ns; a timer of the same name is replaced."""
+    """An effect that schedules a call to `on_timer`.
+
+    Attributes:
+        name: The name passed to `on_timer`. A pending timer with the same name is replaced.
+        delay: The time until the timer fires, in nanoseconds.
+    """
 
     name: str
     delay: Nanos
 
 
 class CancelTimer(Struct, frozen=True, gc=False):
-    """Forget the timer of this name, if there is one."""
+    """An effect that cancels a timer, if it is pending.
+
+    Attributes:
+        name: The name of the timer.
+    """
 
     name: str
 
 
 class CompleteOp(Struct, frozen=True, gc=False):
-    """Clients only: the operation is over. Make `op` with harness.history.op's ok, fail or info."""
+    """A client effect that completes an operation. Create `op` with `ok`, `fail` or `info`."""
 
     op: Op
 
 
 class RecordObservation(Struct, frozen=True, gc=False):
-    """Clients only: record this line, which completes nothing and retires nothing: a watch event or
-    what became of a session. Make `op` with harness.history.op's `seen`."""
+    """A client effect that records an event, such as a watch event or a session change.
+
+    It completes no operation. Create `op` with `harness.history.op.observation`.
+    """
 
     op: Op
 
 
 class ReportState(Struct, frozen=True, gc=False):
-    """Tell the harness something; nothing reaches back into a core.
+    """An effect that reports a node's state to the harness. It does not affect the node.
 
-    `what="role"` feeds View.roles: data is {"role": "leader", "epoch": term}, and where there are
-    several groups of which each has such roles, "group": its number. `what="members"`
-    feeds View.members: data is {"members": ["n1", ...], "epoch": number of the configuration}.
-    `what="state"`: data is {"state": "joining"}, what the node begins that a fault may be aimed at.
-    Anything else only goes to the trace and the node's log.
+    Three kinds have a meaning. Any other kind appears only in the trace and the node's log.
+
+    - "role" updates `ClusterView.roles`. The data is `{"role": "leader", "epoch": term}`, plus a
+      "group" number if the system has several replica groups.
+    - "members" updates `ClusterView.members`. The data is `{"members": ["n1", ...], "epoch":
+      configuration_number}`.
+    - "state" announces a state that can trigger a fault. The data is `{"state": "joining"}`.
+
+    Attributes:
+        kind: The kind of report.
+        data: The content of the report.
     """
 
     kind: str
@@ -101,50 +137,108 @@ Effect = (
 
 
 class NodeStateMachine(Protocol):
-    """A node. One instance is one incarnation: after a kill a new one is started from what was
-    stored."""
+    """The protocol logic of a node, without I/O.
+
+    An instance represents one incarnation. After a crash, a new instance is started from the
+    persisted records.
+    """
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
-        """Begin, with the records persisted by earlier incarnations, oldest first."""
+        """Initialize the node, and recover its persisted state.
+
+        Args:
+            records: The records that earlier incarnations persisted, oldest first.
+            now: The node's clock, in nanoseconds.
+
+        Returns:
+            The effects to execute, in order.
+        """
         return ()
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Handle a message from a node or client."""
+        """Handle a message.
+
+        Args:
+            source: The node or client that sent it.
+            message: The message. It must not be modified.
+            now: The node's clock, in nanoseconds.
+
+        Returns:
+            The effects to execute, in order.
+        """
         ...
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Handle a timer of this incarnation that has fired."""
+        """Handle a timer that this incarnation set.
+
+        Args:
+            name: The name given in `SetTimer`.
+            now: The node's clock, in nanoseconds.
+
+        Returns:
+            The effects to execute, in order.
+        """
         return ()
 
     def dump(self) -> NodeState | None:
-        """What this node holds, for the end of a run; None for a node that holds no replica."""
+        """Return the node's state at the end of a run, or None if it holds no replica.
+
+        Create the result with `make_node_state`.
+        """
         return None
 
 
 class ClientStateMachine(Protocol):
-    """A client. Every `invoke` ends in exactly one Complete, within the client's own time limit.
+    """The protocol logic of a client, without I/O.
 
-    One operation at a time, and after an info it is never used again; but where the run says so
-    (`Setup.pipeline` above 1) so many processes share one client: it is invoked while others of
-    their operations are open, tells them apart by `op.process`, and goes on after an info.
+    Every `invoke` must lead to exactly one `CompleteOp`, within the client's own timeout. Normally
+    a client has one pending operation, and is discarded after an info completion.
+
+    If `DriverConfig.pipeline` is greater than 1, that many processes share the client. It then has
+    several pending operations, distinguishes them by `op.process`, and is still used after an info
+    completion.
     """
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Begin an operation."""
+        """Start an operation.
+
+        Args:
+            op: The invocation.
+            now: The current time, in nanoseconds.
+
+        Returns:
+            The effects to execute, in order.
+        """
         ...
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Handle a message from a node."""
+        """Handle a message.
+
+        Args:
+            source: The node that sent it.
+            message: The message. It must not be modified.
+            now: The current time, in nanoseconds.
+
+        Returns:
+            The effects to execute, in order.
+        """
         ...
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Handle a timer that has fired."""
+        """Handle a timer.
+
+        Args:
+            name: The name given in `SetTimer`.
+            now: The current time, in nanoseconds.
+
+        Returns:
+            The effects to execute, in order.
+        """
         ...
 
 
 def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]:
-    """The nodes that should hold equal state and do not, in groups by the letters of their names
-    and their group."""
+    """Return all nodes of each replica group whose members have different states."""
     groups = group_replicas(node_states)
     return [
         name
@@ -155,7 +249,7 @@ def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]
 
 
 def group_replicas(node_states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, NodeState]]:
-    """Dumps by the letters that their nodes' names begin with, and by their groups."""
+    """Group the nodes that should have equal states, by name prefix and `NodeState.group`."""
     groups: dict[tuple[str, str], dict[NodeId, NodeState]] = {}
     for name, state in sorted(node_states.items()):
         groups.setdefault((name.rstrip("0123456789"), state.group), {})[name] = state
@@ -163,12 +257,20 @@ def group_replicas(node_states: Mapping[NodeId, NodeState]) -> list[dict[NodeId,
 
 
 def make_node_state(log: list[Any], state: Any) -> NodeState:
-    """A Dump whose digest is a SHA-256 over the state's canonical JSON."""
+    """Create the result of `NodeStateMachine.dump`.
+
+    Args:
+        log: The committed log entries, oldest first. They must be JSON-compatible.
+        state: The replicated state, in any form that msgspec can encode.
+
+    Returns:
+        The log and the state, with a digest derived from the SHA-256 of the state's canonical JSON.
+    """
     from hashlib import sha256
 
     from msgspec import json, to_builtins
 
-    builtins = to_builtins(state, str_keys=True, order="deterministic")  # sets are lists then
+    builtins = to_builtins(state, str_keys=True, order="deterministic")  # Converts sets to lists.
     return NodeState(
         log, state, sha256(json.encode(builtins, order="deterministic")).hexdigest()[:16]
     )

@@ -1,9 +1,8 @@
-"""A system whose nodes are programs that speak by lines, as Maelstrom's do.
+"""Systems whose nodes exchange JSON lines over stdin and stdout, as in Maelstrom.
 
-A message is one line of JSON, {"src", "dest", "body"}: a program reads those to it from its
-standard input, and writes its own to its standard output. The live driver carries them from one to
-the other (harness.drivers.live.stdio_cluster), so that every link can be cut or disturbed without
-root.
+A message is one line of JSON with the fields "src", "dest" and "body". The live driver routes the
+messages (see harness/drivers/live/stdio_cluster.py), so network faults work on every link without
+root privileges.
 """
 
 from __future__ import annotations
@@ -26,7 +25,13 @@ MessageBody = dict[str, Any]
 
 
 class StdioMessage(Struct, frozen=True):
-    """A message. A program may write more fields; whoever it is for sees them, too."""
+    """A Maelstrom message. Any additional fields that a node writes also reach the recipient.
+
+    Attributes:
+        src: The sender.
+        dest: The recipient.
+        body: The payload.
+    """
 
     src: NodeId
     dest: NodeId
@@ -34,10 +39,18 @@ class StdioMessage(Struct, frozen=True):
 
 
 class BuiltinService(Protocol):
-    """Somebody whom programs may ask, and whom no fault reaches."""
+    """A service that the harness provides to nodes. Faults do not affect it."""
 
     def handle_request(self, source: NodeId, body: MessageBody) -> MessageBody:
-        """The answer to a request, without `in_reply_to`."""
+        """Handle a request.
+
+        Args:
+            source: The node that sent the request.
+            body: The body of the request.
+
+        Returns:
+            The body of the reply, without `in_reply_to`.
+        """
         ...
 
 

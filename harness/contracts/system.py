@@ -1,4 +1,4 @@
-"""A system under test: which nodes it has, what they say to one another, what it promises."""
+"""The interface of a system under test: its nodes, messages and capabilities."""
 
 from __future__ import annotations
 
@@ -19,76 +19,98 @@ from weaklink.harness.contracts.state_machine import ClientStateMachine, NodeSta
 from weaklink.harness.history.node_state import NodeId
 
 FactoryT = TypeVar("FactoryT", bound=Callable[..., Any])
-MAX_NODES = 1_000  # nodes, or managers, of a cluster
-_PLUGIN_MARKER = object()  # nothing else can be this, whatever attributes it says it has
+MAX_NODES = 1_000  # The limit applies separately to nodes and to managers.
+_PLUGIN_MARKER = object()  # Compared by identity, so objects with a catch-all `__getattr__` fail.
 
 
 def plugin(factory: FactoryT) -> FactoryT:
-    """Marks a class or function that plans may name: a system, workload, fault or checker of one's
-    own. A plan may be a stranger's: of what it names, only what is marked is ever called.
-    Subclasses are marked, too."""
+    """Mark a class or function as a component that plans may name as `module:name`.
+
+    Use it as a decorator on a custom system, workload, fault or checker. Plans may be untrusted, so
+    Weaklink calls only marked objects. Subclasses inherit the mark.
+
+    Args:
+        factory: The class or function.
+
+    Returns:
+        The same object.
+    """
     factory.__weaklink__ = _PLUGIN_MARKER  # type: ignore[attr-defined]
     return factory
 
 
 def plugin_import_path(factory: Callable[..., Any]) -> str:
-    """What a plan calls this class or function, which its own program gives to it, and so marks.
-    Raises ValueError where no module has it under its name, so that nobody else could find it.
+    """Mark a class or function as a plugin, and return its "module:name" for use in a plan.
+
+    Raises:
+        ValueError: If it cannot be imported under that name.
 
     >>> plugin_import_path(plugin)
     'weaklink.harness.contracts.system:plugin'
     """
     module, name = getattr(factory, "__module__", ""), getattr(factory, "__qualname__", "")
     if getattr(sys.modules.get(module), name, None) is not factory:
-        problem = "has to be a class or function at the top of a module"
+        problem = "must be a class or function at the top level of a module"
         raise ValueError(f"{name or repr(factory)} {problem}")
     return f"{plugin(factory).__module__}:{name}"
 
 
 def is_import_path(name: str) -> bool:
-    """Whether a name in a plan is that of a part of the user's own, "module:factory".
+    """Return whether a name in a plan has the form "module:factory".
 
-    >>> is_import_path("my-db.main:make"), is_import_path("raft"), is_import_path("../x:y"), is_import_path("jepsen:counter")
-    (True, False, False, False)
+    >>> [is_import_path(name) for name in ("my-db.main:make", "raft", "../x:y", "jepsen:counter")]
+    [True, False, False, False]
     """
     return re.fullmatch(r"(?!jepsen:)[\w-]+(\.[\w-]+)*:\w+", name) is not None
 
 
 def short_name(name: str) -> str:
-    """A name in a plan as results have it: "my_tests:Missing" is Missing."""
+    """Strip the module from a component name: "my_tests:Missing" becomes "Missing"."""
     return name.rpartition(":")[2]
 
 
 def is_plugin(factory: Any) -> bool:
-    """Whether plans may name this class or function."""
+    """Return whether a class or function is marked with `plugin`."""
     return getattr(factory, "__weaklink__", None) is _PLUGIN_MARKER
 
 
 class InvariantChecker(Protocol):
-    """Promises of the protocol, checked inside the simulator; may remember what it has seen."""
+    """Checks a protocol's invariants during a simulated run. It may keep state between calls."""
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """Look at the cores of all nodes that are up; raises InvariantViolated."""
+        """Check the invariants.
+
+        Args:
+            state_machines: The state machines of all nodes that are up.
+
+        Raises:
+            InvariantViolationError: If an invariant does not hold.
+        """
         ...
 
 
 class NullInvariantChecker(InvariantChecker):
-    """Those of a system that promises nothing, or that nobody can look into."""
+    """The checker for a system that has no invariants, or whose state is not accessible."""
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         """Check nothing."""
 
 
 class CarriedOperations(Struct, frozen=True):
-    """Where a type of message carries one of several operations: in which field, and which there
-    are (texts, or the names of the Structs that are commands)."""
+    """The operations that one message type can carry.
+
+    Attributes:
+        field: The field of the message that holds the operation.
+        operations: The possible values of the field if it is a string, or else the names of its
+            struct types.
+    """
 
     field: str
     operations: frozenset[str]
 
     @staticmethod
     def from_union(field: str, commands: Any) -> CarriedOperations:
-        """Where the field holds one of a union of Structs."""
+        """Describe a field whose type is `commands`, a union of structs."""
         return CarriedOperations(
             field, frozenset(command.__name__ for command in get_args(commands))
         )
@@ -231,20 +253,20 @@ class DelegatingSystem(StateMachineSystem):
 
 
 def union_members(union: Any) -> list[type]:
-    """The types in a union of messages or records, or the one type where there is no union."""
+    """Return the members of a union type, or a list of the type itself if it is not a union."""
     parts = get_args(union) if get_origin(union) in (Union, UnionType) else (union,)
     return [get_origin(part) or part for part in parts]
 
 
 def node_names(count: int, prefix: str = "n", first: int = 1) -> tuple[NodeId, ...]:
-    """Names of nodes: n1, n2, ... Raises ValueError for more than any machine could run."""
+    """Return `count` node names: n1, n2, ... Raises ValueError above `MAX_NODES`."""
     if count > MAX_NODES:
-        raise ValueError(f"{count} are too many: a cluster has {MAX_NODES} of a kind at most")
+        raise ValueError(f"too many nodes: {count} (the maximum is {MAX_NODES})")
     return tuple(f"{prefix}{i}" for i in range(first, first + count))
 
 
 def manager_names(nodes: Sequence[NodeId], count: int) -> tuple[NodeId, ...]:
-    """Names of so many managers of these nodes: m1, m2, ..., with the name of their service.
+    """Return `count` manager names, prefixed with the service of `nodes` if it has a name.
 
     >>> manager_names(["n1", "n2"], 2), manager_names(["queue1"], 1)
     (('m1', 'm2'), ('queue-m1',))
@@ -254,7 +276,7 @@ def manager_names(nodes: Sequence[NodeId], count: int) -> tuple[NodeId, ...]:
 
 
 def all_node_ids(system: System) -> Sequence[NodeId]:
-    """All names that run as a process of their own: nodes, then managers."""
+    """Return the names of all nodes, followed by those of all managers."""
     return (*system.nodes, *system.managers)
 
 

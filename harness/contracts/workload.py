@@ -1,4 +1,4 @@
-"""A workload: what clients do, and how to judge it."""
+"""The workload interface: the operations that clients perform, and their checkers."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ from weaklink.harness.history.node_state import NodeId
 if TYPE_CHECKING:
     from weaklink.harness.contracts.checker import Checker
 
-SAFETY = "safety"  # breaks a promise: some checker or invariant must catch it
-LIVENESS = "liveness"  # slows or stalls only: judged by availability, never by what was answered
-CORRECT = "correct"  # keeps every promise, otherwise than usual: must never be accused
+SAFETY = "safety"  # Violates a guarantee. A checker or an invariant must detect it.
+LIVENESS = "liveness"  # Only slows or stalls the system. Only the availability check may fail.
+# Behaves differently, but correctly. Any reported violation is a false positive.
+CORRECT = "correct"
 
 
 class WorkloadOptions(Options):
@@ -36,23 +37,37 @@ class WorkloadOptions(Options):
 
 
 class Workload(Struct, frozen=True):
-    """Built by `workloads.REGISTRY[name](options, nodes=..., rng=...)`.
+    """The operations that clients perform, and the checkers for the resulting history.
 
-    `required_operations` are the operations (f) a system must support. `generator` is what clients do until time
-    is up, `final_generator` what they do after recovery (the final reads). `checkers` judge the history.
-    `system_options` are passed to the system's factory (for example {"read_mode": "sync"}).
-    `pipeline` processes share one client and so one session, and have operations open at the same
-    time. `wrap(core, me, rng)` puts a client of the workload's own around the system's: a recipe,
-    which makes several of the system's operations of one of its own (see
-    harness.client.composite_ops); `required_operations` then names the system's operations, not the workload's,
-    and `workload_operations` the workload's own, of which a plan's `thresholds` wants to see some (empty: all of
-    `required_operations`). A system that supports all of `native_operations` does them itself, without `wrap_client`. `roles` are
-    those of nodes that its clients turn to; `keys` is how many it uses, `rate` how many operations
-    a second there are where a plan does not say. It is `supports_op_list` if its checkers are right about
-    any list of its operations, in any order and without the final reads: then a plan's `ops` may
-    spell them out. It is `supports_pinned_clients` if any client may be handed any operation that it makes, at any
-    node: then a plan may have witnesses.
-    `exports` write the history in other formats, each to the path of its name in the run directory.
+    Built-in workloads are created with `workloads.REGISTRY[name](options, nodes=..., rng=...)`.
+
+    Attributes:
+        name: The name shown in results.
+        required_operations: The operations (`f`) that the system must support. With `wrap_client`,
+            these are the operations of the inner client.
+        generator: Generates the operations until the time limit.
+        final_generator: Generates the operations after recovery, such as final reads. May be None.
+        checkers: The checkers, by name.
+        system_options: Options to pass to the system's factory, such as `{"read_mode": "sync"}`.
+        pipeline: The number of processes that share one client, and therefore one session. Their
+            operations can be pending at the same time.
+        wrap_client: Called as `wrap_client(client, client_id, rng)` to wrap the system's client,
+            usually in a recipe that composes each operation from several of the system's; see
+            `harness.client.composite_ops`.
+        workload_operations: The operations that appear in the history, to which the plan's
+            `thresholds` apply. Empty means `required_operations`.
+        native_operations: If the system supports all of these, it performs them directly, and
+            `wrap_client` is not used.
+        roles: The node roles to which clients address their requests.
+        keys: The number of keys in use.
+        rate: The default number of operations per second, for plans that set no rate.
+        supports_op_list: Whether the checkers are sound for any sequence of the workload's
+            operations, even without final reads. A plan can then list its operations in `ops`.
+        supports_pinned_clients: Whether any client can perform any operation on any node. A plan
+            can then use `pinned_clients`.
+        min_clients: The smallest number of clients that the workload needs.
+        exports: Functions that write the history in other formats, by the path to write in the run
+            directory.
     """
 
     name: str
@@ -74,7 +89,15 @@ class Workload(Struct, frozen=True):
     exports: Mapping[str, Callable[[History, Path], None]] = {}
 
     def for_system(self, supports: frozenset[str]) -> Workload:
-        """The workload as a system that supports these operations is to do it."""
+        """Adapt the workload to the operations that a system supports.
+
+        Args:
+            supports: The system's `supports`.
+
+        Returns:
+            A copy without `wrap_client` if the system supports all `native_operations`, or else
+                this workload.
+        """
         if not self.native_operations or not self.native_operations <= supports:
             return self
         return replace(self, required_operations=self.native_operations, wrap_client=None)
@@ -86,12 +109,12 @@ def numbered_keys(count: int) -> list[int]:
 
 
 def key_node_pairs(keys: Sequence[Any], nodes: Sequence[NodeId]) -> list[tuple[Any, NodeId]]:
-    """Final reads: every key through every node, key by key."""
+    """Return every `(key, node)` pair for the final reads, ordered by key."""
     return [(key, node) for key in keys for node in nodes]
 
 
 def copy_with(component: Any, **attributes: Any) -> Any:
-    """A copy of what was built, with these attributes replaced."""
+    """Return a shallow copy of a component with the given attributes replaced."""
     clone = copy(component)
     for name, value in attributes.items():
         if not hasattr(clone, name):
@@ -101,18 +124,19 @@ def copy_with(component: Any, **attributes: Any) -> Any:
 
 
 class SeededVariant(Struct, frozen=True):
-    """A system or workload with one thing changed, be it a bug or a harmless difference.
+    """A variant of a system or workload with a seeded bug or a harmless change.
 
-    The variants are in bench/bugs/; only runner/seeded_bugs.py and `weaklink bugs` look there.
-    Nothing that judges may know that a variant runs.
+    The variants are in bench/bugs/. Only runner/seeded_bugs.py and `python -m bench.bugs` load
+    them. Checkers must not know that a variant is running.
 
-    `description` says in one line what is wrong (or other), `kind` is safety, liveness or correct.
-
-    `make(built)` is given the plain system (or workload) that the options make, and returns the one
-    with the change. `plans` are names of plans (files of plans/ without .yaml, such as
-    "zookeeper-sync-reads" or "recipes/lock") under which a campaign looks for it, `options` what it
-    adds to their system's options; `detected_by` the checker (or "invariants") that is expected to
-    see it.
+    Attributes:
+        description: One line that describes the change.
+        kind: `SAFETY`, `LIVENESS` or `CORRECT`.
+        apply: Takes the unmodified system or workload, and returns the modified one.
+        plans: The plans that a campaign runs to find the bug, as paths in plans/ without ".yaml",
+            such as "recipes/lock".
+        detected_by: The checker that is expected to detect the bug, or "invariants".
+        options: Additional system options for those plans.
     """
 
     description: str

@@ -1,9 +1,9 @@
-"""Assertions of Antithesis' SDKs: the lines of JSON that a node writes to the file which a variable
-names.
+"""Parse the assertions that nodes report through the Antithesis SDKs.
 
-An SDK writes an assertion the first time that it is true, and the first time that it is false. It
-also declares assertions that have not been reached yet, where it knows of them. The format is the
-same in every language: https://antithesis.com/docs/using_antithesis/sdk/fallback/
+An SDK appends JSON lines to the file that an environment variable names. It reports an assertion
+the first time that it is true and the first time that it is false. If it can, it also declares
+assertions before they are reached. The format is the same in every language:
+https://antithesis.com/docs/using_antithesis/sdk/fallback/
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from msgspec import Struct
 from weaklink.harness.base.errors import truncate_middle
 
 SDK_OUTPUT_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
-# in a node's folder; one for each start, since some SDKs empty theirs
+# In the node's directory. Each incarnation has a separate file, because some SDKs truncate it.
 ASSERTION_FILE_GLOB = "assertions-*.jsonl"
 
 ALWAYS, ALWAYS_OR_UNREACHABLE = "always", "always_or_unreachable"
 SOMETIMES, REACHABLE, UNREACHABLE = "sometimes", "reachable", "unreachable"
-# How far a run got with an assertion, best first.
+# The coverage of an assertion in a run, best first.
 AssertionCoverage = Literal["seen", "never true", "never reached"]
 COVERAGE_ORDER: tuple[AssertionCoverage, ...] = get_args(AssertionCoverage)
 SEEN, NEVER_TRUE, NEVER_REACHED = COVERAGE_ORDER
@@ -37,15 +37,22 @@ _KINDS = {  # by the SDKs' `assert_type` and `must_hit`
 }
 # Go's SDK fails this one itself, since Antithesis needs cgo. It says nothing about the program.
 _SDK_INTERNAL_ASSERTION = "Go application under test compiled with CGO enabled"
-_LINE_PREFIX = '{"antithesis_'  # of every line
+_LINE_PREFIX = '{"antithesis_'  # Every line starts with this.
 _FALSE_CONDITION = re.compile(r'"condition":\s*false')
 _NOT_A_FAILURE = re.compile(r'"hit":\s*false|"assert_type":\s*"sometimes"')
-_MAX_TEXT_LENGTH = 2_000  # characters that are kept of a text
+_MAX_TEXT_LENGTH = 2_000  # Longer strings are truncated.
 
 
 class AssertionReport(Struct, frozen=True):
-    """What a node said of one assertion. `holds` is None where it only declared it. `where` is its
-    place in the source, and `details` are JSON; both may be empty."""
+    """A node's report of one assertion.
+
+    Attributes:
+        kind: The kind of assertion, such as "always" or "sometimes".
+        message: The message that identifies the assertion.
+        holds: The value of the condition, or None if the assertion was only declared.
+        where: The source location, or "".
+        details: The details as JSON, or "".
+    """
 
     kind: str
     message: str
@@ -55,12 +62,12 @@ class AssertionReport(Struct, frozen=True):
 
     @property
     def has_failed(self) -> bool:
-        """Whether it shows a bug. A `sometimes` that is false does not."""
+        """Whether the report shows a bug. A false `sometimes` assertion does not."""
         return self.holds is False and self.kind != SOMETIMES
 
 
 def assertion_output_env(directory: str, incarnation: int) -> dict[str, str]:
-    """The variable for a node that starts for this time, and the file in its folder that it names.
+    """Return the environment that directs an incarnation's assertions to a file.
 
     >>> assertion_output_env("/run/n1", 2)
     {'ANTITHESIS_SDK_LOCAL_OUTPUT': '/run/n1/assertions-2.jsonl'}
@@ -71,14 +78,16 @@ def assertion_output_env(directory: str, incarnation: int) -> dict[str, str]:
 
 
 def parse_assertion_line(line: str) -> AssertionReport | None:
-    """The assertion in a line; None for the other things that SDKs write. What a killed process has
-    left of a line before it is skipped.
+    """Parse one line of SDK output, and return None if it is not an assertion.
 
-    Raises ValueError for a line that cannot be read and may be a failed assertion.
+    If a killed process left an incomplete record at the start of the line, that part is skipped.
+
+    Raises:
+        ValueError: If the line cannot be parsed and may be a failed assertion.
     """
     for text in (line, line[max(0, line.rfind(_LINE_PREFIX)) :]):
         try:
-            payload = json.loads(text, strict=False)  # which takes NaN and tabs, as SDKs write them
+            payload = json.loads(text, strict=False)  # SDKs write NaN and literal tabs.
             return (
                 _parse_assertion(payload["antithesis_assert"])
                 if "antithesis_assert" in payload
@@ -98,13 +107,13 @@ def parse_assertion_line(line: str) -> AssertionReport | None:
 def merge_coverage(
     coverage: dict[str, AssertionCoverage], other: Mapping[str, AssertionCoverage]
 ) -> None:
-    """Add how far another run got with each assertion; both are by their messages."""
+    """Merge `other` into `coverage`, keeping the best coverage of each assertion."""
     for message, state in other.items():
         coverage[message] = min(state, coverage.get(message, state), key=COVERAGE_ORDER.index)
 
 
 def find_uncovered_assertions(coverage: Mapping[str, AssertionCoverage]) -> dict[str, list[str]]:
-    """The messages of the assertions that were never true, and of those never reached.
+    """Return the messages of the assertions that were never true or never reached, by state.
 
     >>> find_uncovered_assertions({"a": SEEN, "b": NEVER_TRUE})
     {'never true': ['b']}
@@ -132,7 +141,10 @@ def _parse_assertion(payload: dict[str, Any]) -> AssertionReport | None:
 
 
 def _format_location(location: dict[str, Any]) -> str:
-    """Java and .NET know no location without their instrumentors: then the line is 0 or less."""
+    """Format a source location, or return "" if it is unknown.
+
+    Without instrumentation, the Java and .NET SDKs report a line number of 0 or less.
+    """
     line, function = location.get("begin_line"), location.get("function")
     if not isinstance(line, int) or line <= 0:
         return ""
@@ -140,5 +152,5 @@ def _format_location(location: dict[str, Any]) -> str:
 
 
 def _sanitize_text(value: object) -> str:
-    """Text that a history can hold: JSON may have halves of characters."""
+    """Truncate a string and replace unpaired surrogates, which a history cannot store."""
     return truncate_middle(str(value), _MAX_TEXT_LENGTH).encode(errors="replace").decode()

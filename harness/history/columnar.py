@@ -1,4 +1,4 @@
-"""A history's lines as columns, and which line answers which."""
+"""A columnar representation of histories, and vectorized pairing of their events."""
 
 from __future__ import annotations
 
@@ -14,14 +14,21 @@ from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, OP_TYPE
 INVOKE_CODE = OP_TYPES.index(INVOKE)
 _OK_CODE, _FAIL_CODE, _INFO_CODE = OP_TYPES.index(OK), OP_TYPES.index(FAIL), OP_TYPES.index(INFO)
 
-_RADIX_SORT_LIMIT = 1 << 16  # numbers that NumPy sorts in linear time
+_RADIX_SORT_LIMIT = 1 << 16  # NumPy sorts 16-bit integers in linear time.
 
 
 class MicroOpColumns(Struct, frozen=True):
-    """The parts of transactions, one after the other, each a place in these arrays of int64: which
-    `line` it stands in, what it does (`f`, a place in `f_names`), its `key`, and its `value`, a whole
-    number or NULL. Of a list, the value is the place of its first element in `elements`, and `size`
-    how many it has; else that is -1."""
+    """The micro-operations of all transactions, as arrays with one entry per micro-operation.
+
+    Attributes:
+        line: The index of the event that contains the micro-operation.
+        f: The index of its function in `f_names`.
+        key: Its key.
+        value: An integer or NULL. For a list, the index of its first element in `elements`.
+        size: The length of the list, or -1 if the value is not a list.
+        elements: The elements of all lists, concatenated.
+        f_names: The function names.
+    """
 
     line: Any
     f: Any
@@ -33,15 +40,26 @@ class MicroOpColumns(Struct, frozen=True):
 
 
 class HistoryColumns(Struct, frozen=True):
-    """Columns with a place for each line, arrays of int64 where nothing else is said.
+    """A history as arrays with one entry per event. Arrays are int64 unless noted.
 
-    `time`; of a client's line its `process` (-1 for others), `type` (int8, its place in TYPES) and
-    `f` (int32, its place in `f_names`); its value: `value_a` a whole number or NULL, and `value_b` ABSENT, or a pair
-    of such; `error` (int32, its place in `errors`, of which the first stands for none), `key` or
-    ABSENT, and what was observed, `observed_a` and `observed_b`, as a value is; ABSENT for nothing.
-    `non_client_ops` are the lines of the nemesis and of watches; `partner` has for each line the place of
-    the one that it is paired with, or -1. Lines read as columns are in the order of their times.
-    Where `micro_ops` has transactions, their lines have no other value.
+    The events are in time order.
+
+    Attributes:
+        time: The time in nanoseconds.
+        process: The client process, or -1 for other events.
+        type: The index of the type in `OP_TYPES` (int8).
+        f: The index of the function in `f_names` (int32).
+        value_a: The value, or the first element of a pair: an integer or NULL.
+        value_b: The second element of a pair, or ABSENT.
+        error: The index of the error in `errors` (int32).
+        key: The key, or ABSENT.
+        observed_a: `Op.observed`, encoded like `value_a`, or ABSENT.
+        observed_b: Its second element, encoded like `value_b`.
+        f_names: The function names.
+        errors: The error codes. The first is None, for no error.
+        non_client_ops: The nemesis events and observations, by index.
+        partner: The index of the matching invocation or completion, or -1.
+        micro_ops: The contents of transactions, if any. Their events have no other value.
     """
 
     time: Any
@@ -64,11 +82,11 @@ class HistoryColumns(Struct, frozen=True):
         return len(self.time)
 
     def invocation_indices(self) -> Any:
-        """The places of the clients' invocations."""
+        """Return the indices of the client invocations."""
         return np.flatnonzero((self.type == INVOKE_CODE) & (self.process >= 0))
 
     def to_encoded(self) -> EncodedEvents:
-        """The columns that a check of linearizability takes. They must have no `parts`."""
+        """Convert to the input of the linearizability checker. `micro_ops` must be None."""
         types = np.where(self.process < 0, np.int8(_INFO_CODE), self.type)
         values = self.value_a, self.value_b, self.observed_a, self.observed_b
         columns = EventColumns(
@@ -77,21 +95,21 @@ class HistoryColumns(Struct, frozen=True):
         return EncodedEvents(columns, self.f_names, self.errors)
 
     def tied_times(self) -> dict[int, int]:
-        """The time of each line that shares it with another."""
+        """Return `{index: time}` for the events that have the same time as another event."""
         firsts = (self.time[1:] == self.time[:-1]).nonzero()[0]
         times = zip(firsts.tolist(), self.time[firsts].tolist(), strict=True)
         return {line: time for first, time in times for line in (first, first + 1)}
 
     def has_ok(self) -> bool:
-        """Whether any operation of a client was answered ok."""
+        """Return whether any client operation completed ok."""
         return bool(((self.type == _OK_CODE) & (self.process >= 0)).any())
 
     def has_keys(self) -> bool:
-        """Whether every line of a client has a key."""
+        """Return whether every client event has a key."""
         return bool((self.key[self.process >= 0] != ABSENT).all())
 
     def count_ties(self) -> int:
-        """The operations that are called at a time at which one of another process returns."""
+        """Count the invocations at the same time as an ok or fail of another process."""
         invocations, completions = self.invocation_indices(), self._completion_indices()
         completions = completions[self.type[completions] != _INFO_CODE]
         invocations = invocations[np.isin(self.time[invocations], self.time[completions])]
@@ -104,7 +122,7 @@ class HistoryColumns(Struct, frozen=True):
         )
 
     def count_reused_processes(self) -> int:
-        """The processes that invoke again after an answer of info."""
+        """Count the processes that invoke another operation after an info completion."""
         invocations, infos = self.invocation_indices(), self._completion_indices()
         infos = infos[self.type[infos] == _INFO_CODE]
         first_info: dict[int, int] = {}
@@ -114,7 +132,7 @@ class HistoryColumns(Struct, frozen=True):
         return len({self.process[i] for i in candidates if i > first_info[self.process[i]]})
 
     def count_unexplained_cas_failures(self) -> int:
-        """The compare-and-sets that failed and do not say why."""
+        """Count the failed compare-and-sets that have neither an error nor an observed value."""
         if "cas" not in self.f_names:
             return 0
         failed = (
@@ -123,15 +141,18 @@ class HistoryColumns(Struct, frozen=True):
         return int((failed & (self.error == 0) & (self.observed_a == ABSENT)).sum())
 
     def _completion_indices(self) -> Any:
-        """The places of the answers to clients, in order."""
+        """Return the indices of the client completions, in order."""
         return np.flatnonzero((self.type != INVOKE_CODE) & (self.process >= 0))
 
 
 def pair_columns(
     process: Any, types: Any, f: Any, time: Any, non_client_ops: Mapping[int, Op]
 ) -> Any:
-    """The place of each line's partner, or -1; None where these columns cannot be those of a
-    history. harness.history.history does so line by line."""
+    """Pair invocations with completions: the vectorized form of `history._pair_ops`.
+
+    Returns:
+        The index of each event's partner (-1 for none), or None if the history is malformed.
+    """
     partner = np.full(len(process), -1, np.int64)
     lines = np.flatnonzero(process >= 0)
     processes = process[lines]
@@ -141,7 +162,7 @@ def pair_columns(
     order = np.argsort(sort_keys, kind="stable")
     lines, processes = lines[order], processes[order]
     is_invocation = types[lines] == INVOKE_CODE
-    # after a call comes its process's answer, and an answer only there
+    # Within a process, invocations and completions must alternate.
     is_completion = np.zeros(len(lines), np.bool_)
     is_completion[1:] = (processes[1:] == processes[:-1]) & is_invocation[:-1]
     if (is_invocation == is_completion).any():
@@ -156,7 +177,7 @@ def pair_columns(
 
 
 def _pair_nemesis_ops(partner: Any, non_client_ops: Mapping[int, Op]) -> None:
-    """Pair the nemesis's lines: the second of an f completes the first."""
+    """Pair each nemesis event with the next one that has the same `f`, in `partner`."""
     pending: dict[str, int] = {}
     for i, op in non_client_ops.items():
         if op.process != NEMESIS:

@@ -1,7 +1,7 @@
-"""Operations, values, counts and times in words, for the terminal, pictures and pages.
+"""Format operations, values, counts and times for the terminal, plots and pages.
 
-`describe_call` reads an operation once. A sentence and the label of a bar are both made from that reading, so
-a new kind of operation is taught in `_describe_request` and `_describe_outcome`, and nowhere else.
+Sentences and plot labels are both derived from the result of `describe_call`. To support a new kind
+of operation, change only `_describe_request` and `_describe_outcome`.
 """
 
 from __future__ import annotations
@@ -17,22 +17,28 @@ from weaklink.harness.history.history import Call
 from weaklink.harness.history.op import Op
 
 READ_OPS = ("read", "get")
-REMOVAL_OPS = ("dequeue", "pop", "extract-min")  # what they return is taken out
-# even None is an answer to these
+REMOVAL_OPS = ("dequeue", "pop", "extract-min")  # These remove the value that they return.
+# For these operations, None is a meaningful result.
 QUERY_OPS = (*READ_OPS, *REMOVAL_OPS, "contains", "generate", "exists")
-# what they are answered beside the value is a version or a token
+# If these return more than the written value, it is a version or a token.
 WRITE_OPS = ("write", "put", "cas")
 ZNODE_OPS = ("create", "delete", "setData", "check", "exists", "getData", "getChildren")
-MAX_MICRO_OPS = 12  # of a transaction that a sentence names
+MAX_MICRO_OPS = 12  # The limit for describing a transaction in a sentence.
 
 
 class UnquotedText(str):
-    """A text that is shown without quotes: a name or a path."""
+    """A string that is displayed without quotes, such as a name or a path."""
 
 
 class PhraseTemplate(Struct, frozen=True):
-    """The form that words have in a sentence, and their short form in a label. Each {} stands for
-    one of the `values`, or for all the `parts` of a transaction."""
+    """A phrase with a long form for sentences and a short form for labels.
+
+    Attributes:
+        long: The format string for sentences.
+        short: The format string for labels.
+        values: The values of the placeholders.
+        parts: The micro-operations of a transaction, which together fill the first placeholder.
+    """
 
     long: str
     short: str
@@ -44,7 +50,7 @@ class PhraseTemplate(Struct, frozen=True):
         return self.long.format(*parts, *map(format_value, self.values))
 
     def format_label(self, max_width: int, max_parts: int) -> str:
-        """The short form, with `max_width` for each value and at `max_parts` so many parts."""
+        """Format the short form, limiting the width of each value and the number of parts."""
         parts = (
             [
                 join_truncated(
@@ -60,8 +66,15 @@ class PhraseTemplate(Struct, frozen=True):
 
 
 class CallDescription(Struct, frozen=True):
-    """An operation as it is told: what was `request`, by whom, and what `outcome` of it. `end_time` is
-    None if it never did, or if the history has no times."""
+    """The parts of a description of one operation.
+
+    Attributes:
+        request: What the client requested.
+        key: The key, or UNSET.
+        actor: The process, and the node that served it if known.
+        outcome: How the operation ended.
+        end_time: The completion time. None if the outcome is unknown or the history has no times.
+    """
 
     request: PhraseTemplate
     key: Any
@@ -71,7 +84,7 @@ class CallDescription(Struct, frozen=True):
 
     @property
     def request_text(self) -> str:
-        """What was asked, and of which key."""
+        """The request and its key, such as "write 7 of key 2"."""
         return str(self.request) + (
             "" if self.key is UNSET else f" of key {format_value(self.key)}"
         )
@@ -81,13 +94,13 @@ class CallDescription(Struct, frozen=True):
 
     @property
     def full_text(self) -> str:
-        """The operation and what came of it."""
+        """The request, actor, outcome and completion time as one sentence."""
         time_suffix = "" if self.end_time is None else f" at {format_duration(self.end_time)}"
         return f"{self} {self.outcome}{time_suffix}"
 
 
 def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
-    """An operation for a sentence: "write 7 by process 1 through n2 was acknowledged at 5 ms"."""
+    """Describe an operation, as in "write 7 by process 1 through n2 was acknowledged at 5 ms"."""
     op, is_determinate = call.invoke, not call.is_indeterminate
     committed = _describe_transaction(op.f, call.result) if call.is_ok else None
     request = committed or _describe_request(op.f, op.value)
@@ -102,19 +115,22 @@ def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
 
 
 def describe_invocation(op: Op) -> CallDescription:
-    """An operation for a sentence, before it is answered."""
+    """Describe an operation from its invocation alone."""
     return describe_call(Call(op, None))
 
 
 def format_call_label(call: Call, max_width: int = 28, max_parts: int = 3) -> str:
-    """An operation for a bar or a row: "write 7 ✓", "read → 4", "cas 3→5 ✗ saw 4", "write 7 ?".
-    A tick says that it took effect, a cross that it did not, a question mark that nobody knows."""
+    """Format a short label, such as "write 7 ✓", "read → 4", "cas 3→5 ✗ saw 4" or "write 7 ?".
+
+    ✓ means that the operation took effect, ✗ that it failed, and ? that its outcome is unknown.
+    """
     description = describe_call(call)
-    return f"{description.request.format_label(max_width, max_parts)} {description.outcome.format_label(max_width, max_parts)}".rstrip()
+    phrases = description.request, description.outcome
+    return " ".join(phrase.format_label(max_width, max_parts) for phrase in phrases).rstrip()
 
 
 def format_route(*calls: Call) -> str:
-    """A process and the nodes that it asked, beside the labels of its calls: "process 3 → n2"."""
+    """Format the process of these calls and the nodes that served them: "process 3 → n2"."""
     nodes = list(dict.fromkeys(node for call in calls if (node := call.served_by)))
     targets = ", ".join(nodes) if len(nodes) < 3 else pluralize(len(nodes), "node")
     return f"process {calls[0].invoke.process}" + (f" → {targets}" if nodes else "")
@@ -157,7 +173,10 @@ def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
 
 
 def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
-    """A sentence names the path and the data. A label adds version, flags and watch, if any."""
+    """Describe a znode operation.
+
+    The long form has the path and data. The short form adds the version, flags and watch, if any.
+    """
     preposition = {"create": "with", "setData": "to"}.get(f)
     data, options = (rest[:1], rest[1:]) if preposition else ([], rest)
     options = [
@@ -194,8 +213,11 @@ def _describe_outcome(call: Call) -> PhraseTemplate:
 
 
 def _summarize_result(call: Call, result: Any) -> Any:
-    """What a label shows of an answer; UNSET for nothing. It leaves out the Stats of znodes. Of
-    what a recipe says of itself it keeps the token: {"token": 5}, or [5, what was written]."""
+    """Return the part of a result that a label shows, or UNSET to show nothing.
+
+    Znode stats are omitted. A recipe's result, such as `{"token": 5}` or `[5, written_value]`, is
+    reduced to its fencing token.
+    """
     f, names = call.invoke.f, set(result) if isinstance(result, Mapping) else set()
     if f == "multi" or "czxid" in names:
         return "there" if f == "exists" else UNSET
@@ -215,8 +237,9 @@ def _is_list(item: Any, min_length: int = 1, max_length: float = float("inf")) -
 
 
 def format_value(item: Any, max_width: int = 40) -> str:
-    """A value as a reader writes it, in so much `max_width`. A long text or list keeps its end, which is
-    newest. None is what a missing key reads as.
+    """Format a value as JSON in at most `max_width` characters, or None as "nothing".
+
+    A long string or list keeps its end, which has the most recent data.
 
     >>> format_value(None), format_value([1, "a"]), format_value("x"), format_value(True)
     ('nothing', '[1, "a"]', '"x"', 'true')
@@ -243,12 +266,12 @@ def format_value(item: Any, max_width: int = 40) -> str:
 
 
 def format_unquoted(item: Any, max_width: int = 28) -> str:
-    """A value for a label or a table, where a text has no quotes."""
+    """Format a value like `format_value`, but without quotes around a string."""
     return format_value(UnquotedText(item) if isinstance(item, str) else item, max_width)
 
 
 def format_op_error(item: Any, max_width: int) -> str:
-    """An error in so much `max_width`. A long text keeps its beginning, which says what happened."""
+    """Format an op's error in at most `max_width` characters, keeping a string's beginning."""
     return (
         truncate_end(sanitize_line(item), max_width)
         if isinstance(item, str)
@@ -257,24 +280,24 @@ def format_op_error(item: Any, max_width: int) -> str:
 
 
 def truncate_end(text: str, max_width: int) -> str:
-    """The beginning of a text that is too long for its `max_width`."""
+    """Shorten a string to `max_width` characters by replacing its end with "..."."""
     return text if len(text) <= max_width else text[: max_width - 3] + "..."
 
 
 def format_zxid(position: int | None) -> str:
-    """A zxid as epoch:index, such as 2:15; a number without an epoch (etcd's) as it is."""
+    """Format a zxid as "epoch:counter", or as a plain number if its epoch is 0, as for etcd."""
     if position is None:
         return "?"
     return f"{position >> 32}:{position & 0xFFFFFFFF}" if position >> 32 else str(position)
 
 
 def pluralize(count: int, noun: str) -> str:
-    """So many of something: "1 run", "1,277 operations"."""
+    """Format a count with its noun: "1 run", "1,277 operations"."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def join_truncated(texts: Iterable[str], max_items: int = 3) -> str:
-    """The first of these, and how many more there are: "a, b, c and 2 more"."""
+    """Join the first `max_items` strings, and count the rest: "a, b, c and 2 more"."""
     texts = list(texts)
     return ", ".join(texts[:max_items]) + (
         f" and {len(texts) - max_items:,} more" if texts[max_items:] else ""
@@ -282,18 +305,19 @@ def join_truncated(texts: Iterable[str], max_items: int = 3) -> str:
 
 
 def join_with_conjunction(texts: Sequence[str], conjunction: str) -> str:
-    """All of these, with a word before the last: "1, 2 or 3"."""
+    """Join strings with commas, and with a conjunction before the last: "1, 2 or 3"."""
     return f" {conjunction} ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
 
 
 def sanitize_line(text: str) -> str:
-    """The text on one line, without characters that XML cannot hold or a terminal obeys."""
+    """Collapse whitespace to single spaces, and replace characters unsafe in XML or a terminal."""
     return strip_control_chars(" ".join(text.split()))
 
 
 def strip_control_chars(text: str) -> str:
-    """The text with its lines as they are, but without what a terminal would obey: escapes, and
-    what turns the direction of writing.
+    """Replace unprintable characters, such as escapes and bidirectional overrides.
+
+    Newlines and tabs are kept.
 
     >>> strip_control_chars("a\\x1b[31m\\n\\tb\\u202ec\\rd"), sanitize_line("a\\x00b\\nc")
     ('a�[31m\\n\\tb�c d', 'a�b c')
@@ -308,18 +332,21 @@ def _replace_control_char(char: str) -> str:
 
 
 def format_time(time: Nanos) -> str:
-    """A point in time, to the millisecond: "12.310 s"; as it is below one millisecond."""
+    """Format a time in seconds, as in "12.310 s". Times below 1 ms use a smaller unit."""
     return format_duration(time) if abs(time) < MS else f"{time / SECOND:.3f} s"
 
 
 def format_precise_time(time: Nanos) -> str:
-    """A point in time, as exactly as its size allows: "66.36 ms", "12.310 s"."""
+    """Format a time with a unit that suits its magnitude: "66.36 ms", "12.310 s"."""
     return format_duration(time) if time < SECOND else format_time(time)
 
 
 def format_call_interval(call: Call) -> str:
-    """From when to when an operation was open: "1 ms to 2 ms", "from 1 ms on"; "5.547 s, for 12 us"
-    where both would read the same."""
+    """Format the interval in which an operation was pending, or return "" if it has no time.
+
+    Examples are "1 ms to 2 ms", "from 1 ms on" if the outcome is unknown, and "5.547 s, for 12 us"
+    if both ends would look the same.
+    """
     start = call.invoke.time
     if start < 0:
         return ""

@@ -1,4 +1,4 @@
-"""A history: what clients asked, what they were told, and when."""
+"""Histories of operations, and their JSON Lines format."""
 
 from __future__ import annotations
 
@@ -38,82 +38,100 @@ if TYPE_CHECKING:
     from weaklink.harness.history.columnar import HistoryColumns
     from weaklink.harness.history.integer_encoding import EncodedEvents
 
-COLUMNAR_MIN_BYTES = 1 << 17  # bytes of a file that are read as columns, which is sooner done
+COLUMNAR_MIN_BYTES = 1 << 17  # From this file size, the columnar reader is faster.
 _ENCODER = msgspec.json.Encoder()
 _DECODER = msgspec.json.Decoder(Op)
 
 
 class Call(Struct, frozen=True, gc=False):
-    """One operation of a client: its invocation, and its completion if there was one."""
+    """One client operation.
+
+    Attributes:
+        invoke: The invocation.
+        completion: The completion, or None if the operation never returned.
+    """
 
     invoke: Op
     completion: Op | None
 
     @property
     def outcome(self) -> str:
-        """ok, fail or info. A call that never returned is info."""
+        """The type of the completion: "ok", "fail" or "info". Without one, it is "info"."""
         return INFO if self.completion is None else self.completion.type
 
     @property
     def is_ok(self) -> bool:
-        """Whether it certainly took effect."""
+        """Whether the operation certainly took effect."""
         return self.completion is not None and self.completion.type == OK
 
     @property
     def is_failed(self) -> bool:
-        """Whether it certainly did not take effect."""
+        """Whether the operation certainly did not take effect."""
         return self.completion is not None and self.completion.type == FAIL
 
     @property
     def is_indeterminate(self) -> bool:
-        """Whether it may have taken effect, or may yet."""
+        """Whether the outcome is unknown: the operation may have taken effect, or still may."""
         return self.completion is None or self.completion.type == INFO
 
     @property
     def last_op(self) -> Op:
-        """Its last line: the completion, or the invocation where there is none."""
+        """The completion, or the invocation if there is none."""
         return self.completion or self.invoke
 
     @property
     def end_time(self) -> Nanos:
-        """The time of its last line."""
+        """The time of the completion, or of the invocation if there is none."""
         return (self.completion or self.invoke).time
 
     @property
     def result(self) -> Any:
-        """The value of the completion; None where there is no completion."""
+        """The value of the completion, or None if there is no completion."""
         return None if self.completion is None else self.completion.value
 
     @property
     def served_by(self) -> str:
-        """The node that answered, or else the one that was asked; "" where neither is known."""
+        """The node that responded, or else the node that was addressed, or "" if unknown."""
         return next((op.node for op in (self.last_op, self.invoke) if isinstance(op.node, str)), "")
 
     @property
     def position(self) -> int | None:
-        """The zxid, log index or version in the completion; None unless it is a whole number."""
+        """The zxid, log index or version in the completion, or None if it is not an integer."""
         position = None if self.completion is None else self.completion.position
         return position if type(position) is int else None
 
 
 class History:
-    """Ops in the order they were recorded, with each completion paired to its invocation.
+    """A sequence of events, in which each invocation is paired with its completion.
 
-    `node_states` is what each node held at the end of the run, where that is known. Where a foreign file
-    has no times, `is_timed` is false and an op's time is its place in the file. Raises HistoryError,
-    naming `source` and the line, where a completion has no open invocation or a process invokes
-    while its last operation is open. `partner` has for each op the place of the one that it is
-    paired with, or -1; `invocation_indices` the places of the clients' invocations; `times` the times of all
-    ops, which are in order where `is_time_ordered` says so. `columns` are the lines as columns, where they
-    were read so, and `encoded` are the lines as whole numbers, where the reader made these.
-    `assumptions` says what was taken to be so where a foreign file leaves something out;
-    `details` has, by the place of the op, fields that only some workloads know (readers.foreign).
+    Args:
+        ops: The events, in the order in which they were recorded.
+        node_states: The state of each node at the end of the run, if known.
+        source: The file name to use in error messages.
+        line_numbers: The line of each event in that file. The default is one event per line.
+        is_timed: False if the source has no times. The time of each event is then its index.
+
+    Attributes:
+        ops: The events.
+        node_states: The state of each node at the end of the run. Empty if unknown.
+        is_timed: Whether the events have real times.
+        is_time_ordered: Whether the events are sorted by time.
+        columns: The events as arrays, if the columnar reader loaded them.
+        encoded: The events encoded as integers, if the reader produced that form.
+        assumptions: The assumptions made about information that an imported file lacks.
+        value_format: How the file represents values: "json", "cells" for a table, or "text" for a
+            table read with `--columns values=text`.
+        details: Workload-specific fields of imported events, by event index.
+
+    Raises:
+        HistoryError: If a completion has no matching invocation, or a process invokes an operation
+            while its previous one is pending.
     """
 
     columns: HistoryColumns | None = None
     encoded: EncodedEvents | None = None
     assumptions: tuple[str, ...] = ()
-    value_format = "json"  # how its file has them: a table has "cells", or with --columns "text"
+    value_format = "json"
     details: Mapping[int, Mapping[str, Any]] = MappingProxyType({})
 
     def __init__(
@@ -143,7 +161,14 @@ class History:
         is_timed: bool,
         node_states: Mapping[NodeId, NodeState] | None = None,
     ) -> History:
-        """The history of lines that were read as columns, and are in order."""
+        """Create a history from the output of the columnar reader, without validating it.
+
+        Args:
+            ops: The events, in time order.
+            columns: The same events as arrays.
+            is_timed: Whether the events have real times.
+            node_states: The state of each node at the end of the run, if known.
+        """
         history = cls.__new__(cls)
         history.ops, history.columns, history.node_states = ops, columns, node_states or {}
         history.is_timed, history.line_numbers, history.is_time_ordered = is_timed, None, True
@@ -151,31 +176,38 @@ class History:
         return history
 
     def line_number(self, index: int) -> int:
-        """The line of op `index` in its file, from 1; of what was never in a file, its place."""
+        """Return the line of an event in its file, starting at 1.
+
+        Args:
+            index: The event's index in `ops`.
+
+        Returns:
+            The line number, or `index + 1` if the history has no line numbers.
+        """
         if self.line_numbers is None or not 0 <= index < len(self.line_numbers):
             return index + 1
         return self.line_numbers[index]
 
     @cached_property
     def partner(self) -> list[int]:
-        """See the class; made here only of columns."""
+        """For each event, the index of the matching invocation or completion, or -1."""
         assert self.columns is not None
         return self.columns.partner.tolist()  # type: ignore[no-any-return]
 
     @cached_property
     def invocation_indices(self) -> list[int]:
-        """See the class; made here only of columns."""
+        """The indices of the client invocations."""
         assert self.columns is not None
         return self.columns.invocation_indices().tolist()  # type: ignore[no-any-return]
 
     @cached_property
     def times(self) -> list[int]:
-        """See the class; made here only of columns."""
+        """The time of each event, in nanoseconds."""
         assert self.columns is not None
         return self.columns.time.tolist()  # type: ignore[no-any-return]
 
     def tied_times(self) -> dict[int, int]:
-        """The time of each op that shares it with another, by its place."""
+        """Return `{index: time}` for the events that have the same time as another event."""
         if self.columns is not None:
             return self.columns.tied_times()
         counts = Counter(self.times)
@@ -190,7 +222,7 @@ class History:
 
     @cached_property
     def calls(self) -> list[Call]:
-        """The clients' operations, by invocation."""
+        """The client operations, in order of invocation."""
         ops, partner = self.ops, self.partner
         return [
             Call(ops[i], ops[partner[i]] if partner[i] >= 0 else None)
@@ -199,11 +231,15 @@ class History:
 
     @cached_property
     def faults(self) -> list[Op]:
-        """The nemesis's ops, invocations and completions, in order."""
+        """The invocations and completions of the nemesis, in order."""
         return [op for op in self.ops if op.process == "nemesis"]
 
     def observations(self, f: str) -> list[Op]:
-        """The lines of this f that complete nothing (harness.history.op.seen), in order."""
+        """Return the recorded events of one kind that complete no operation, in order.
+
+        Args:
+            f: The kind of observation, such as "watch", "session" or "role".
+        """
         return [op for op in self._observations if op.f == f]
 
     @cached_property
@@ -215,14 +251,14 @@ class History:
 
     @cached_property
     def time_column(self) -> np.ndarray[Any, np.dtype[np.int64]]:
-        """Column: the time of each op in ns, shape (len(self),)."""
+        """The time of each event in nanoseconds, shape `(len(self),)`."""
         import numpy as np
 
         return np.array(self.times, np.int64) if self.columns is None else self.columns.time
 
     @cached_property
     def type_column(self) -> np.ndarray[Any, np.dtype[np.int8]]:
-        """Column: each op's type as its place in harness.history.op.TYPES, shape (len(self),)."""
+        """The type of each event as an index into `OP_TYPES`, shape `(len(self),)`."""
         import numpy as np
 
         if self.columns is not None:
@@ -231,23 +267,34 @@ class History:
         return np.fromiter((code[op.type] for op in self.ops), np.int8, len(self.ops))
 
     def op_index(self, position: int) -> int:
-        """What the op of a line is called by: its own index, or where it has none the line (-1,
-        no line, stays so)."""
+        """Return the index that identifies an event in results.
+
+        Args:
+            position: The event's position in `ops`, or -1 for no event.
+
+        Returns:
+            The event's `index` field, or `position` if that field is not set or there is no event.
+        """
         index = self.ops[position].index if position >= 0 else -1
         return index if index >= 0 else position
 
     @property
     def end_time(self) -> int:
-        """The time of the last op in ns; 0 for an empty history."""
+        """The time of the last event in nanoseconds, or 0 for an empty history."""
         return self.ops[-1].time if self.ops else 0
 
 
 def _pair_ops(
     ops: Sequence[Op], source: str, line_numbers: Sequence[int] | None
 ) -> tuple[list[int], list[int]]:
-    """For each op the place of its partner, or -1; and the places of the clients' invocations.
-    Nemesis ops pair with the next op of that f; watch events have no partner. Of what a loop over
-    millions of ops does, only what is wrong is looked at closely (`_pairing_error`)."""
+    """Pair each invocation with its completion.
+
+    A nemesis op pairs with the next nemesis op that has the same `f`. Observations have no partner.
+    The loop runs over millions of ops, so diagnosis is left to `_pairing_error`.
+
+    Returns:
+        The index of each op's partner (-1 for none), and the indices of the client invocations.
+    """
     partner = [-1] * len(ops)
     invocations: list[int] = []
     pending: dict[Any, int] = {}
@@ -278,22 +325,24 @@ def _pair_ops(
 def _pairing_error(
     ops: Sequence[Op], source: str, line_numbers: Sequence[int] | None, i: int, j: int
 ) -> HistoryError:
-    """Why op i cannot follow op j, the open one of its process (-1: none is open)."""
+    """Create the error for op `i`, given its process's pending invocation `j` (-1 for none)."""
     op, location = ops[i], _op_location(source, line_numbers, i)
     if j < 0:
         return HistoryError.from_location(
-            location, f"{op.type} of {op.f!r} by process {op.process}, which has no operation open"
+            location,
+            f"{op.type} of {op.f!r} by process {op.process}, which has no pending operation",
         )
     invocation, invocation_line = ops[j], f"line {_op_location(source, line_numbers, j).line}"
     if op.type == INVOKE:
         return HistoryError.from_location(
             location,
-            f"process {op.process} invokes {op.f!r} while its {invocation.f!r} of {invocation_line} is open",
+            f"process {op.process} invokes {op.f!r} while its {invocation.f!r} of "
+            f"{invocation_line} is pending",
         )
     if invocation.f != op.f:
         return HistoryError.from_location(
             location,
-            f"{op.type} of {op.f!r} by process {op.process}, whose open operation "
+            f"{op.type} of {op.f!r} by process {op.process}, whose pending operation "
             f"({invocation_line}) is {invocation.f!r}",
         )
     return HistoryError.from_location(
@@ -304,26 +353,30 @@ def _pairing_error(
 
 
 def _require_sequential_processes(history: History, source: str) -> None:
-    """Raises HistoryError where a process did two things at once by their times, though not by
-    their lines, which are in another order."""
+    """Raise HistoryError if two operations of one process overlap in time.
+
+    Pairing does not detect this if the lines are not in time order.
+    """
     ops, line_numbers = history.ops, history.line_numbers
-    last_completion: dict[Any, int] = {}  # the place of each process's last completion
+    last_completion: dict[Any, int] = {}  # The index of each process's last completion.
     for i in history.invocation_indices:
         op = ops[i]
         j = last_completion.get(op.process, i)
         if op.time < ops[j].time:
             raise HistoryError.from_location(
                 _op_location(source, line_numbers, i),
-                f"process {op.process} invokes {op.f!r} at {op.time}, "
-                f"while its {ops[j].f!r} is open, which returns at {ops[j].time} "
-                f"(line {_op_location(source, line_numbers, j).line})",
+                f"process {op.process} invokes {op.f!r} at {op.time}, while its {ops[j].f!r} is "
+                f"pending until {ops[j].time} (line {_op_location(source, line_numbers, j).line})",
             )
         if history.partner[i] >= 0:
             last_completion[op.process] = history.partner[i]
 
 
 def _pair_nemesis_op(partner: list[int], pending: dict[Any, int], i: int, op: Op) -> None:
-    """Nemesis ops are info both times: the second of the same f completes the first."""
+    """Pair nemesis op `i` with the pending op that has the same `f`, or mark it as pending.
+
+    The type cannot be used, because both the invocation and the completion are info.
+    """
     name = ("nemesis", op.f)
     j = pending.pop(name, -1)
     if j < 0:
@@ -338,12 +391,17 @@ def _op_location(source: str, line_numbers: Sequence[int] | None, i: int) -> Sou
 
 
 def encode_jsonl_line(op: Op) -> bytes:
-    """An op as one line of history.jsonl, newline included."""
+    """Encode an op as one line of history.jsonl, including the newline."""
     return _ENCODER.encode(op) + b"\n"
 
 
 def dump_jsonl(ops: Iterable[Op], path: Path | str) -> None:
-    """Write history.jsonl."""
+    """Write a history as JSON Lines, in the format of a run's history.jsonl.
+
+    Args:
+        ops: The events, such as a `History` or `HistoryRecorder.ops`.
+        path: The file to create or overwrite.
+    """
     Path(path).write_bytes(_ENCODER.encode_lines(list(ops)))
 
 
@@ -353,9 +411,10 @@ def load_jsonl(
     node_states: Mapping[NodeId, NodeState] | None = None,
     data: bytes | None = None,
 ) -> History:
-    """Read history.jsonl; raises HistoryError naming the file, the line and what is wrong.
+    """Load a history.jsonl that Weaklink wrote. Pass `data` if the file was already read.
 
-    `data` is the file's content where the caller has read it already.
+    Raises:
+        HistoryError: If the file is invalid. The message names the file and line.
     """
     data = Path(path).read_bytes() if data is None else data
     return try_load_columnar(data, node_states, require_native=True) or load_line_by_line(
@@ -369,8 +428,10 @@ def try_load_columnar(
     *,
     require_native: bool = False,
 ) -> History | None:
-    """The history of a long file, if it can be read as columns: see
-    harness.history.formats.jsonl_columnar."""
+    """Load a history with the columnar fast path; see `jsonl_columnar.read_columns`.
+
+    Return None if the file is small or the fast path does not support it.
+    """
     if len(data) < COLUMNAR_MIN_BYTES:
         return None
     from weaklink.harness.history.formats.jsonl_columnar import read_columns
@@ -382,7 +443,7 @@ def try_load_columnar(
 def load_line_by_line(
     data: bytes, source: str, node_states: Mapping[NodeId, NodeState] | None = None
 ) -> History:
-    """The history of any lines that have all that ours have; raises HistoryError."""
+    """Decode JSON lines that have all required fields of `Op`. Raises HistoryError."""
     with gc_paused():
         try:
             ops = _DECODER.decode_lines(data)
@@ -394,14 +455,14 @@ def load_line_by_line(
 
 
 def _line_numbers(data: bytes, op_count: int) -> list[int] | None:
-    """The line of each op, or None where there are no blank lines and so nothing to count."""
+    """Return the line number of each op, or None if there are no blank lines."""
     if data.count(b"\n") + (not data.endswith(b"\n")) == op_count:
         return None
     return [number for number, line in enumerate(data.split(b"\n"), 1) if line.strip()]
 
 
 def _decode_each_line(data: bytes, source: str) -> list[Op]:
-    """Line by line, to name the bad one."""
+    """Decode the lines one at a time, so that a HistoryError can name the invalid one."""
     ops = []
     raw_lines = data.split(b"\n")
     for line_number, line in enumerate(raw_lines, 1):
@@ -420,13 +481,15 @@ def _decode_each_line(data: bytes, source: str) -> list[Op]:
 def json_decode_error(
     error: Exception, line: bytes, location: SourceLocation, *, is_truncated: bool = False
 ) -> HistoryError:
-    """What is wrong with a line of JSON, of which decoding says `error`; `is_truncated` if it is the last
-    of its file, and was not ended."""
-    message = "the last line is cut short" if is_truncated else str(error)
+    """Convert an error from decoding a JSON line to a HistoryError.
+
+    `is_truncated` means that this is the last line of the file and has no newline.
+    """
+    message = "the last line is truncated" if is_truncated else str(error)
     if isinstance(error, RecursionError):
         message = "nested too deeply"
     elif isinstance(error, msgspec.ValidationError):
-        with suppress(*JSON_DECODE_ERRORS):  # else it is no whole line
+        with suppress(*JSON_DECODE_ERRORS):  # The line may also be incomplete.
             fields = msgspec.json.decode(line)
             message = f"{error}{_misspelled_field_hint(str(error), fields)}"
     return HistoryError.from_location(
@@ -435,20 +498,24 @@ def json_decode_error(
 
 
 def _misspelled_field_hint(error: str, fields: Any) -> str:
-    """Which field may be meant to be the one that is missing, as the end of a sentence."""
+    """Return a message suffix that names a likely misspelling of a missing field, or ""."""
     _, is_missing, name = error.partition("missing required field ")
     unknown_fields = (
         [field for field in fields if field not in Op.__struct_fields__] if is_missing else []
     )
     matches = get_close_matches(name.strip("`"), unknown_fields, n=1)
-    return f" (it has `{matches[0]}`)" if matches else ""
+    return f" (found `{matches[0]}` instead)" if matches else ""
 
 
 def validate_op_types(
     ops: list[Op], source: str, line_numbers: Sequence[int] | None = None
 ) -> list[Op]:
-    """Returns the ops. Raises HistoryError where a type is none of the four, or a process is named
-    that is neither the nemesis nor a watch (only numbered ones are clients)."""
+    """Validate the type and process of each op, and return `ops`.
+
+    Raises:
+        HistoryError: If a type is unknown, or a process is a string other than "nemesis" or
+            "watch".
+    """
     known = frozenset(OP_TYPES)
     if {op.type for op in ops} <= known and {type(op.process) for op in ops} == {int}:
         return ops

@@ -1,8 +1,8 @@
-"""Values as whole numbers, and the lines of a history in that form. Nothing here needs NumPy.
+"""Encode values and history events as integers. This module does not need NumPy.
 
-A value has two *codes*. A list of two has the code of each member. Any other value has its own
-code, and ABSENT. A whole number is its own code, and null is NULL. All other values are *objects*,
-which are kept in a list: the code says where.
+A value is encoded as two *codes*. A two-element list has the code of each element. Any other value
+has its code followed by ABSENT. An integer is its own code, and null is NULL. All other values are
+*objects*, which are stored in a list; their code encodes the index.
 """
 
 from __future__ import annotations
@@ -17,22 +17,30 @@ from msgspec.structs import replace
 from weaklink.harness.history.op import FAIL, INFO, OP_TYPES, Op
 
 NULL = -(1 << 62)
-ABSENT = NULL - 1  # nothing at all: a key that is not there, or the second code of what is no pair
-INLINE_INT_LIMIT = 1 << 60  # whole numbers from here on, or as far below 0, are objects
+ABSENT = NULL - 1  # A missing key, or the second code of a value that is not a pair.
+INLINE_INT_LIMIT = 1 << 60  # Integers of this magnitude or more are stored as objects.
 
 _TYPE_CODES = {name: index for index, name in enumerate(OP_TYPES)}
-_NON_CLIENT_PLACEHOLDER = Op(-1, 0, 0, INFO, "")  # stands for a line that is no client's
+_NON_CLIENT_PLACEHOLDER = Op(-1, 0, 0, INFO, "")  # Replaces each non-client event.
 
-# an object's identity, and the form to keep it in
+# Returns a hashable identity for an object, and the form in which to store it.
 IdentityFunction = Callable[[Any], tuple[Hashable, Any]]
 
 
 class EventColumns(NamedTuple):
-    """Lists or arrays with a place for each line.
+    """Lists or arrays with one entry per event.
 
-    `type` is a place in TYPES, and lines that are no client's count as `info`. `f` and `error` are
-    places in those of CodedLines. `process` and `key` are codes, `value_a` and `value_b` the codes of the
-    value, `observed_a` and `observed_b` of what was observed. `partner` is as in a History.
+    Attributes:
+        type: An index into `OP_TYPES`. Non-client events count as info.
+        f: An index into `EncodedEvents.f_names`.
+        error: An index into `EncodedEvents.errors`.
+        process: The code of the process.
+        key: The code of the key.
+        value_a: The first code of the value.
+        value_b: The second code of the value.
+        observed_a: The first code of `Op.observed`.
+        observed_b: The second code of `Op.observed`.
+        partner: The index of the matching invocation or completion, or -1.
     """
 
     type: Any
@@ -47,12 +55,18 @@ class EventColumns(NamedTuple):
     partner: Any
 
 
-COLUMN_TYPECODES = "biiqqqqqqq"  # of Lines, as `array` and NumPy have them: int8, int32 and int64
+COLUMN_TYPECODES = "biiqqqqqqq"  # For `EventColumns`: b is int8, i is int32 and q is int64.
 
 
 class EncodedEvents(Struct, frozen=True):
-    """Lines, and what their numbers stand for. `errors` are the codes of errors: the first is None,
-    and "" stands for any that is no text."""
+    """Encoded events, with the tables needed to decode them.
+
+    Attributes:
+        columns: The events.
+        f_names: The function names.
+        errors: The error codes. The first is None, and "" represents any code that is not a string.
+        objects: The values that are neither small integers nor null.
+    """
 
     columns: EventColumns
     f_names: Sequence[str]
@@ -61,8 +75,9 @@ class EncodedEvents(Struct, frozen=True):
 
 
 class ValueInterner:
-    """Gives values their codes, and keeps the `objects` among them. Texts need no `identify`:
-    without one, any other object raises ValueError.
+    """Assigns codes to values, and stores those that need a table entry in `objects`.
+
+    Without `identify`, encoding an object other than a string raises ValueError.
 
     >>> codes = ValueInterner()
     >>> codes.encode_atom(7), decode_value(*codes.encode_pair(["x", None]), codes.objects)
@@ -75,7 +90,7 @@ class ValueInterner:
         self._codes: dict[Hashable, int] = {}
 
     def encode_atom(self, value: Any) -> int:
-        """The code of a value that is not taken apart."""
+        """Return the single code of a value, without splitting a pair."""
         if type(value) is int and -INLINE_INT_LIMIT < value < INLINE_INT_LIMIT:
             return value
         if value is None:
@@ -83,7 +98,7 @@ class ValueInterner:
         identity = value
         if type(value) is not str:
             if self._identify is None:
-                raise ValueError("not a whole number, a text or null")
+                raise ValueError("not an integer, a string or null")
             identity, value = self._identify(value)
         code = self._codes.get(identity)
         if code is None:
@@ -92,13 +107,13 @@ class ValueInterner:
         return code
 
     def encode_pair(self, value: Any) -> tuple[int, int]:
-        """Both codes of a value."""
+        """Return both codes of a value."""
         if type(value) in (list, tuple) and len(value) == 2:
             return self.encode_atom(value[0]), self.encode_atom(value[1])
         return self.encode_atom(value), ABSENT
 
     def encode_column(self, values: list[Any]) -> tuple[list[int], list[int]]:
-        """The first codes of many values, and their second codes. The list is changed."""
+        """Return the first codes and the second codes of `values`, overwriting that list."""
         seconds = [ABSENT] * len(values)
         for i, value in enumerate(values):
             if value is None:
@@ -109,12 +124,12 @@ class ValueInterner:
 
 
 def object_code(index: int) -> int:
-    """The code of the object at this place."""
+    """Return the code of the object at `index` in the object list."""
     return ABSENT - 1 - index
 
 
 def decode_value(a: int, b: int, objects: Sequence[Any]) -> Any:
-    """The value that has these two codes. A pair is a tuple."""
+    """Decode a value from its two codes. A pair is returned as a tuple."""
     first = a if a > NULL else None if a == NULL else objects[ABSENT - 1 - a]
     return first if b == ABSENT else (first, decode_value(b, ABSENT, objects))
 
@@ -122,7 +137,7 @@ def decode_value(a: int, b: int, objects: Sequence[Any]) -> Any:
 def encode_events(
     ops: Sequence[Op], partner: Sequence[int], identify: IdentityFunction | None = None
 ) -> EncodedEvents:
-    """The lines of these ops. Raises ValueError as Codes does."""
+    """Encode ops as integer columns. Raises ValueError as `ValueInterner` does."""
     interner = ValueInterner(identify)
     ops = [_NON_CLIENT_PLACEHOLDER if isinstance(op.process, str) else op for op in ops]
     f_codes = {f: index for index, f in enumerate(dict.fromkeys([op.f for op in ops]))}
@@ -144,5 +159,5 @@ def encode_events(
 
 
 def pack_columns(events: EncodedEvents) -> EncodedEvents:
-    """The same lines with arrays for lists: they take less room, and NumPy need not copy them."""
+    """Convert the columns to `array`s, which are compact and which NumPy need not copy."""
     return replace(events, columns=EventColumns(*map(array, COLUMN_TYPECODES, events.columns)))

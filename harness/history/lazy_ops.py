@@ -1,4 +1,4 @@
-"""The ops of a long file, which are only read where somebody looks at them."""
+"""Decode the ops of a large JSON Lines file on demand."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.integer_encoding import ABSENT
 from weaklink.harness.history.op import Op
 
-_MAX_LAZY_OPS = 1_000  # ops that are read one by one; who asks for more gets them all
+_MAX_LAZY_OPS = 1_000  # After this many individual accesses, all ops are decoded.
 _DECODER = msgspec.json.Decoder(Op)
 
 
 class UnindexedOp(Op, frozen=True, kw_only=True, gc=False):
-    """An op as others write it, perhaps without index and time."""
+    """An imported op whose `index` and `time` may be missing."""
 
     index: int = ABSENT
     time: Nanos = ABSENT
@@ -29,13 +29,18 @@ _UNINDEXED_DECODER = msgspec.json.Decoder(UnindexedOp)
 
 
 def with_index_and_time(op: UnindexedOp, index: int, time: Nanos) -> Op:
-    """The op of a line with this index and time."""
-    return Op(index, time, *astuple(op)[:-2])  # which are its last fields
+    """Convert an `UnindexedOp` to an `Op` with the given index and time."""
+    return Op(index, time, *astuple(op)[:-2])  # `index` and `time` are the last fields.
 
 
 class LazyOps(Sequence[Op]):
-    """The ops of lines that are known to be good; `bounds` says where each line begins, and then
-    where one after the last would. With `times` they have these, and are numbered as they stand."""
+    """A sequence of ops that are decoded from already validated JSON lines on first access.
+
+    Args:
+        data: The content of the file.
+        line_offsets: The offset of each line, followed by the offset at which another would start.
+        times: If given, the ops get these times and are numbered in file order.
+    """
 
     def __init__(self, data: bytes, line_offsets: Any, times: Any = None) -> None:
         self._data = data

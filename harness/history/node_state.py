@@ -10,9 +10,14 @@ NodeId = str
 
 
 class NodeState(Struct, frozen=True):
-    """What a node holds at the end of a run: its committed log (JSON-able entries, oldest first),
-    its state (JSON-able), and `digest`, equal on two nodes exactly if their states are. Nodes hold
-    replicas of one thing where their `group` is the same; others are not compared."""
+    """The state of a node at the end of a run.
+
+    Attributes:
+        log: The committed log entries, JSON-compatible and oldest first.
+        state: The replicated state, JSON-compatible.
+        digest: A hash that is equal on two nodes exactly if their states are.
+        group: The replica group. Only nodes in the same group are compared.
+    """
 
     log: list[Any]
     state: Any

@@ -1,4 +1,4 @@
-"""An operation: what a client asked or was told, one line of a history."""
+"""The `Op` type, which represents one event of a history, and its constructors."""
 
 from __future__ import annotations
 
@@ -15,28 +15,42 @@ FAIL = "fail"
 INFO = "info"
 OP_TYPES = (INVOKE, OK, FAIL, INFO)
 
-NODE_REPORT_FS = ("role", "state")  # the f of lines in which nodes speak of themselves
+NODE_REPORT_FS = ("role", "state")  # The `f` of events in which nodes report on themselves.
 
 NEMESIS = "nemesis"
 WATCH = "watch"
-PROPERTY_F = "promise"  # the f of lines in which a question is answered that a promise depends on
-LOGGED_F, ASSERTION_F = "logged", "assertion"  # the f of lines with what nodes wrote to their files
-NO_TERM = "no term"  # in the value of a role: nobody was elected for its epoch
+PROPERTY_F = "promise"  # The `f` of events that record the result of a property's query.
+LOGGED_F, ASSERTION_F = "logged", "assertion"  # The `f` of events read from nodes' files.
+NO_TERM = "no term"  # In a role event: the epoch is not an election term.
 
 ProcessId = int | str
 
-JSON_DECODE_ERRORS = (MsgspecError, UnicodeDecodeError, RecursionError)  # of a line of JSON
+JSON_DECODE_ERRORS = (MsgspecError, UnicodeDecodeError, RecursionError)
 
 
 class Op(Struct, frozen=True, gc=False):
-    """One line of a history. Field names are Jepsen's, so its tools can read our files.
+    """One event of a history: an invocation, a completion or an observation.
 
-    `index` and `time` (ns since the run's start) are -1 until the interpreter records the line.
-    `type` is invoke, ok (must have taken effect), fail (must not) or info (either way). A read
-    invokes with value None, a cas with (old, new). Fields that are UNSET are left out of files:
-    `key`, `node` (at an invocation: ask this one; at a completion: who answered), `session`, `seq`,
-    `position` (zxid, log index or version of the reply) and `observed` (what a refused
-    compare-and-set saw; in the workload `causal` the position of the client's last answer before).
+    The field names are Jepsen's, so its tools can read Weaklink's files. Fields that are UNSET are
+    omitted from files.
+
+    Attributes:
+        index: The position in the history, or -1 until the event is recorded.
+        time: Nanoseconds since the start of the run, or -1 until the event is recorded.
+        process: The client's process number, "nemesis" for a fault, or "watch" for an observation.
+        type: "invoke", "ok" (took effect), "fail" (did not take effect) or "info" (indeterminate).
+        f: The name of the operation, such as "read", "write" or "cas".
+        value: The argument of an invocation, or the result of a completion. A read is invoked with
+            None, and a cas with `(old, new)`.
+        error: Why the operation did not complete ok: a code, or `[code, detail]`.
+        key: The key, if the workload has several objects.
+        node: In an invocation, the node to send the request to. In a completion, the node that
+            responded.
+        session: The client's session.
+        seq: The sequence number of the request in its session.
+        position: The zxid, log index or version in the response.
+        observed: The value that a failed compare-and-set found. In the `causal` workload, the
+            position of the client's previous response.
     """
 
     index: int
@@ -55,12 +69,12 @@ class Op(Struct, frozen=True, gc=False):
 
     @property
     def is_client(self) -> bool:
-        """Whether a client process did this, not the nemesis nor a watch."""
+        """Whether the event belongs to a client operation, not a fault or an observation."""
         return isinstance(self.process, int)
 
     @property
     def code(self) -> Any:
-        """The code of the error; None where there is no error."""
+        """The code in `error`, or None if there is no error."""
         return error_code(self.error)
 
 
@@ -84,7 +98,7 @@ def failed_index(error: Any) -> int | None:
 
 
 def error_code(error: Any) -> Any:
-    """The code of an error, which is the code alone or [code, detail].
+    """Return the code of an op's error, which is either a code or `[code, detail]`.
 
     >>> error_code(["no-node", "operation 2"]), error_code("timeout"), error_code(UNSET)
     ('no-node', 'timeout', None)
@@ -103,34 +117,78 @@ def invoke(
     node: str | UnsetType = UNSET,
     time: Nanos = -1,
 ) -> Op:
-    """An invocation that is not in a history yet.
+    """Create an invocation.
 
-    A generator leaves `process` -1 for "any free process", which the interpreter then fills in.
+    Args:
+        f: The name of the operation, such as "read".
+        value: The argument.
+        process: The client process. With -1, the interpreter assigns any free process.
+        key: The key, if the workload has several objects.
+        node: The node to send the request to. The default is the client's home node.
+        time: The time in nanoseconds. With -1, it is set when the event is recorded.
+
+    Returns:
+        An op of type "invoke", with index -1.
     """
     return Op(-1, time, process, INVOKE, f, value, UNSET, key, node)
 
 
 def ok(op: Op, value: Any = None, **fields: Any) -> Op:
-    """The completion of `op`: it took effect, with this value (the reply of a read)."""
+    """Create the completion of an operation that took effect.
+
+    Args:
+        op: The invocation.
+        value: The result, such as the value that was read.
+        **fields: Other `Op` fields to set, such as `node` or `position`.
+
+    Returns:
+        A copy of `op` with type "ok".
+    """
     return replace(op, type=OK, value=value, **fields)
 
 
 def fail(op: Op, error: Any, **fields: Any) -> Op:
-    """The completion of `op`: it certainly did not take effect, and `error` says why."""
+    """Create the completion of an operation that certainly did not take effect.
+
+    Args:
+        op: The invocation.
+        error: The reason: a code such as "not-leader", or `[code, detail]`.
+        **fields: Other `Op` fields to set, such as `node` or `observed`.
+
+    Returns:
+        A copy of `op` with type "fail".
+    """
     return replace(op, type=FAIL, error=error, **fields)
 
 
 def observation(f: str, value: Any, **fields: Any) -> Op:
-    """A line that completes nothing: f "watch" with value [type, path], type one of created,
-    deleted, changed, child; f "session" with value opened, moved, closed or expired; f "role" with
-    what a node says it is, and under which epoch: ["leader", 3]; or f "state" with what it begins,
-    such as "joining", or another moment (harness/faults/triggers.py), which generators hear and no
-    history has; f "promise" with {"promise": its sentence, "asked": when (ns), "answer": ...} or,
-    where there was none, "error"; f "logged" and "assertion" as harness/runner/log_monitor.py makes
-    them. Give `session`, `node` and `position` where they are known."""
+    """Create an event that completes no operation.
+
+    The value depends on `f`:
+
+    - "watch": `[type, path]`, where the type is "created", "deleted", "changed" or "child".
+    - "session": "opened", "moved", "closed" or "expired".
+    - "role": a node's role and epoch, such as `["leader", 3]`.
+    - "state": a state such as "joining", or another trigger. Generators see it; it is not recorded.
+    - `PROPERTY_F`: a dict with the property's name, the query time in ns, and the result or error.
+    - "logged" and "assertion": see harness/runner/log_monitor.py.
+
+    Set `session`, `node` and `position` in `fields` if they are known.
+    """
     return Op(-1, -1, WATCH, INFO, f, value, **fields)
 
 
 def info(op: Op, error: Any, **fields: Any) -> Op:
-    """The completion of `op`: nobody knows whether it took effect; its process retires."""
+    """Create the completion of an operation whose outcome is unknown.
+
+    The operation may take effect at any later time, so its process is not used again.
+
+    Args:
+        op: The invocation.
+        error: The reason: a code such as "timeout", or `[code, detail]`.
+        **fields: Other `Op` fields to set, such as `node`.
+
+    Returns:
+        A copy of `op` with type "info".
+    """
     return replace(op, type=INFO, error=error, **fields)

@@ -1,4 +1,4 @@
-"""A history that a program of one's own records, as its threads or tasks go on."""
+"""Record a history from the threads or asyncio tasks of a user's program."""
 
 from __future__ import annotations
 
@@ -18,37 +18,45 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 
-READ_OPS = frozenset({"read", "get", "elements", "dequeue", "pop"})  # they answer with a value
+READ_OPS = frozenset({"read", "get", "elements", "dequeue", "pop"})  # These must set a result.
 _NO_RESULT: Any = object()
 
 
 class PendingOp:
-    """An operation that is being done. `value` is what it was answered: set it where that is not
-    what was asked with, and always for what reads."""
+    """An operation in progress, as yielded by `HistoryRecorder.op`.
+
+    Attributes:
+        value: The result. It defaults to the argument, except for reads, which must set it.
+        error: The error passed to `fail`, or None.
+    """
 
     def __init__(self, value: Any) -> None:
         self.value = value
         self.error: str | None = None
 
     def fail(self, error: str) -> None:
-        """It certainly did nothing, such as a compare-and-set that found another value
-        ("precondition-failed")."""
+        """Mark the operation as certainly having had no effect.
+
+        Args:
+            error: The error code, such as "precondition-failed" for a compare-and-set that found
+                another value.
+        """
         self.error = error
 
 
 class HistoryRecorder:
-    """What threads or asyncio tasks ask of a store, and what they are answered.
+    """Records the operations of concurrent threads or asyncio tasks as a history.
 
-        history = Recording()
+    Example:
+        history = HistoryRecorder()
         with history.op("write", 5):
             store.write(5)
         with history.op("read") as op:
             op.value = store.read()
         assert check(history.ops, "register").verdict == "valid"
 
-    An exception leaves the block as it always does, and the operation's outcome open: perhaps it
-    was done. Values are kept as they are when the block begins and ends, whatever becomes of a list
-    later. `ops` are the lines so far, with times in ns from when the recording was made.
+    Attributes:
+        ops: The events so far. Their times are in nanoseconds since the recorder was created.
     """
 
     def __init__(self) -> None:
@@ -56,14 +64,28 @@ class HistoryRecorder:
         self._start = time.monotonic_ns()
         self._lock = threading.Lock()
         self._process_ids = count()
-        # The process of each thread or task that does nothing now.
+        # The process number of each thread or task that has no pending operation.
         self._idle_processes: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
 
     @contextmanager
     def op(self, f: str, value: Any = None, *, key: Any = UNSET) -> Iterator[PendingOp]:
-        """Record an operation: `f` is a word of the model ("read", "write", "cas"), `value` what it
-        is asked with; `key` says of which object, where there are several. Raises UserError where a
-        read ends, and nobody has said what was read."""
+        """Record an invocation on entering a `with` block, and its completion on leaving it.
+
+        If the block raises an exception, the operation is recorded as indeterminate and the
+        exception propagates. Mutable arguments and results are copied, so later changes do not
+        affect the history.
+
+        Args:
+            f: The name of the operation in the model, such as "read", "write" or "cas".
+            value: The argument.
+            key: The key, if there are several objects.
+
+        Yields:
+            The pending operation. Set its `value` to the result, or call its `fail` method.
+
+        Raises:
+            UserError: If a read ends without a result.
+        """
         caller = _current_task_or_thread()
         value, key = snapshot_value(value), snapshot_value(key)
         with self._lock:
@@ -81,15 +103,18 @@ class HistoryRecorder:
         if pending.error is not None:
             self._record_completion(fail(invocation, pending.error), caller)
         elif pending.value is _NO_RESULT:
-            self._record_completion(info(invocation, "nobody said what was read"))
+            self._record_completion(info(invocation, "the result of the read was not set"))
             raise UserError(
-                f"{f}: say what was read: `with history.op({f!r}) as op: op.value = ...`"
+                f"{f}: the result was not set; write `with history.op({f!r}) as op: op.value = ...`"
             )
         else:
             self._record_completion(ok(invocation, snapshot_value(pending.value)), caller)
 
     def _record_completion(self, op: Op, caller: Any = None) -> None:
-        """Add a completion; after one that leaves the outcome open, who asked is a new process."""
+        """Append a completion, and let the thread or task `caller` reuse its process number.
+
+        `caller` is None after an indeterminate outcome, so that the process is retired.
+        """
         with self._lock:
             self._append(op)
             if caller is not None:
@@ -102,7 +127,7 @@ class HistoryRecorder:
 
 
 def snapshot_value(value: Any) -> Any:
-    """A value that stays as it is now: lists, dicts and sets are copied, at any depth.
+    """Copy the mutable containers in a value recursively, so later changes do not affect it.
 
     >>> replica = {"a": [1]}
     >>> read = snapshot_value([replica, replica.keys()])
@@ -114,15 +139,14 @@ def snapshot_value(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: snapshot_value(part) for name, part in value.copy().items()}
     if isinstance(value, list | KeysView | ValuesView):
-        return [snapshot_value(part) for part in list(value)]  # at once, whatever other threads do
+        return [snapshot_value(part) for part in list(value)]  # `list` copies atomically.
     if isinstance(value, tuple):
         return tuple(map(snapshot_value, value))
     return value.copy() if isinstance(value, set | bytearray | deque) else value
 
 
 def _current_task_or_thread() -> Any:
-    """The task or thread that this is."""
     try:
         return asyncio.current_task() or threading.current_thread()
-    except RuntimeError:  # no loop runs here
+    except RuntimeError:  # No event loop is running.
         return threading.current_thread()

@@ -1,11 +1,11 @@
-"""Break a replicated system, record what its clients saw, and judge it.
+"""A Jepsen-style fault-injection harness with a linearizability checker.
 
-from weaklink import CasRegister, check
-check("history.jsonl", CasRegister()).verdict
+    from weaklink import CasRegisterModel, check
 
-These names are for other projects (docs/how-to/: library.md, adapter.md, protocol.md); the rooms
-beside this file are inside, and may change. A name is imported when it is first asked for, so that
-`import weaklink` takes no time, and a node of a run needs no NumPy.
+    check("history.jsonl", CasRegisterModel()).verdict
+
+The names exported here are the public API. All subpackages are internal and may change. Names are
+imported lazily, so that `import weaklink` is fast and node processes do not load NumPy.
 """
 
 from __future__ import annotations

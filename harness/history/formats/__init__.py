@@ -1,1 +1,1 @@
-"""Readers of histories: our own lines, Jepsen's EDN and logs."""
+"""Readers and writers for history formats: JSON Lines, EDN, Jepsen logs, CSV and others."""

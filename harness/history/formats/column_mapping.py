@@ -1,4 +1,4 @@
-"""What `--columns` says: which column of a table holds what, and what the words in it mean."""
+"""Parse `--columns`, which maps a table's columns and values to operation fields."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.history.op import OP_TYPES
 
-# What a column can hold, with the names by which it is found if the user gives none.
+# The column names that are recognized for each field, unless the user specifies one.
 DEFAULT_COLUMN_NAMES = {
     "process": ("process", "process_id", "client", "client_id", "worker"),
     "f": ("f", "op", "operation", "span.name"),
@@ -32,10 +32,18 @@ _PATTERN_GROUPS = ("f", "type", "only", "skip")
 
 
 class ColumnMapping:
-    """Pairs `NAME=TEXT`, separated by commas; or the path of a file with one on each line.
+    """The parsed value of `--columns`.
 
-    `settings` has the columns by what they hold, and the options `unit` and `values`. `pattern_groups` has the
-    patterns of `f.NAME`, `type.NAME`, `only.COLUMN` and `skip.COLUMN`. Raises UserError.
+    Args:
+        text: Comma-separated `NAME=TEXT` pairs, or the path of a file with one pair per line.
+
+    Attributes:
+        settings: The column for each field, and the options `unit` and `values`.
+        pattern_groups: The glob patterns of `f.NAME`, `type.NAME`, `only.COLUMN` and `skip.COLUMN`,
+            by prefix and then by name.
+
+    Raises:
+        UserError: If the specification is invalid.
 
     >>> names = ColumnMapping("f=verb, f.read=GET*, f.read=HEAD")
     >>> names.settings, names.translate("f", "GET /a"), names.translate("f", "PUT /a")
@@ -64,12 +72,12 @@ class ColumnMapping:
                 raise UserError(f"{location}: {name} is given twice")
 
     def translate(self, group: str, cell: Any) -> str | None:
-        """The `f` or `type` that the user gave to this word."""
+        """Return the `f` or `type` (selected by `group`) whose patterns match a cell, or None."""
         members = self.pattern_groups[group].items()
         return next((name for name, patterns in members if _matches_any(cell, patterns)), None)
 
     def accepts_row(self, cells: Mapping[str, Any]) -> bool:
-        """Whether a row passes `only` and `skip`."""
+        """Return whether a row passes the `only` and `skip` filters."""
         only, skip = (
             [
                 _matches_any(cells.get(column), patterns)
@@ -81,7 +89,7 @@ class ColumnMapping:
 
 
 def _read_pairs(text: str | Path) -> list[tuple[str, str]]:
-    """Each pair, after the place where it stands."""
+    """Return `(location, pair)` for each `NAME=TEXT` pair in the argument or its file."""
     if isinstance(text, str) and ("=" in text or not text):
         return [("--columns", pair) for pair in text.split(",") if pair.strip()]
     if not Path(text).is_file():

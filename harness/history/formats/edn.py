@@ -1,7 +1,7 @@
-"""EDN, the notation of Jepsen's histories: a small reader, and a writer of ops.
+"""Read and write EDN, the format of Jepsen's histories.
 
-Keywords are read as plain strings, lists and vectors as lists, records and other tagged values as
-what they hold. Every error names the line.
+Keywords are read as strings, lists and vectors as lists, and records and other tagged values as
+their contents. Every error includes the line number.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _TOKEN = re.compile(
       |(?P<bad>\S))?""",
     re.VERBOSE | re.DOTALL,
 )
-# A map of words, plain strings and vectors of words: nearly every line of a history.
+# A map of atoms, strings without escapes, and vectors of atoms. Most history lines match.
 _PLAIN_MAP = re.compile(
     r"""\{(?:[\s,]++|"[^"\\]*+"|\[[^\[\]{}()"\\;\#^]*+\]|[^\s,"\[\]{}()\\;\#^]++)*+\}"""
 )
@@ -50,13 +50,13 @@ _NON_FINITE_FLOATS = {"inf": "##Inf", "-inf": "##-Inf", "nan": "##NaN"}
 
 
 class EdnKeyword(str):
-    """A keyword, without its colon; otherwise a string like any other."""
+    """An EDN keyword, without its colon. It behaves like any other string."""
 
     __slots__ = ()
 
 
 class EdnReader:
-    """Reads forms out of a text, keeping track of where each began."""
+    """An EDN parser that tracks the offset of each form, for error messages."""
 
     def __init__(self, text: str, source: str = "edn", first_line: int = 1) -> None:
         self._text = text
@@ -67,19 +67,19 @@ class EdnReader:
         self._atom_cache: dict[str, Any] = {}
 
     def line_number(self, offset: int) -> int:
-        """The number of the line that holds this place of the text."""
+        """Return the number of the line that contains a character offset."""
         if self._newline_offsets is None:
             self._newline_offsets = [m.start() for m in re.finditer("\n", self._text)]
         return self._first_line + bisect_right(self._newline_offsets, offset - 1)
 
     def iter_forms(self) -> Iterator[tuple[int, Any]]:
-        """Every form at the top level, with the place where it began."""
+        """Yield `(offset, form)` for each top-level form."""
         while (token := self._next_token()) is not None:
             if not self._skip_discard(token):
                 yield self._read_form_with_offset(token)
 
     def iter_records(self) -> Iterator[tuple[int, Any]]:
-        """The forms of a file of ops: its top level, or the members of the one list it is."""
+        """Yield `(offset, form)` for each top-level form, or each item of an enclosing list."""
         token = self._next_token()
         if token is None or token.group() is None:
             return
@@ -94,11 +94,11 @@ class EdnReader:
         self._expect_closer(inner, closer, open_offset)
         if self._next_token() is not None:
             raise self._syntax_error(
-                self._token_start, "something follows the end of the list of operations"
+                self._token_start, "unexpected content after the list of operations"
             )
 
     def _next_token(self) -> re.Match[str] | None:
-        """The next token, or None at the end of the text."""
+        """Consume and return the next token, or None at the end of the input."""
         match = _TOKEN.match(self._text, self._offset)
         assert match is not None  # every part of the pattern is optional
         self._offset = match.end()
@@ -108,29 +108,31 @@ class EdnReader:
         if match.lastgroup == "bad":
             if match["bad"] == '"':
                 raise self._syntax_error(
-                    self._token_start, "a string is not closed: the file is cut short"
+                    self._token_start, "unterminated string: the file is truncated"
                 )
             raise self._syntax_error(self._token_start, f"unexpected {match['bad']!r}")
         return match
 
     def _next_nested_token(self, open_offset: int) -> re.Match[str]:
-        """The next token of a collection that began at `open_offset`."""
+        """Consume the next token inside the form at `open_offset`. Raise at the end of input."""
         token = self._next_token()
         if token is None:
             raise self._syntax_error(
-                open_offset, f"the file ends inside what begins here: {self._excerpt(open_offset)}"
+                open_offset,
+                "unexpected end of file in the form that starts here: "
+                f"{self._excerpt(open_offset)}",
             )
         return token
 
     def _skip_discard(self, token: re.Match[str]) -> bool:
-        """Whether this is `#_`, whose form is then read and thrown away."""
+        """If the token is `#_`, skip the form that follows it and return True."""
         if token.lastgroup != "open" or token["open"] != "#_":
             return False
         self._read_form_with_offset(self._next_nested_token(self._token_start))
         return True
 
     def _read_form_with_offset(self, token: re.Match[str]) -> tuple[int, Any]:
-        """The form that begins with this token, with the place where it began."""
+        """Parse the form that starts with `token`, and return `(offset, form)`."""
         start = self._token_start
         try:
             return start, self._read_form(token)
@@ -153,7 +155,7 @@ class EdnReader:
         open_offset, closer = self._token_start, _CLOSING_DELIMITERS.get(opener, "")
         if opener == "{" and (plain := _PLAIN_MAP.match(self._text, open_offset)):
             return self._read_plain_map(plain)
-        if opener == "#_":  # discard where a value is wanted: the value is the form after it
+        if opener == "#_":  # Skip the discarded form, and return the next one.
             self._read_form(self._next_nested_token(open_offset))
             return self._read_form(self._next_nested_token(open_offset))
         items: list[Any] = []
@@ -171,8 +173,8 @@ class EdnReader:
         if token["close"] != closer:
             raise self._syntax_error(
                 self._token_start,
-                f"{token['close']!r} where {closer!r} should close what line "
-                f"{self.line_number(open_offset)} opens",
+                f"expected {closer!r} to close the collection from line "
+                f"{self.line_number(open_offset)}, got {token['close']!r}",
             )
 
     def _build_map(self, items: list[Any], open_offset: int) -> dict[Any, Any]:
@@ -185,8 +187,7 @@ class EdnReader:
         }
 
     def _read_plain_map(self, match: re.Match[str]) -> dict[Any, Any]:
-        """Read a map of plain values with one regular expression: three times as fast as token by
-        token."""
+        """Parse a map that matched `_PLAIN_MAP`, about three times faster than token by token."""
         self._offset = match.end()
         items = []
         for token in _PLAIN_TOKEN.findall(match.group(), 1):
@@ -202,7 +203,7 @@ class EdnReader:
         return self._build_map(items, match.start())
 
     def _read_cached_atom(self, atom: str) -> Any:
-        """A word's value, remembered: most words of a history come again and again."""
+        """Parse an atom through a cache, because most atoms in a history repeat."""
         value = self._atom_cache.get(atom, self)
         if value is self:
             value = self._read_atom(atom)
@@ -219,7 +220,7 @@ class EdnReader:
         if first.isdigit() or first in "+-":
             if _NUMBER.match(atom):
                 return self._parse_number(atom)
-        elif first == "#" and atom not in _LITERALS:  # a tag: read what it holds
+        elif first == "#" and atom not in _LITERALS:  # A tag: return the tagged value.
             return self._read_form(self._next_nested_token(self._token_start))
         elif first == "^":  # metadata: drop it
             self._read_form(self._next_nested_token(self._token_start)) if len(atom) == 1 else None
@@ -249,12 +250,13 @@ class EdnReader:
 
 
 def loads(text: str, source: str = "edn", first_line: int = 1) -> list[Any]:
-    """Every form of a text.
+    """Parse all top-level forms of an EDN string.
+
+    Raises:
+        HistoryError: If the string is not valid EDN.
 
     >>> loads('{:f :read, :value nil} [1 2.5 "a"] ; done')
     [{'f': 'read', 'value': None}, [1, 2.5, 'a']]
-
-    Raises HistoryError, naming the line, for what is not EDN.
     """
     return [form for _, form in EdnReader(text, source, first_line).iter_forms()]
 
@@ -274,7 +276,7 @@ def _parse_char(name: str) -> str:
 
 
 def _to_hashable(value: Any) -> Any:
-    """A value as a key of a map: lists become tuples, maps tuples of pairs."""
+    """Make a value hashable: lists become tuples, and maps become tuples of pairs."""
     if isinstance(value, list):
         return tuple(_to_hashable(item) for item in value)
     if isinstance(value, dict):
@@ -286,7 +288,10 @@ _EXTENSION_FIELDS = ("key", "node", "session", "seq", "position", "observed")
 
 
 def encode_edn(op: Op) -> str:
-    """An op as one EDN map, as Jepsen writes it; a keyed value is `[k v]`, our fields come last.
+    """Encode an op as an EDN map in Jepsen's format.
+
+    The value of an op with a key is written as `[key value]`. Weaklink's additional fields come
+    last.
 
     >>> encode_edn(Op(0, 5, 3, "invoke", "write", 7, key="x"))
     '{:process 3, :type :invoke, :f :write, :value ["x" 7], :time 5, :index 0, :key "x"}'
@@ -307,7 +312,7 @@ def encode_edn(op: Op) -> str:
 
 
 def _format_error(error: Any) -> str:
-    """A code is a keyword, as in Jepsen; [code, detail] a vector that begins with one."""
+    """Format an error as Jepsen does: a keyword, or a vector that starts with a keyword."""
     if isinstance(error, (list, tuple)) and error and isinstance(error[0], str):
         return "[" + " ".join([_format_keyword(error[0]), *map(format_edn, error[1:])]) + "]"
     return _format_keyword(error) if isinstance(error, str) else format_edn(error)
@@ -322,12 +327,12 @@ def _format_keyword(text: str) -> str:
 
 
 def format_edn(value: Any) -> str:
-    """A JSON-able value as EDN.
+    """Format a JSON-compatible value or a set as EDN.
 
     >>> format_edn({"a": [1, None, True, 'x"y']})
     '{"a" [1 nil true "x\\\\"y"]}'
     """
-    if type(value) is int:  # most are
+    if type(value) is int:  # The most common case.
         return repr(value)
     if value is None:
         return "nil"
@@ -344,10 +349,10 @@ def format_edn(value: Any) -> str:
         return "[" + " ".join(map(format_edn, value)) + "]"
     if isinstance(value, (set, frozenset)):
         return "#{" + " ".join(sorted(map(format_edn, value))) + "}"
-    raise TypeError(f"no EDN for a {type(value).__name__}")
+    raise TypeError(f"cannot encode a value of type {type(value).__name__} as EDN")
 
 
 def dump_edn(ops: Iterable[Op], path: Path | str) -> None:
-    """Write history.edn: one map a line, as Jepsen does."""
+    """Write ops to a file in the format of Jepsen's history.edn, one map per line."""
     with Path(path).open("w", encoding="utf-8") as out:
         out.writelines(encode_edn(op) + "\n" for op in ops)

@@ -1,9 +1,9 @@
-"""The reports of etcd's robustness tests: what is in them, and how they are read and written.
+"""Read and write the reports of etcd's robustness tests.
 
-A report is a folder with `client-N/operations.json` and `client-N/watch.json`. Each is a sequence
-of JSON objects, on one line each or indented. The format has grown since 2023 and newer versions
-leave out what is zero, so nearly every field has a default. Unknown fields are ignored, except
-among the options of a request: these may change what the right answer is.
+A report is a directory with `client-N/operations.json` and `client-N/watch.json`. Each file is a
+sequence of JSON objects, either one per line or indented. The format has grown since 2023, and
+newer versions omit zero values, so nearly every field has a default. Unknown fields are ignored,
+except in the options of a request, where they could change the correct response.
 """
 
 from __future__ import annotations
@@ -27,27 +27,27 @@ from weaklink.harness.history.op import FAIL, JSON_DECODE_ERRORS, OK
 
 T = TypeVar("T")
 
-REPORT_DIR = "etcd-report"  # in the folder of a run
-WORKLOAD_NAME = "etcd-robustness"  # whose runs have one
-WATCH_F = "follow"  # the f of a watch in our histories
+REPORT_DIR = "etcd-report"  # A subdirectory of the run directory.
+WORKLOAD_NAME = "etcd-robustness"  # The workload that writes a report.
+WATCH_F = "follow"  # The `f` of a watch in Weaklink's histories.
 OPERATIONS_FILE, WATCHES_FILE = "operations.json", "watch.json"
 PUT: Final = "put-operation"
 DELETE: Final = "delete-operation"
 RANGE: Final = "range-operation"
 COMPACTED_ERROR = "mvcc: required revision has been compacted"
 FUTURE_REVISION_ERROR = "mvcc: required revision is a future revision"
-MAX_OBJECT_BYTES = 1 << 30  # bytes of one object: a watch has all its responses in one
+MAX_OBJECT_BYTES = 1 << 30  # Large, because one object holds all responses of a watch.
 _BLOCK_BYTES = 1 << 20
-# bytes that are read at least: the next operations are mostly needed next
+# Operations are usually read in order.
 _READ_AHEAD_BYTES = 1 << 14
-_MAX_OPEN_FILES = 200  # files
-_OBJECT_START = re.compile(rb"\n\{")  # within an indented object, no line begins with a brace
+_MAX_OPEN_FILES = 200
+_OBJECT_START = re.compile(rb"\n\{")  # Within an indented object, no line starts with a brace.
 
 Int64 = Annotated[int, Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
 
 
 class _ReportStruct(Struct, frozen=True, gc=False, rename="pascal", omit_defaults=True):
-    """A part of a report, whose fields have Go's names."""
+    """The base class of report structs, whose JSON field names follow Go's convention."""
 
 
 class ValueOrHash(_ReportStruct, frozen=True):
@@ -58,7 +58,7 @@ class ValueOrHash(_ReportStruct, frozen=True):
 
 
 class EtcdKeyValue(_ReportStruct, frozen=True):
-    """A key as it was read. Older reports have no `version`, and a previous value has no `key`."""
+    """A key-value pair. Older reports have no `version`, and a previous value has no `key`."""
 
     key: str = ""
     value: ValueOrHash = ValueOrHash()
@@ -67,7 +67,7 @@ class EtcdKeyValue(_ReportStruct, frozen=True):
 
 
 class RangeRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
-    """A read of the key `start`, or of all from there to `end`; at `revision`, or else now."""
+    """A read of the key `start`, or of the range up to `end`. Revision 0 means the latest."""
 
     start: str = ""
     end: str = ""
@@ -77,7 +77,7 @@ class RangeRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
 
 
 class PutRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
-    """A write, which ties the key to a lease or to none."""
+    """A write of one key, attached to a lease unless `lease` is 0."""
 
     key: str = ""
     value: ValueOrHash = ValueOrHash()
@@ -85,13 +85,13 @@ class PutRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
 
 
 class DeleteRequest(_ReportStruct, frozen=True, forbid_unknown_fields=True):
-    """The removal of one key."""
+    """A deletion of one key."""
 
     key: str = ""
 
 
 class TxnOperation(_ReportStruct, frozen=True):
-    """One operation within a transaction: `type` says which of the others counts."""
+    """One operation of a transaction. `type` selects the field that applies."""
 
     type: Literal["put-operation", "delete-operation", "range-operation"]
     range: RangeRequest = RangeRequest()
@@ -100,7 +100,10 @@ class TxnOperation(_ReportStruct, frozen=True):
 
 
 class TxnCondition(_ReportStruct, frozen=True, forbid_unknown_fields=True):
-    """That a key has this version, if one is given; else this revision, which is 0 for no key."""
+    """A condition on a key's version if that is nonzero, or else on its revision.
+
+    An expected revision of 0 means that the key does not exist.
+    """
 
     key: str = ""
     expected_revision: int = 0
@@ -115,36 +118,36 @@ class TxnRequest(_ReportStruct, frozen=True):
     failure: tuple[TxnOperation, ...] | None = field(default=None, name="OperationsOnFailure")
 
     def branch(self, failed: bool) -> tuple[TxnOperation, ...]:
-        """The steps that are taken where a condition has failed, or where none has."""
+        """Return the operations of the failure branch if `failed`, else of the success branch."""
         return (self.failure if failed else self.success) or ()
 
 
 class LeaseGrantRequest(_ReportStruct, frozen=True):
-    """The request for a lease. Where it got no answer, the id is 0."""
+    """A request for a lease. The lease ID is 0 if there was no response."""
 
     lease: int = field(default=0, name="LeaseID")
 
 
 class LeaseRevokeRequest(_ReportStruct, frozen=True):
-    """The request to end a lease, and so to delete its keys."""
+    """A request to revoke a lease, which deletes its keys."""
 
     lease: int = field(default=0, name="LeaseID")
 
 
 class CompactRequest(_ReportStruct, frozen=True):
-    """The request to forget all revisions before this one."""
+    """A request to discard all revisions before `revision`."""
 
     revision: Int64 = 0
 
 
-# None: defragment, which changes nothing
+# None represents defragmentation, which changes no data.
 RequestBody = (
     RangeRequest | TxnRequest | LeaseGrantRequest | LeaseRevokeRequest | CompactRequest | None
 )
 
 
 class EtcdRequest(_ReportStruct, frozen=True):
-    """A request: `type` says which of the other fields has it."""
+    """A request. `type` selects the field that holds its body."""
 
     type: Literal["range", "txn", "leaseGrant", "leaseRevoke", "compact", "defragment"]
     range: RangeRequest | None = None
@@ -155,16 +158,16 @@ class EtcdRequest(_ReportStruct, frozen=True):
 
     def __post_init__(self) -> None:
         if self.request is None and self.type != "defragment":
-            raise ValueError(f"a request of type {self.type} does not say what it asks")
+            raise ValueError(f"a request of type {self.type} has no body")
 
     @property
     def request(self) -> RequestBody:
-        """What was asked."""
+        """The body of the request, or None for defragmentation."""
         return self.txn or self.range or self.lease_grant or self.lease_revoke or self.compact
 
 
 class RangeResponse(_ReportStruct, frozen=True):
-    """The answer to a range or to a step: `count` is of all keys, also those beyond a limit."""
+    """The result of a range or a transaction operation. `count` ignores the request's limit."""
 
     kvs: tuple[EtcdKeyValue, ...] | None = field(default=None, name="KVs")
     count: int = 0
@@ -172,16 +175,22 @@ class RangeResponse(_ReportStruct, frozen=True):
 
 
 class TxnResponse(_ReportStruct, frozen=True):
-    """The answer to a transaction: whether a condition failed, and the result of each step."""
+    """The response to a transaction: whether a condition failed, and each operation's result."""
 
     failure: bool = False
     results: tuple[RangeResponse, ...] | None = None
 
 
 class EtcdResponse(_ReportStruct, frozen=True):
-    """An answer, with the store's `revision` after the request. `client_error` is a refusal. With
-    `error` nobody knows whether the request took effect. With `persisted` it did, but the answer is
-    lost; older reports call that `partial_response`."""
+    """The response to a request.
+
+    Attributes:
+        revision: The store's revision after the request.
+        client_error: Set if the request was rejected.
+        error: Set if the outcome is indeterminate.
+        persisted: Whether the request took effect although its response was lost.
+        partial_response: The name of `persisted` in older reports.
+    """
 
     txn: TxnResponse | None = None
     range: RangeResponse | None = None
@@ -198,7 +207,7 @@ class EtcdResponse(_ReportStruct, frozen=True):
 
 
 class EtcdOperation(_ReportStruct, frozen=True, kw_only=True):
-    """A request and its answer, with the times (ns) of both."""
+    """A request and its response, with the call and return times in nanoseconds."""
 
     client_id: int = 0
     input: EtcdRequest
@@ -208,7 +217,7 @@ class EtcdOperation(_ReportStruct, frozen=True, kw_only=True):
 
 
 class EtcdWatchEvent(_ReportStruct, frozen=True):
-    """A change that a watch was told of. The oldest reports have no `is_create`."""
+    """A change that a watch delivered. The oldest reports have no `is_create`."""
 
     type: Literal["put-operation", "delete-operation"]
     key: str = ""
@@ -219,7 +228,7 @@ class EtcdWatchEvent(_ReportStruct, frozen=True):
 
 
 class WatchResponse(_ReportStruct, frozen=True):
-    """Events, or the notice that all events up to `revision` have been sent."""
+    """A batch of events, or a notification that all events up to `revision` were sent."""
 
     events: tuple[EtcdWatchEvent, ...] | None = None
     is_progress_notify: bool = False
@@ -229,7 +238,7 @@ class WatchResponse(_ReportStruct, frozen=True):
 
 
 class WatchRequest(_ReportStruct, frozen=True):
-    """What a watch asked for: a key or a prefix, from `revision` on, or else from now."""
+    """A watch on a key or prefix, starting at `revision`. Revision 0 means the current one."""
 
     key: str = ""
     revision: Int64 = 0
@@ -238,7 +247,7 @@ class WatchRequest(_ReportStruct, frozen=True):
     with_prev_kv: bool = field(default=False, name="WithPrevKV")
 
     def covers_key(self, key: str) -> bool:
-        """Whether changes of this key are asked for."""
+        """Return whether this watch includes changes to `key`."""
         return key.startswith(self.key) if self.with_prefix else key == self.key
 
 
@@ -248,7 +257,7 @@ class _WatchRecord(_ReportStruct, frozen=True):
 
 
 class ReportLocation(Struct, frozen=True):
-    """Where an operation or a watch is written down, and whose it is."""
+    """The file, line and client of an operation or a watch."""
 
     file: str
     line: int
@@ -256,7 +265,7 @@ class ReportLocation(Struct, frozen=True):
 
 
 class _JsonObjectSource(Protocol):
-    """Objects of JSON, each with its place."""
+    """An indexed sequence of encoded JSON objects and their locations."""
 
     def __len__(self) -> int: ...
 
@@ -266,20 +275,23 @@ class _JsonObjectSource(Protocol):
 
 
 class EtcdReport:
-    """The operations and watches of all clients, by number. Each is decoded when it is asked for:
-    a million would not fit into memory. Raises UserError for one that cannot be read."""
+    """The operations and watches of all clients, by index.
+
+    They are decoded on demand, because a million of them would not fit in memory. The methods raise
+    UserError if decoding fails.
+    """
 
     def __init__(self, operations: _JsonObjectSource, watches: _JsonObjectSource) -> None:
         self.operations, self.watches = operations, watches
 
     def read_operation(self, index: int) -> EtcdOperation:
-        """The operation of this number."""
+        """Decode the operation at `index`."""
         return _decode_object(
             _OPERATION_DECODER, self.operations.read_json(index), self.operations, index
         )
 
     def read_watch(self, index: int) -> tuple[WatchRequest, Iterator[WatchResponse]]:
-        """What the watch of this number asked for, and its responses."""
+        """Decode the watch at `index` into its request and an iterator over its responses."""
         watch = _decode_object(_WATCH_DECODER, self.watches.read_json(index), self.watches, index)
         texts = watch.responses or ()
         return watch.request, (
@@ -293,14 +305,17 @@ _RESPONSE_DECODER = msgspec.json.Decoder(WatchResponse)
 
 
 def is_etcd_report(path: Path) -> bool:
-    """Whether this is the folder of a report."""
+    """Return whether `path` is the directory of an etcd robustness report."""
     return any(_find_client_files(path, OPERATIONS_FILE) or _find_client_files(path, WATCHES_FILE))
 
 
 @contextmanager
 def open_report(directory: Path) -> Iterator[EtcdReport]:
-    """The report in a folder. Nothing else in there is read, such as the members' data. Raises
-    UserError."""
+    """Open the report in a directory, ignoring other files such as the members' data.
+
+    Raises:
+        UserError: If the report cannot be read.
+    """
     with (
         closing(_FileObjectSource(directory, OPERATIONS_FILE)) as ops,
         closing(_FileObjectSource(directory, WATCHES_FILE)) as watches,
@@ -309,12 +324,12 @@ def open_report(directory: Path) -> Iterator[EtcdReport]:
 
 
 def report_from_history(history: History) -> EtcdReport:
-    """The report of a run of the workload `etcd-robustness`."""
+    """Convert the history of an `etcd-robustness` run to a report."""
     return EtcdReport(*_split_operations_and_watches(history))
 
 
 def write_report(history: History, directory: Path) -> None:
-    """Write the report of such a run, with a client for each process. Raises OSError."""
+    """Write an `etcd-robustness` history as a report, with one client per process."""
     for name, source in zip(
         (OPERATIONS_FILE, WATCHES_FILE), _split_operations_and_watches(history), strict=True
     ):
@@ -338,28 +353,29 @@ def _decode_object(
 
 
 def _find_client_files(directory: Path, name: str) -> list[Path]:
-    """The files of this name, in the order of their clients' numbers."""
+    """Return each client's file with this name, ordered by client number."""
     return sorted(directory.glob(f"client-*/{name}"), key=lambda path: (len(str(path)), path))
 
 
 class _FileObjectSource:
-    """The objects in all files of one name. Only where each begins is kept in memory."""
+    """The JSON objects in one file of each client. Only their offsets are kept in memory."""
 
     def __init__(self, directory: Path, name: str) -> None:
         self._paths = _find_client_files(directory, name)
-        self._descriptors: dict[int, int] = {}  # descriptors, by the number of the file
-        # what was read last of each, from where
+        self._descriptors: dict[int, int] = {}  # By file index.
+        # The most recently read block of each file, as (offset, data).
         self._read_ahead: dict[int, tuple[int, bytes]] = {}
-        self._first_indices: list[int] = []  # the number of each file's first object
+        self._first_indices: list[int] = []  # The index of each file's first object.
         self._starts, self._ends = array("q"), array("q")
         for file_index, path in enumerate(self._paths):
             self._first_indices.append(len(self._starts))
-            if not path.is_file():  # a pipe would make us wait
+            if not path.is_file():  # Reading a pipe could block.
                 raise UserError(f"{path}: not a file", code=ErrorCode.INVALID_HISTORY)
             starts: list[int] = []
             size, last_byte = 0, b"\n"
             for block in self._iter_blocks(file_index):
-                if not starts and block.strip():  # whatever comes first is meant to be an object
+                # Treat the first content as an object, even if it is malformed.
+                if not starts and block.strip():
                     starts.append(size + len(block) - len(block.lstrip()))
                 candidates = (
                     size + match.start() for match in _OBJECT_START.finditer(last_byte + block)
@@ -377,7 +393,8 @@ class _FileObjectSource:
         size = self._ends[index] - start
         if size > MAX_OBJECT_BYTES:
             raise UserError(
-                f"{self._paths[file_index]}: an object is over {MAX_OBJECT_BYTES >> 20:,} MB long",
+                f"{self._paths[file_index]}: a JSON object is larger than "
+                f"{MAX_OBJECT_BYTES >> 20:,} MB",
                 code=ErrorCode.INVALID_HISTORY,
             )
         offset, buffer = self._read_ahead.get(file_index, (0, b""))
@@ -424,8 +441,11 @@ class _FileObjectSource:
 
 
 class _HistoryObjectSource:
-    """Operations of a history as objects of a report. Their values are Input and Output, and those
-    of a watch Request and Responses, whose times count from its call."""
+    """Presents the operations of a history as the JSON objects of a report.
+
+    The values of an invocation and its completion become Input and Output, or Request and Responses
+    for a watch. In the history, the times of watch responses are relative to the invocation.
+    """
 
     def __init__(self, calls: Sequence[Call]) -> None:
         self.calls = calls
@@ -469,8 +489,10 @@ class _HistoryObjectSource:
 def _split_operations_and_watches(
     history: History,
 ) -> tuple[_HistoryObjectSource, _HistoryObjectSource]:
-    """Operations and watches. What certainly did not happen is left out: a report has no way to
-    say so."""
+    """Return sources for the operations and the watches of a history.
+
+    Failed operations are omitted, because a report cannot represent a definite failure.
+    """
     calls = [call for call in history.calls if not call.completion or call.completion.type != FAIL]
     return (
         _HistoryObjectSource([call for call in calls if call.invoke.f != WATCH_F]),

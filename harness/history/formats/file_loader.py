@@ -1,7 +1,7 @@
-"""Histories that others recorded: Jepsen's EDN and logs, tables, spans, and our own files.
+"""Load histories from JSON, EDN, Jepsen logs, CSV and OpenTelemetry spans.
 
-Jepsen's meanings are kept. What failed did not happen, and says no more; what never completed may
-have happened.
+Jepsen's semantics apply: a failed operation did not take effect and implies nothing else, and an
+operation without a completion may have taken effect.
 """
 
 from __future__ import annotations
@@ -54,16 +54,16 @@ from weaklink.harness.history.op import (
 )
 
 FORMATS = ("jsonl", "edn", "log", "csv", "spans")
-# of Jepsen's causal and kafka workloads
+# Fields of Jepsen's causal and kafka workloads.
 DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?")
 
 _JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
 _JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
-_VALUELESS_OPS = frozenset({"acquire", "release"})  # of a lock
+_VALUELESS_OPS = frozenset({"acquire", "release"})  # Lock operations.
 
 
 class _LenientOp(Struct):
-    """An op as other people's JSON may have it: without index and time."""
+    """An op in third-party JSON, where every field but `type` may be missing."""
 
     type: str
     process: int | str | None = None
@@ -91,20 +91,25 @@ def load_file(
     split_key: bool = False,
     columns: str | Path | ColumnMapping | None = None,
 ) -> History:
-    """Read the history in a file.
+    """Load a history from a file.
 
-    `format` is jsonl (or one array), edn (a vector or one map a line, key-value lines too), log
-    (jepsen.log, also as JSON, or history.txt), csv or spans (OpenTelemetry's); None finds out.
-    `columns` says which column or attribute holds what, as `weaklink check --columns` does.
-    `split_key` takes values `[k v]` apart into key and value, as jepsen.independent writes them; it
-    is never guessed. Where no operation has a time, or all have the same, they are ordered as they
-    stand in the file.
+    If no operation has a time, or all have the same time, the order in the file is used.
 
-    Raises HistoryError naming file and line for anything that cannot be read, and UserError for a
-    missing file or an unknown format.
+    Args:
+        path: The file to read.
+        format: "jsonl" (lines or one array), "edn" (a vector, or one map per line), "log"
+            (jepsen.log, also as JSON, or history.txt), "csv", or "spans" (OpenTelemetry). None
+            detects the format.
+        split_key: Whether values are `[key value]` pairs, as jepsen.independent writes them. This
+            is never detected automatically.
+        columns: Maps columns or span attributes to fields, like `weaklink check --columns`.
+
+    Raises:
+        HistoryError: If the content is invalid. The message names the file and line.
+        UserError: If the file cannot be opened, or `format` is unknown.
     """
     path = Path(path)
-    if path.is_char_device():  # some never end
+    if path.is_char_device():  # Some devices never reach the end of input.
         raise UserError(f"{path}: is a device, not a history", code=ErrorCode.INVALID_HISTORY)
     try:
         data = path.read_bytes()
@@ -112,7 +117,7 @@ def load_file(
         raise UserError(
             f"{path}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
         ) from error
-    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):  # as Excel and PowerShell write
+    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):  # Written by Excel and PowerShell.
         with suppress(UnicodeError):
             data = data.decode("utf-16").encode()
     data = data.removeprefix(BOM_UTF8)
@@ -137,7 +142,7 @@ def load_file(
         return history
     if columns:
         raise UserError(
-            f"{path}: --columns is for CSV and spans, and this file is neither",
+            f"{path}: --columns applies only to CSV files and OpenTelemetry spans",
             code=ErrorCode.INVALID_HISTORY,
         )
     if format == "log":
@@ -157,8 +162,10 @@ def load_file(
 
 
 def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, dict[str, Any]]:
-    """The fields named in DETAILS of each op that has some. Where calls were supplied, rows are the
-    answers."""
+    """Return the `DETAIL_FIELDS` of the ops that have any, by op index.
+
+    If invocations were synthesized, `rows` correspond to the completions.
+    """
     indices: Sequence[int] = range(len(rows))
     if len(history) > len(rows):
         indices = [i for i, op in enumerate(history) if op.type != INVOKE]
@@ -170,7 +177,7 @@ def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, di
 
 
 def detect_format(data: bytes, source: str) -> str:
-    """The format of a file's content; raises HistoryError where it is none that is known."""
+    """Detect the format of a file's content. Raises HistoryError if it is not recognized."""
     if SPANS_FILE_START.match(data):
         return "spans"
     if _JSON_LOG_START.match(data[:65536].decode(errors="replace")):
@@ -183,7 +190,7 @@ def detect_format(data: bytes, source: str) -> str:
         if first == b"{":
             rest = line[1:].lstrip()[:1]
             return "jsonl" if rest in (b'"', b"}") else "edn"
-        is_heading = first == b"#" and line[1:2] in b" #!"  # of Markdown or a script, no EDN
+        is_heading = first == b"#" and line[1:2] in b" #!"  # Markdown or a script, not EDN.
         if first in b"[(#" and not is_heading:
             return "jsonl" if _JSON_ARRAY_START.match(data) else "edn"
         text = _decode_text(data, source)
@@ -192,31 +199,37 @@ def detect_format(data: bytes, source: str) -> str:
         if not is_heading and is_jepsen_log(text):
             return "log"
         raise HistoryError(
-            f"{source}:{line_number}: not a history: neither JSON, EDN, CSV nor lines of jepsen.log: "
+            f"{source}:{line_number}: not a history: expected JSON, EDN, CSV or a jepsen.log, got "
             f"{line[:60].decode(errors='replace')!r}",
             path=source,
             line=line_number,
         )
-    raise HistoryError(f"{source}:1: nothing but blank lines and comments", path=source, line=1)
+    raise HistoryError(
+        f"{source}:1: the file contains only blank lines and comments", path=source, line=1
+    )
 
 
 def _decode_text(data: bytes, source: str) -> str:
-    """The file as text; raises HistoryError where it is not."""
+    """Decode UTF-8 data. Raises HistoryError if it is invalid or contains a NUL byte."""
     try:
         text = data.decode("utf-8")
     except UnicodeDecodeError as error:
         line = data.count(b"\n", 0, error.start) + 1
         raise HistoryError(
-            f"{source}:{line}: not text: {data[error.start]:#04x}", path=source, line=line
+            f"{source}:{line}: not text: invalid UTF-8 byte {data[error.start]:#04x}",
+            path=source,
+            line=line,
         ) from None
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
-        raise HistoryError(f"{source}:{line}: not text: a zero byte", path=source, line=line)
+        raise HistoryError(
+            f"{source}:{line}: not text: contains a NUL byte", path=source, line=line
+        )
     return text
 
 
 def _load_json(path: Path, data: bytes, split_key: bool) -> History:
-    """Plain lines as columns, others one by one."""
+    """Load a JSON history, using the columnar fast path if possible."""
     source = str(path)
     is_array = _JSON_ARRAY_START.match(data) is not None
     history = None if is_array else try_load_columnar(data)
@@ -241,7 +254,7 @@ def _load_json(path: Path, data: bytes, split_key: bool) -> History:
 
 
 def _has_native_fields(data: bytes) -> bool:
-    """Whether the first line has all that ours have, an index and a time, too."""
+    """Return whether the first line has the fields `index`, `time`, `process` and `f`."""
     head = data[:65536] if data[:65536].strip() else data
     first_line = next(line for line in head.split(b"\n", 64) if line.strip())
     names = "time", "index", "process", "f"
@@ -252,7 +265,7 @@ def _has_native_fields(data: bytes) -> bool:
 
 
 def _split_json_records(data: bytes, source: str) -> list[tuple[int, bytes]]:
-    """The lines that are not blank, or the members of an array; with the line where each begins."""
+    """Return `(line number, JSON)` for each non-blank line, or each item of a JSON array."""
     if not _JSON_ARRAY_START.match(data):
         return [
             (line_number, line)
@@ -277,17 +290,20 @@ def _split_json_records(data: bytes, source: str) -> list[tuple[int, bytes]]:
 
 
 def _array_decode_error(error: Exception, data: bytes, source: str) -> HistoryError:
-    """What is wrong with an array, of which decoding says `error` and perhaps the byte."""
+    """Convert an error from decoding a JSON array to a HistoryError with a line number."""
     byte = re.search(r"byte (\d+)", str(error))
     line = data.count(b"\n", 0, int(byte[1]) if byte else len(data)) + 1
-    message = "the file is cut short" if "truncated" in str(error) else str(error)
+    message = "the file is truncated" if "truncated" in str(error) else str(error)
     return HistoryError(f"{source}:{line}: {message}", path=source, line=line)
 
 
 def _decode_lenient_op(
     text: bytes, location: SourceLocation, *, is_truncated: bool
 ) -> dict[str, Any]:
-    """The fields of an op that are known here; raises HistoryError."""
+    """Decode the known fields of one op. Raises HistoryError.
+
+    `is_truncated` means that this is the last line of the file and has no newline.
+    """
     try:
         fields = asdict(_LENIENT_DECODER.decode(text))
     except JSON_DECODE_ERRORS as error:
@@ -296,18 +312,21 @@ def _decode_lenient_op(
 
 
 def _iter_json_rows(data: bytes, source: str) -> Iterator[EventRow]:
-    """The ops with all their fields, whatever they are."""
+    """Yield `(line number, fields)` for each op, including unknown fields."""
     for line_number, text in _split_json_records(data, source):
         yield line_number, msgspec.json.decode(text)
 
 
 def _normalize_history(history: History, source: str, split_key: bool) -> History:
-    """A history of whole lines, or of columns: by the lines' order where its times do not tell
-    one, and with its values split where that is asked."""
+    """Renumber a history's ops, resolve their times, and split off keys if `split_key`.
+
+    If the times do not define an order, the order of the lines is used. The history is returned
+    unchanged if possible.
+    """
     ops, columns = history.ops, history.columns
     if columns is not None and (not history.is_timed or 0 <= columns.time[0] < columns.time[-1]):
         if not split_key or columns.has_keys():
-            return history  # whose lines are in order, and numbered
+            return history  # Columns are already ordered and numbered.
     lines = range(1, len(ops) + 1) if history.line_numbers is None else history.line_numbers
     processes = map(attrgetter("process"), ops)
     times = _resolve_times(history.times, processes, lines, source) if history.is_timed else None
@@ -346,10 +365,15 @@ def _iter_edn_rows(text: str, source: str) -> Iterator[EventRow]:
 def _history_from_rows(
     rows: list[EventRow], source: str, split_key: bool, *, values_include_keys: bool = False
 ) -> History:
-    """Ops of rows, numbered as they stand; `values_include_keys` if values hold their keys, too. Raises
-    HistoryError for what is no op."""
+    """Build a history from parsed rows, numbering the ops in order.
+
+    `values_include_keys` means that ops with a `key` field repeat it in a `[key value]` value.
+
+    Raises:
+        HistoryError: If there are no rows, or a row is not a valid op.
+    """
     if not rows:
-        raise HistoryError(f"{source}:1: no operation in this file", path=source, line=1)
+        raise HistoryError(f"{source}:1: the file contains no operations", path=source, line=1)
     rows, assumptions = infer_missing_fields(rows)
     lines = [line_number for line_number, _ in rows]
     processes = (row.get("process") for _, row in rows)
@@ -369,8 +393,10 @@ def _history_from_rows(
 
 
 def _history_from_ops(ops: list[Op], source: str, lines: list[int], *, is_timed: bool) -> History:
-    """The history of these ops. If its values are plain it is coded at once, as long files are: a
-    file is read once, and may be judged several times."""
+    """Validate ops and build a history, with an integer encoding if the values allow it.
+
+    The encoding is done here because a file is loaded once but may be checked several times.
+    """
     history = History(
         validate_op_types(ops, source, lines), source=source, line_numbers=lines, is_timed=is_timed
     )
@@ -382,12 +408,14 @@ def _history_from_ops(ops: list[Op], source: str, lines: list[int], *, is_timed:
 def _resolve_times(
     times: list[Any], processes: Iterable[Any], lines: Sequence[int], source: str
 ) -> list[int] | None:
-    """The time of each op; None where their order says what came first: where no client's has a
-    time, or all have the same (0, from a recorder without a clock), with which nothing would come
-    before anything. A fault without a time has that of the line before it.
+    """Return the time of each op, or None if the order in the file must be used instead.
 
-    Raises HistoryError for the first op of a client without a time, where others have one, and for
-    a time that is no whole number.
+    That is the case if no client op has a time, or if all times are equal (as from a recorder
+    without a clock), which would make all operations concurrent. A non-client op without a time
+    gets the time of the preceding op.
+
+    Raises:
+        HistoryError: If only some client ops have a time, or a time is not a non-negative integer.
     """
     if set(map(type, times)) != {int} or min(times) < 0:
         has_time = [type(time) is int and time >= 0 for time in times]
@@ -408,17 +436,18 @@ def _resolve_times(
 
 def _invalid_time_error(time: Any, location: SourceLocation) -> HistoryError:
     if time is None:
-        return HistoryError.from_location(
-            location, "no time in this operation, though others have one"
-        )
+        return HistoryError.from_location(location, "this operation has no time, but others do")
     return HistoryError.from_location(
-        location, f"time is {time!r}; it must be a whole number from 0"
+        location, f"time is {time!r}; it must be a non-negative integer"
     )
 
 
 def _require_value_field(history: History, rows: Iterable[EventRow], source: str) -> None:
-    """Raises HistoryError where no client's op has the field of its value, though some need it: it
-    may have another name. `rows` are only looked at where there is no value but null."""
+    """Raise HistoryError if client ops need a `value` field but none has one.
+
+    The field probably has another name in that case. `rows` is consumed only if all values are
+    None.
+    """
     if history.columns is not None or any(op.is_client and op.value is not None for op in history):
         return
     if all(op.type != OK or op.f in _VALUELESS_OPS for op in history if op.is_client):
@@ -428,7 +457,9 @@ def _require_value_field(history: History, rows: Iterable[EventRow], source: str
         return
     line_number, first = clients[0]
     unknown = [repr(str(name)) for name in first if name not in Op.__struct_fields__]
-    hint = f"; unknown fields here: {', '.join(unknown)}" if unknown else ", not even null"
+    hint = (
+        f"; unknown fields here: {', '.join(unknown)}" if unknown else " (write null for no value)"
+    )
     raise HistoryError(
         f"{source}:{line_number}: no operation has the field 'value'{hint}",
         path=source,
@@ -437,7 +468,7 @@ def _require_value_field(history: History, rows: Iterable[EventRow], source: str
 
 
 def _all_values_include_keys(rows: list[EventRow]) -> bool:
-    """Whether the value of each op with a key is `[k v]`, as our own history.edn has it."""
+    """Return whether every row with a key has the value `[key value]`, as `dump_edn` writes."""
     return all("key" not in row or _value_includes_key(row) for _, row in rows)
 
 
@@ -446,8 +477,8 @@ def _value_includes_key(row: dict[str, Any]) -> bool:
     return isinstance(value, list) and len(value) == 2 and value[0] == row["key"]
 
 
-# Operations in a jepsen.log and in history.txt. Between process, type, f and value are tabs or
-# blanks; what stands before them has changed from version to version:
+# Operation lines in jepsen.log and history.txt. Tabs or spaces separate the process, type, f and
+# value. The prefix differs between Jepsen versions:
 #
 #    INFO  jepsen.util - 0 :invoke :read nil
 #    INFO [2019-11-08 06:38:56,868] jepsen worker 0 - jepsen.util 0 :invoke :read nil
@@ -461,26 +492,32 @@ _LOG_OP = re.compile(r"jepsen\.(?:\S{1,200} -|(?:util|print):?) " + _OP_FIELDS_P
 _BARE_OP = re.compile(_OP_FIELDS_PATTERN)
 _BARE_OP_START = re.compile(r"\s*(?:\d+|:\w+)\s+:(?:invoke|ok|fail|info)\b")
 _LOG_MESSAGE = re.compile(r"(?:.*\s)?(?:INFO|WARN|ERROR|DEBUG|TRACE)\b.*(?: - |\] \S+:(?:\s|$))")
-# Of an operation's line that is cut short, what is there.
+# Matches the remains of a truncated operation line.
 _TRUNCATED_OP = re.compile(
     r"jepsen\.util -|\s:(?:invoke|ok|fail|info)(?:\s|$)"
     r"|jepsen\.(?:util|print):?(?:\s+(?:\d+|:\S*)(?:\s+:.*)?)?\s*$"
 )
-# characters of a line by which it is known to be a log's: it may be very long
+# Lines can be very long, so only this many characters are examined to recognize a log message.
 _MAX_PREFIX_LENGTH = 1_000
 _LOG_LINE_START = re.compile(r"\d{4}-|INFO|WARN|ERROR|DEBUG|TRACE|jepsen\.")
 
 
 def is_jepsen_log(text: str) -> bool:
-    """Whether a text looks like a jepsen.log or a history.txt."""
+    """Return whether `text` looks like a jepsen.log or a history.txt."""
     return "jepsen" in text or bool(
         _LOG_MESSAGE.match(text, 0, _MAX_PREFIX_LENGTH) or _BARE_OP_START.match(text)
     )
 
 
 def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
-    """The history in a log whose other lines are passed over; a line that is neither is an error.
-    What was said once is not read again: of most operations only the process differs."""
+    """Parse the operations in a jepsen.log or history.txt, skipping other log messages.
+
+    Parsed operations are cached, because most lines differ only in their process.
+
+    Raises:
+        HistoryError: If a line is neither an operation nor a log message, or there are no
+            operations.
+    """
     if _JSON_LOG_START.match(text):
         text = "\n".join(_iter_json_log_messages(text, source))
     ops: list[Op] = []
@@ -493,7 +530,7 @@ def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
             if not messages.can_skip(line, line_number, len(lines)):
                 excerpt = line.rstrip("\r")[:80]
                 raise HistoryError(
-                    f"{source}:{line_number}: not a whole log line: {excerpt!r}",
+                    f"{source}:{line_number}: incomplete or malformed log line: {excerpt!r}",
                     path=source,
                     line=line_number,
                 )
@@ -515,7 +552,7 @@ def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
             )
         lines.append(line_number)
     if not lines:
-        raise HistoryError(f"{source}:1: no operation in this log", path=source, line=1)
+        raise HistoryError(f"{source}:1: the log contains no operations", path=source, line=1)
     return _history_from_ops(ops, source, lines, is_timed=False)
 
 
@@ -527,7 +564,7 @@ class _JsonLogLine(Struct):
 
 
 def _iter_json_log_messages(text: str, source: str) -> Iterator[str]:
-    """The lines of a JSON log as those of a history.txt, blank where they are no operation."""
+    """Convert each line of a JSON log to history.txt format, or to "" if it is not an op."""
     lines = text.split("\n")
     for line_number, line in enumerate(lines, 1):
         try:
@@ -546,17 +583,21 @@ def _iter_json_log_messages(text: str, source: str) -> Iterator[str]:
 
 
 class _LogMessageFilter:
-    """The lines of a log that are no operations. A message may go on for lines, as a stack trace
-    does, until the next operation."""
+    """Recognizes the log lines that are not operations.
+
+    A message, such as a stack trace, may continue over several lines until the next operation.
+    """
 
     def __init__(self, last_line_number: int) -> None:
-        # the number of the file's last line, which is blank or was not ended
+        # The last line is either blank or has no terminating newline.
         self._last_line_number = last_line_number
-        # how many operations there were before the last message
         self._op_count_at_last_message = -1
 
     def can_skip(self, line: str, line_number: int, op_count: int) -> bool:
-        """Whether this line can be passed over, and not an operation's that was cut short."""
+        """Return whether a line belongs to a log message, as opposed to a truncated operation.
+
+        `op_count` is the number of operations before the line.
+        """
         if _LOG_MESSAGE.match(line, 0, _MAX_PREFIX_LENGTH):
             self._op_count_at_last_message = op_count
             return not _TRUNCATED_OP.search(line)
@@ -566,8 +607,11 @@ class _LogMessageFilter:
 
 @lru_cache(10_000)
 def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
-    """The op of a client that says this; None where it cannot be read, or holds lists in lists,
-    which every op should have its own of."""
+    """Parse a client op from the type, function and remaining text of a log line.
+
+    The result is cached and shared. It is None if parsing fails, or if the op has nested mutable
+    values that must not be shared.
+    """
     try:
         row = _parse_log_fields(("0", type_, f, rest), "", 0)
         no_location = SourceLocation("")
@@ -581,17 +625,17 @@ def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
 
 
 def _parse_log_fields(groups: tuple[str, ...], source: str, line_number: int) -> dict[str, Any]:
-    """The fields of a row, read from the words of a line."""
+    """Parse the `(process, type, f, rest)` groups of a log line into op fields."""
     process, type_, f, rest = groups
     processes = loads(process, source, line_number)
     value, has_error, error = rest.partition("\t")
     values = None
     with suppress(*[HistoryError] if has_error else []):
         values = loads(rest, source, line_number)
-    if values is None or (has_error and len(values) > 2):  # an error is printed as any text
+    if values is None or (has_error and len(values) > 2):  # The error may be arbitrary text.
         values = [*loads(value, source, line_number)[:1], error]
     fields: dict[str, Any] = {
-        "process": processes[0] if processes else None,  # a comma or a comment
+        "process": processes[0] if processes else None,  # Empty for a comma or a comment.
         "type": type_,
         "f": f,
         "value": values[0] if values else None,
@@ -602,12 +646,15 @@ def _parse_log_fields(groups: tuple[str, ...], source: str, line_number: int) ->
 
 
 def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[str, ...]]:
-    """The rows with what Elle's histories may leave out, and what was taken to be so.
+    """Fill in the fields and events that Elle's histories may omit.
 
-    A transaction needs no `f`. Where no operation has a process, each has its own, or all one if
-    each is answered before the next is called. Where there are answers only, each operation is
-    called as early as it can have been: at the beginning, or once its process's last one is over.
-    Where calls overlap, each has its own process, if it is clear which answer is whose.
+    A transaction without `f` gets "txn". If no operation has a process, a sequential history gets a
+    single process. Otherwise each operation gets a separate one, provided that its completion can
+    be identified. If there are only completions, each invocation is placed as early as possible: at
+    the start, or after the previous completion of its process.
+
+    Returns:
+        The completed rows, and a sentence for each assumption that was made.
     """
     clients = [fields for _, fields in rows if fields.get("process") not in (NEMESIS, WATCH)]
     for fields in clients:
@@ -623,21 +670,23 @@ def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[st
                 fields["process"] = 0 if has_invocations else i
         if has_invocations and not is_sequential:
             _assign_processes(clients)
-        assignment = (
-            "all are one process's" if has_invocations and is_sequential else "each is another's"
-        )
+        is_one_process = has_invocations and is_sequential
+        assignment = f"assuming {'a single process' if is_one_process else 'one per operation'}"
         assumptions = (f"no operation has a process: {assignment}",)
     if has_invocations or not clients:
         return rows, assumptions
     assumption = (
-        "only answers are there: each operation counts as called as early as it can have been"
+        "the history has only completions: assuming that each operation was invoked as early as "
+        "possible"
     )
     return _insert_invocations(rows), (*assumptions, assumption)
 
 
 def _assign_processes(clients: Sequence[dict[str, Any]]) -> None:
-    """Give each call a process, and each answer that of the only open call that it fits, by its f
-    and value; an answer that fits several, or none, stays without one."""
+    """Assign a new process to each invocation, and the same one to its completion.
+
+    Completions are matched by `f` and value. One without a unique match gets no process.
+    """
     pending: list[dict[str, Any]] = []
     for index, fields in enumerate(clients):
         if fields.get("type") == INVOKE:
@@ -654,7 +703,7 @@ def _assign_processes(clients: Sequence[dict[str, Any]]) -> None:
 
 
 def _insert_invocations(rows: list[EventRow]) -> list[EventRow]:
-    """The rows, with a call put before each answer."""
+    """Return the rows with an invocation inserted as early as possible for each completion."""
     invocations: dict[Any, deque[EventRow]] = {}
     for line_number, fields in rows:
         if isinstance(process := fields.get("process"), int):
@@ -677,16 +726,16 @@ def _with_time(row: EventRow, time: Any) -> EventRow:
 
 
 def _is_txn(value: Any) -> bool:
-    """Whether a value is a list of [f, key, value]."""
+    """Return whether a value is a non-empty list of `[f, key, value]` micro-operations."""
     is_list = isinstance(value, list) and bool(value)
     return is_list and all(isinstance(part, list) and len(part) == 3 for part in value)
 
 
 def op_from_fields(fields: dict[str, Any], index: int, time: int, location: SourceLocation) -> Op:
-    """The op with these fields, unchanged. Raises HistoryError where they are no op."""
+    """Validate parsed fields and build an op from them. Raises HistoryError."""
     missing = [name for name in ("process", "type", "f") if fields.get(name) is None]
     if missing:
-        raise HistoryError.from_location(location, f"no :{missing[0]} in this operation")
+        raise HistoryError.from_location(location, f"this operation has no :{missing[0]} field")
     process, type_, f = fields["process"], fields["type"], fields["f"]
     if not isinstance(process, (int, str)) or isinstance(process, bool):
         raise HistoryError.from_location(
@@ -718,8 +767,11 @@ def normalize_op(
     values_include_keys: bool = False,
     split_key: bool = False,
 ) -> Op:
-    """The op as our histories have it, from a row that others recorded; with `values_include_keys`, values also
-    hold their keys."""
+    """Convert an imported client op to Weaklink's conventions.
+
+    The key is removed from a `[key value]` value if either flag is set, and a keyword that explains
+    a failure is moved from `value` to `error`. `fields` is the row from which `op` was built.
+    """
     if not isinstance(op.process, int):
         return op
     if values_include_keys and op.key is not UNSET:
@@ -732,7 +784,7 @@ def normalize_op(
 
 
 def split_keyed_value(op: Op, location: SourceLocation) -> Op:
-    """The op of value `[key value]` with its key apart; raises HistoryError for another value."""
+    """Split an op's `[key value]` value into its key and value. Raises HistoryError."""
     if not isinstance(op.value, list) or len(op.value) != 2:
         excerpt = truncate_middle(repr(op.value), 80)
         raise HistoryError.from_location(location, f"the value should be [key value]: {excerpt}")
@@ -741,13 +793,13 @@ def split_keyed_value(op: Op, location: SourceLocation) -> Op:
 
 
 def _value_is_error(fields: dict[str, Any]) -> bool:
-    """Whether the value is no value but the reason, as in `:fail :read :timed-out`."""
+    """Return whether a row's value is really its error, as in `:fail :read :timed-out`."""
     is_bare_keyword = isinstance(fields.get("value"), EdnKeyword) and "error" not in fields
     return is_bare_keyword and fields["type"] in (FAIL, INFO)
 
 
 def _keywords_to_strings(value: Any) -> Any:
-    """Keywords as plain strings, all the way down."""
+    """Convert EDN keywords to plain strings, recursively."""
     if isinstance(value, EdnKeyword):
         return str(value)
     if isinstance(value, list):

@@ -1,4 +1,4 @@
-"""What was assumed about a history that does not say all that a verdict needs, in sentences."""
+"""Detect and describe the assumptions that are needed to check an imported history."""
 
 from __future__ import annotations
 
@@ -12,39 +12,43 @@ from weaklink.harness.history.op import FAIL, INFO, OK
 
 
 def describe_assumptions(history: History, *, cas_mismatch: bool = False) -> list[str]:
-    """What was assumed when the history was read, a sentence each; none for a history of our own.
-    `cas_mismatch` is that of Linearizable."""
+    """Return a sentence for each assumption made in interpreting an imported history.
+
+    `cas_mismatch` is the linearizability checker's option of the same name.
+    """
     assumptions = list(history.assumptions)
     if not history.is_timed:
-        assumptions.append("it has no times: what stands first in the file came first")
+        assumptions.append("the history has no times: using the order of the lines")
     elif not history.is_time_ordered:
-        assumptions.append("its lines are not in the order of their times: the times count")
+        assumptions.append("the lines are not in time order: using the times")
     ties = _count_ties(history) if history.is_timed else 0
     if ties:
         subject = "an operation begins" if ties == 1 else f"{ties:,} operations begin"
         assumptions.append(
-            f"{subject} at the very time at which another process's ends: they count as concurrent"
+            f"{subject} at exactly the time at which an operation of another process ends: "
+            "treating them as concurrent"
         )
     reused = _count_reused_processes(history)
     if reused:
-        subject = "a process goes" if reused == 1 else f"{reused:,} processes go"
+        subject = "a process continues" if reused == 1 else f"{reused:,} processes continue"
         assumptions.append(
-            f"{subject} on after an operation without an answer: that one stays open"
+            f"{subject} after an indeterminate operation: treating that operation as still pending"
         )
     unexplained = _count_unexplained_cas_failures(history)
     if unexplained:
         subject = "a compare-and-set" if unexplained == 1 else f"{unexplained:,} compare-and-sets"
         interpretation = (
-            "taken as a mismatch (--cas-mismatch)"
+            "treated as a value mismatch (--failed-cas-means-mismatch)"
             if cas_mismatch
-            else "taken to say nothing about the value (--cas-mismatch takes it as a mismatch)"
+            else "assumed to imply nothing about the value (use --failed-cas-means-mismatch to "
+            "treat it as a mismatch)"
         )
         assumptions.append(f"{subject} failed without a reason: {interpretation}")
     return assumptions
 
 
 def _count_ties(history: History) -> int:
-    """The operations that are called at a time at which one of another process returns."""
+    """Count the invocations at the same time as an ok or fail of another process."""
     if history.columns is not None:
         return history.columns.count_ties()
     ops, partner = history.ops, history.partner
@@ -60,22 +64,25 @@ def _count_ties(history: History) -> int:
 
 
 def detect_echoed_increments(history: History, increment_ops: Collection[str]) -> bool | None:
-    """Whether operations of these names, which add, are answered with the amount that was added, as
-    Jepsen's are, and not with the new number. None where nothing tells: all may be both, as in 1
-    and 1, and nobody read a number that only one of them can come to."""
+    """Detect whether increments return their amount, as in Jepsen, or the new total.
+
+    Returns:
+        True if the operations in `increment_ops` return their amount. False if they do not, or if
+            there are none. None if the results and the reads are consistent with both conventions.
+    """
     columns = history.columns
     if not increment_ops or (
         columns is not None and not {*increment_ops, "txn"} & {*columns.f_names}
     ):
         return False
-    reads: list[tuple[int, Any]] = []  # with the line of the call
-    last_echo = 0  # the line of the last answer that repeats its amount
+    reads: list[tuple[int, Any]] = []  # (invocation index, result)
+    last_echo = 0  # The index of the last completion that repeats its amount.
     echoed: list[Any] = [0]
     indeterminate: list[Any] = []
     for i, type_, f, value, result in iter_single_key_ops(history, history.invocation_indices):
         if f not in increment_ops:
             reads += [(i, result)] if type_ == OK else []
-        elif type_ == INFO or result is None:  # which says nothing either way
+        elif type_ == INFO or result is None:  # Consistent with both conventions.
             indeterminate.append(value)
         elif result != value:
             return False
@@ -85,7 +92,7 @@ def detect_echoed_increments(history: History, increment_ops: Collection[str]) -
     if len(echoed) == 1:
         return False
     numbers = [number for _, number in reads if _is_number(number)]
-    if len(echoed) == 2:  # one answer: no two can clash, so any later read of another number tells
+    if len(echoed) == 2:  # With a single increment, any later read of another number decides.
         return True if any(i > last_echo and (n or 0) != echoed[1] for i, n in reads) else None
     if not indeterminate:
         return True if any(number not in echoed for number in numbers) else None
@@ -97,8 +104,13 @@ def detect_echoed_increments(history: History, increment_ops: Collection[str]) -
 def iter_single_key_ops(
     history: History, invocations: Iterable[int]
 ) -> Iterator[tuple[int, str, str, Any, Any]]:
-    """What the operations called on these lines did to one key each: that line, the outcome, f,
-    value and answer. A transaction, or a map of keys, has several such parts."""
+    """Split the operations at the given invocation indices into single-key operations.
+
+    A transaction or a multi-key operation yields several. Failed operations are skipped.
+
+    Yields:
+        `(invocation index, completion type, f, argument, result)`.
+    """
     ops, partner = history.ops, history.partner
     for i in invocations:
         op = ops[i]
@@ -125,7 +137,7 @@ def _is_number(value: Any) -> bool:
 
 
 def _count_unexplained_cas_failures(history: History) -> int:
-    """The compare-and-sets that failed and do not say why."""
+    """Count the failed compare-and-sets that have neither an error nor an observed value."""
     if history.columns is not None:
         return history.columns.count_unexplained_cas_failures()
     ops, partner = history.ops, history.partner
@@ -138,7 +150,7 @@ def _count_unexplained_cas_failures(history: History) -> int:
 
 
 def _count_reused_processes(history: History) -> int:
-    """The processes that invoke again after an answer of info."""
+    """Count the processes that invoke another operation after an info completion."""
     if history.columns is not None:
         return history.columns.count_reused_processes()
     ops, partner = history.ops, history.partner

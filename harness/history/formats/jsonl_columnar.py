@@ -1,9 +1,9 @@
-"""Lines of JSON as columns, where what they hold is as plain as in most histories.
+"""A vectorized fast path that parses JSON Lines histories directly into columns.
 
-Plain is a line with a whole number or null, or a pair of such, for its value, for what was observed
-and for its key, and few different texts for everything else. Its members may stand in any order,
-with or without spaces; others that it has are passed over. What is not plain, msgspec reads line by
-line, which takes longer and some times the memory, and knows what is wrong.
+It handles lines whose `value`, `observed` and `key` are integers or null (or, for the first two,
+pairs of those), and whose other fields have few distinct strings. Fields may be in any order, with
+or without spaces, and unknown fields are skipped. Any other file falls back to msgspec, which is
+slower and needs several times the memory, but reports errors precisely.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from weaklink.harness.history.integer_encoding import ABSENT, NULL
 from weaklink.harness.history.lazy_ops import LazyOps, UnindexedOp, with_index_and_time
 from weaklink.harness.history.op import JSON_DECODE_ERRORS, NEMESIS, OP_TYPES, WATCH, Op
 
-PADDING_BYTES = 1 << 10  # zero bytes after the text: a cursor that is astray does not leave them
+PADDING_BYTES = 1 << 10  # Zero bytes after the input, so that a failed cursor stays in bounds.
 
-_WORD_BYTES = 8  # bytes that are looked at together
-_MAX_DIGITS = 18  # that fit into an int64, and stay clear of NULL
-MAX_DISTINCT_STRINGS = 100  # different texts at one place
-_MAX_STRING_BYTES = 200  # of a text, in bytes
+_WORD_BYTES = 8  # Bytes are compared as 64-bit words.
+_MAX_DIGITS = 18  # Such integers fit in an int64 and cannot collide with NULL.
+MAX_DISTINCT_STRINGS = 100  # Per field.
+_MAX_STRING_BYTES = 200
 STRING_PATTERN = rb'"(?:[^"\\]|\\.)*"'
 _STRING = re.compile(STRING_PATTERN)
 _LOW_BITS = 0x0101010101010101
@@ -38,12 +38,14 @@ _HIGH_BITS = 0x80 * _LOW_BITS
 
 
 class FastPathError(Exception):
-    """What is read needs a reader that knows all of JSON."""
+    """The input is not supported by the fast path, and needs a full JSON parser."""
 
 
 class StringTable:
-    """The few texts that a member has in all lines, in the order in which they came, after those
-    given at the start; None stands for null."""
+    """The distinct strings of one field: the initial ones, then in order of appearance.
+
+    `values` holds the decoded strings, with None for null, and `raw` holds their JSON.
+    """
 
     def __init__(self, *initial: str | None, max_size: int = MAX_DISTINCT_STRINGS) -> None:
         self.max_size = max_size
@@ -51,7 +53,7 @@ class StringTable:
         self.raw = [msgspec.json.encode(text) for text in initial]
 
     def add_from_bytes(self, data: bytes) -> None:
-        """Add the text with which `data` begins. Raises NotPlain where it cannot be added."""
+        """Add the JSON string at the start of `data`. Raises FastPathError if that fails."""
         raw = _STRING.match(data)
         if raw is None or len(self.raw) >= self.max_size:
             raise FastPathError
@@ -60,19 +62,24 @@ class StringTable:
         except (msgspec.MsgspecError, UnicodeDecodeError):
             raise FastPathError from None
         if text in self.values:
-            raise FastPathError  # it is written in two ways
+            raise FastPathError  # The same string has two encodings.
         self.values.append(text)
         self.raw.append(raw[0])
 
 
 class VectorCursor:
-    """Reads many lines of a text on, from where it is `offsets` in each, (n,) int64. `failed` says which
-    lines have had something else than what was asked for: what is read of them means nothing."""
+    """A parser position in each of n lines, so that all lines are parsed at the same time.
+
+    Attributes:
+        offsets: The current byte offset in each line, shape (n,), int64.
+        failed: Whether each line had unexpected input, shape (n,). Values read from such a line are
+            meaningless.
+    """
 
     def __init__(self, buffer: Any, offsets: Any) -> None:
-        """`buffer` is an array of bytes, of which the last ROOM are zero."""
+        """Create a cursor over a uint8 array that ends with `PADDING_BYTES` zero bytes."""
         self._buffer = buffer
-        # the sixteen bytes from each byte on, as one thing: to fetch more takes no longer
+        # An overlapping view of the 16 bytes at each offset. Fetching 16 is as fast as fetching 8.
         self._windows = np.ndarray(
             (len(buffer) - 2 * _WORD_BYTES + 1,), "V16", buffer=buffer, strides=(1,)
         )
@@ -84,19 +91,19 @@ class VectorCursor:
         return len(self.offsets)
 
     def select(self, rows: Any) -> VectorCursor:
-        """A cursor in some of the lines; `join` takes its place back over."""
+        """Return a cursor for a subset of the lines. Use `merge` to apply its progress."""
         subset = VectorCursor.__new__(VectorCursor)
         subset._buffer, subset._windows, subset._cached_words = self._buffer, self._windows, None
         subset.offsets, subset.failed = self.offsets[rows], self.failed[rows]
         return subset
 
     def merge(self, rows: Any, subset: VectorCursor) -> None:
-        """Go on from where the cursor `subset` has come to."""
+        """Copy the state of `subset`, a cursor from `select(rows)`, back into this cursor."""
         self.offsets[rows], self.failed[rows] = subset.offsets, subset.failed
         self._cached_words = None
 
     def is_at(self, text: bytes) -> Any:
-        """Which lines have this text next."""
+        """Return a boolean mask of the lines that continue with `text`."""
         words = self._current_words()
         matches = _starts_with(words[0], text[:_WORD_BYTES])
         if len(text) > _WORD_BYTES:
@@ -106,12 +113,12 @@ class VectorCursor:
         return matches
 
     def skip(self, text: bytes) -> None:
-        """Go past this text, which must come next in every line."""
+        """Advance past `text`, and mark the lines that do not continue with it as failed."""
         self.failed |= ~self.is_at(text)
         self.advance(len(text))
 
     def read_string(self, table: StringTable) -> Any:
-        """The number of the text that comes next, int8."""
+        """Read a string in each line, and return its int8 index in `table`, adding new ones."""
         codes = np.full(len(self), -1, np.int8)
         for code in range(MAX_DISTINCT_STRINGS + 1):
             if code == len(table.raw):
@@ -130,7 +137,7 @@ class VectorCursor:
         return codes
 
     def read_value(self) -> tuple[Any, Any]:
-        """Read a whole number or null, or a pair of these: see HistoryColumns."""
+        """Read an integer, null or pair in each line, as `HistoryColumns.value_a` and `value_b`."""
         is_pair = self.is_at(b"[")
         second = np.full(len(self), ABSENT, np.int64)
         if not is_pair.any():
@@ -151,9 +158,13 @@ class VectorCursor:
         return first, second
 
     def read_micro_ops(self, f_names: StringTable) -> Iterator[tuple[Any, ...]]:
-        """Read the parts [f, key, value] of a transaction, the first one of all lines, then the
-        second one, ...: the lines, what each part does, its key, and its value and size as
-        PartColumns has them, where elements are numbered from 0 each time; last the elements."""
+        """Read a list of `[f, key, value]` micro-operations in each line.
+
+        Yields:
+            `(rows, f, key, value, size, elements)` for the first micro-operation of all lines, then
+                for the second of the lines that have one, and so on. The arrays are as in
+                `MicroOpColumns`, except that indices into `elements` restart at 0 each time.
+        """
         rows = np.arange(len(self))
         text, closing_offsets = self._buffer.tobytes(), np.flatnonzero(self._buffer == ord("]"))
         self.skip(b"[")
@@ -173,8 +184,13 @@ class VectorCursor:
             rows = rows[has_more]
 
     def _read_scalar_or_list(self, text: bytes, closing_offsets: Any) -> tuple[Any, Any, Any]:
-        """Read a whole number, null or a list of whole numbers: value, size and elements. `closing_offsets`
-        are the places at which some list ends."""
+        """Read an integer, null or list of integers in each line.
+
+        `closing_offsets` has the offset of every "]" in `text`.
+
+        Returns:
+            `(value, size, elements)`, as in `MicroOpColumns`.
+        """
         is_list = self.is_at(b"[")
         values = np.empty(len(self), np.int64)
         sizes = np.full(len(self), -1)
@@ -198,7 +214,7 @@ class VectorCursor:
         return values, sizes, np.array(list(chain.from_iterable(decoded)), np.int64)
 
     def read_scalar(self) -> Any:
-        """Read a whole number or null; null is NULL."""
+        """Read an integer or null in each line. Null is returned as NULL."""
         is_null = self.is_at(b"null")
         if not is_null.any():
             return self.read_int()
@@ -212,7 +228,7 @@ class VectorCursor:
         return values
 
     def read_int(self) -> Any:
-        """Read a whole number of at most 18 digits."""
+        """Read an integer of at most 18 digits in each line."""
         word, next_word = self._current_words()
         is_negative = (word & 0xFF) == ord("-")
         has_negative = is_negative.any()
@@ -239,8 +255,11 @@ class VectorCursor:
         return np.where(is_negative, -values, values) if has_negative else values
 
     def try_skip_value(self, table: StringTable) -> bool:
-        """Try to go past a value of any kind; False where the values are neither all numbers or
-        null nor all among a few texts."""
+        """Skip a value in each line, and return whether that succeeded.
+
+        It succeeds if all values are numbers or null, or if all are strings that fit in `table`.
+        Otherwise the cursor does not move.
+        """
         offsets, failed = self.offsets, self.failed.copy()
         with suppress(FastPathError):
             if self.is_at(b'"').any():
@@ -255,7 +274,7 @@ class VectorCursor:
         return False
 
     def _skip_number_suffix(self, characters: bytes, signs: bytes = b"") -> None:
-        """Go past one of these marks and the digits behind it, in lines where it comes next."""
+        """Skip a fraction or exponent: one of `characters`, an optional sign, and digits."""
         rows = np.flatnonzero(self._is_at_any(characters))
         if not len(rows):
             return
@@ -268,34 +287,34 @@ class VectorCursor:
         self.merge(rows, subset)
 
     def _is_at_any(self, characters: bytes) -> Any:
-        """Which lines have one of these bytes next."""
+        """Return a boolean mask of the lines whose next byte is one of `characters`."""
         table = np.zeros(256, np.bool_)
         table[list(characters)] = True
         return table[self._current_words()[0] & 0xFF]
 
     def peek(self, row: int) -> bytes:
-        """The next bytes of a line, and perhaps of those after it."""
+        """Return the next bytes of one line. They may extend into the following lines."""
         offset = int(self.offsets[row])
         text: bytes = self._buffer[offset : offset + _MAX_STRING_BYTES].tobytes()
         return text
 
     def _current_words(self) -> Any:
-        """The next sixteen bytes of each line, as `_words` has them."""
+        """Return the next 16 bytes of each line, in the format of `_words_at`."""
         if self._cached_words is None:
             self._cached_words = self._words_at(self.offsets)
         return self._cached_words
 
     def _words_at(self, offsets: Any) -> Any:
-        """The eight bytes from each place in `offsets` on, and the eight after them, (2, n) uint64."""
+        """Return the 16 bytes at each offset as two little-endian words, shape (2, n), uint64."""
         return np.ascontiguousarray(self._windows[offsets].view("<u8").reshape(-1, 2).T)
 
     def advance(self, byte_counts: Any) -> None:
-        """Go on by this many bytes."""
+        """Advance by a number of bytes, given as a scalar or per line."""
         self.offsets = self.offsets + byte_counts
         self._cached_words = None
 
     def _skip_delimiter(self, delimiter: bytes) -> None:
-        """Go past this mark, perhaps with spaces around it."""
+        """Skip a delimiter and any spaces around it."""
         self._skip_spaces()
         self.skip(delimiter)
         self._skip_spaces()
@@ -309,19 +328,20 @@ _POWERS_OF_TEN = 10 ** np.arange(_WORD_BYTES + 1, dtype=np.int64)
 
 
 def _parse_digits(word: Any) -> tuple[Any, Any]:
-    """The number that each word begins with, int64, and of how many digits it is, up to 8.
+    """Parse the leading ASCII digits of each 64-bit word, and return `(values, digit counts)`.
 
-    The first byte is the lowest one. A byte is a digit if it is less than 10 once the bits of "0"
-    are taken off: else its highest bit is set, or adding 0x76 sets it. A carry can only come from
-    what is no digit, and so changes nothing below the first of these.
+    The words are little-endian. After an XOR with "0", a byte is a digit if it is less than 10.
+    Otherwise its high bit is set, or adding 0x76 sets it. Only a non-digit can produce a carry, so
+    carries never affect the bytes before the first non-digit.
     """
     digits = word ^ (ord("0") * _LOW_BITS)
     non_digits = ((digits + 0x76 * _LOW_BITS) | digits) & _HIGH_BITS
-    # the bit of the first byte that is no digit
+    # Isolate the lowest set bit.
     first_non_digit = non_digits & (~non_digits + np.uint64(1))
-    count = np.bitwise_count(first_non_digit - np.uint64(1)) >> 3  # 8 where there is none
-    digits = digits << (64 - 8 * count.astype(np.uint64))  # only digits, at the end; by 64 leaves 0
-    # pairs of digits, then of pairs, then of fours: eight digits in three steps
+    count = np.bitwise_count(first_non_digit - np.uint64(1)) >> 3  # 8 if all bytes are digits.
+    # Drops the non-digits. A shift by 64 gives 0.
+    digits = digits << (64 - 8 * count.astype(np.uint64))
+    # Combine the digits into groups of two, four and eight.
     digits = (digits * 10) + (digits >> 8)
     high = (digits & 0x000000FF000000FF) * (100 + (1_000_000 << 32))
     low = ((digits >> 16) & 0x000000FF000000FF) * (1 + (10_000 << 32))
@@ -330,22 +350,22 @@ def _parse_digits(word: Any) -> tuple[Any, Any]:
 
 
 def _starts_with(words: Any, text: bytes) -> Any:
-    """Which words begin with this text of at most eight bytes."""
+    """Return a boolean mask of the words that start with `text`, of at most 8 bytes."""
     shift = 8 * (_WORD_BYTES - len(text))
     return words << shift == int.from_bytes(text, "little") << shift
 
 
-_BATCH_LINES = 1 << 13  # lines that are read together: their columns stay in the processor's cache
-_SCAN_CHUNK_BYTES = 1 << 18  # bytes that are looked through together for the ends of lines
+_BATCH_LINES = 1 << 13  # Small enough for the columns of a batch to stay in the CPU cache.
+_SCAN_CHUNK_BYTES = 1 << 18  # The chunk size of the search for newlines.
 _LINE_DECODER = msgspec.json.Decoder(UnindexedOp)
 _INT_LISTS_DECODER = msgspec.json.Decoder(list[list[int]])
-# what leads from the line before, or from a value, to the next value; or to the next line
+# Matches the text between a newline or a value and the next value, or the end of the line.
 _MEMBER_PREFIX = re.compile(
     rb"(?:\n[ \t]*\{|[ \t]*,)[ \t]*(" + STRING_PATTERN + rb")[ \t]*:[ \t]*|[ \t]*\}[ \t\r]*\n"
 )
 _OP_FIELDS = frozenset(Op.__struct_fields__)
-_MAX_IGNORED_STRINGS = 10  # texts of a member that means nothing, up to which they are compared
-_END_OF_LINE = ""  # the name of what leads to the next line
+_MAX_IGNORED_STRINGS = 10  # An ignored field with more distinct strings is measured by msgspec.
+_END_OF_LINE = ""  # The field name that represents the end of a line.
 _NON_CLIENT_DEFAULTS = {
     "process": -1,
     "f": 0,
@@ -359,9 +379,14 @@ _NON_CLIENT_DEFAULTS = {
 def read_columns(
     data: bytes, *, require_native: bool = False
 ) -> tuple[LazyOps, HistoryColumns, bool] | None:
-    """The ops of these lines, their columns, and whether they have times; None where some line is
-    not plain, or they are not in the order of their times. Lines are numbered as they stand;
-    `require_native` takes only those that have a time, and that number as their index."""
+    """Parse a JSON Lines history into columns, numbering the ops in file order.
+
+    With `require_native`, every line must have a time, and an index equal to its position.
+
+    Returns:
+        `(ops, columns, is_timed)`, or None if the fast path does not support some line or the lines
+            are not in time order.
+    """
     line_offsets = _find_line_offsets(data)
     reader = _ColumnReader(data, line_offsets)
     try:
@@ -372,12 +397,12 @@ def read_columns(
         FastPathError,
         OverflowError,
         IndexError,
-    ):  # the last where a value goes on in another line
+    ):  # IndexError means that a value continues on the next line.
         return None
 
 
 def _find_line_offsets(data: bytes) -> Any:
-    """Where each line begins, and the place after the last one's end."""
+    """Return the offset of each line, followed by the offset at which another would start."""
     text = np.frombuffer(data, np.uint8)
     chunks = [np.zeros(1, np.int64)]
     chunks += [
@@ -390,7 +415,7 @@ def _find_line_offsets(data: bytes) -> Any:
 
 
 class _ColumnReader:
-    """Fills the columns, some lines at a time."""
+    """Parses batches of lines into preallocated columns."""
 
     def __init__(self, data: bytes, line_offsets: Any) -> None:
         size = len(line_offsets) - 1
@@ -409,16 +434,16 @@ class _ColumnReader:
         self._columns["f"] = [np.full(size, -1, np.int32)]
         self._columns["error"] = [np.zeros(size, np.int32)]
         self._non_client_ops: dict[int, UnindexedOp] = {}
-        # what leads to the first members of the lines, to their second ones, ...; with their names
+        # For each field position in a line: the (prefix, field name) pairs seen so far.
         self._prefixes: list[list[tuple[bytes, str]]] = []
-        self._value_sizes: dict[str, Any] = {}  # see _measure
+        self._value_sizes: dict[str, Any] = {}  # See `_measure_values`.
         self._start, self._stop = 0, 0
-        self._micro_ops: list[tuple[Any, ...]] = []  # of transactions
+        self._micro_ops: list[tuple[Any, ...]] = []
         self._micro_op_names = StringTable(max_size=3)
         self._element_count = 0
 
     def read_batch(self, start: int, stop: int) -> None:
-        """Read these lines, one member of each after the other; raises NotPlain."""
+        """Parse lines `start` to `stop - 1`, one field at a time. Raises FastPathError."""
         self._start, self._stop = start, stop
         if self._value_sizes:
             self._measure_values(list(self._value_sizes))
@@ -426,7 +451,7 @@ class _ColumnReader:
         first = int(line_offsets[0])
         size = int(line_offsets[-1]) - first
         text = np.zeros(1 + size + PADDING_BYTES, np.uint8)
-        text[[0, size]] = ord("\n")  # the end of the line before, and of the last one
+        text[[0, size]] = ord("\n")  # Newlines before the first line and after the last.
         text[1:size] = np.frombuffer(self._data, np.uint8, size - 1, first)
         cursor, ends = VectorCursor(text, line_offsets[:-1] - first), line_offsets[1:] - first + 1
         lines = np.arange(start, stop)
@@ -448,7 +473,7 @@ class _ColumnReader:
     def _read_next_members(
         self, cursor: VectorCursor, lines: Any, prefixes: list[tuple[bytes, str]]
     ) -> VectorCursor:
-        """Read the next member of each line; a cursor that is after it."""
+        """Read the next field of each line, and return a cursor positioned after it."""
         after: VectorCursor | None = None
         is_unmatched = np.ones(len(lines), np.bool_)
         index = 0
@@ -476,7 +501,7 @@ class _ColumnReader:
         return cursor if after is None else after
 
     def _parse_prefix(self, data: bytes) -> tuple[bytes, str]:
-        """What leads to the next value, with which this begins, and the value's name."""
+        """Return the bytes that precede the next value in `data`, and the name of its field."""
         match = _MEMBER_PREFIX.match(data)
         if match is None:
             raise FastPathError
@@ -486,7 +511,7 @@ class _ColumnReader:
             raise FastPathError from None
 
     def _read_value(self, name: str, cursor: VectorCursor, lines: Any) -> None:
-        """Read a member's value, and put it into its columns where it has some."""
+        """Read the value of the field `name` in each line, and store it if it has a column."""
         arrays: tuple[Any, ...] = ()
         if name == _END_OF_LINE:
             return
@@ -501,12 +526,12 @@ class _ColumnReader:
         else:
             arrays = (cursor.read_scalar() if name == "key" else cursor.read_int(),)
         is_whole_batch = len(lines) == self._stop - self._start
-        rows = slice(self._start, self._stop) if is_whole_batch else lines  # the former is quicker
+        rows = slice(self._start, self._stop) if is_whole_batch else lines  # A slice is faster.
         for column, values in zip(self._columns.get(name, ()), arrays, strict=False):
             column[rows] = values
 
     def _read_micro_ops(self, cursor: VectorCursor, lines: Any) -> tuple[Any, Any]:
-        """Read transactions, and what stands in their place among the values."""
+        """Read and store transactions, and return placeholders for the two value columns."""
         for rows, f, key, value, size, elements in cursor.read_micro_ops(self._micro_op_names):
             value = np.where(size >= 0, value + self._element_count, value)
             self._micro_ops.append((lines[rows], f, key, value, size, elements))
@@ -514,7 +539,7 @@ class _ColumnReader:
         return np.full(len(lines), NULL), np.full(len(lines), ABSENT)
 
     def _skip_value(self, name: str, cursor: VectorCursor, lines: Any) -> None:
-        """Go on to after a value that means nothing here."""
+        """Advance the cursor past the value of an unknown field."""
         if name not in self._value_sizes:
             if cursor.try_skip_value(
                 self._string_tables.setdefault(name, StringTable(max_size=_MAX_IGNORED_STRINGS))
@@ -523,12 +548,15 @@ class _ColumnReader:
             self._measure_values([name])
         sizes = self._value_sizes[name][lines - self._start]
         if not sizes.all():
-            raise FastPathError  # a line has it twice, of which the last was measured
+            raise FastPathError  # The field occurs twice in a line, and only the last was measured.
         self._value_sizes[name][lines - self._start] = 0
         cursor.advance(sizes)
 
     def _measure_values(self, names: Iterable[str]) -> None:
-        """Have msgspec say how long these members' values are, 0 where there is none."""
+        """Use msgspec to measure these fields' values in the current batch, in bytes.
+
+        The size is 0 if a line lacks the field.
+        """
         fields = {f"_{i}": name for i, name in enumerate(names)}
         empty = Raw(b"")
         field_specs = [
@@ -554,7 +582,11 @@ class _ColumnReader:
         return self._data[self._line_offsets[i] : self._line_offsets[i + 1] - 1]
 
     def _read_non_client_line(self, i: int) -> None:
-        """A line that is not plain: it may be the nemesis's, or a watch's."""
+        """Decode a line that the cursor rejected, and store it as a non-client op.
+
+        Raises:
+            FastPathError: If it is neither a nemesis op nor an observation.
+        """
         try:
             line = _LINE_DECODER.decode(self._line_bytes(i))
         except JSON_DECODE_ERRORS:
@@ -567,11 +599,15 @@ class _ColumnReader:
             "time": line.time,
             "type": OP_TYPES.index(line.type),
         }
-        for name, (column, *_) in self._columns.items():  # what was read of it means nothing
+        for name, (column, *_) in self._columns.items():  # Overwrite the partially parsed values.
             column[i] = placeholders[name]
 
     def finish(self, require_native: bool) -> tuple[LazyOps, HistoryColumns, bool]:
-        """All that was read; raises NotPlain where it is no history in order."""
+        """Validate the columns and return `(ops, columns, is_timed)`.
+
+        Raises:
+            FastPathError: If the history is malformed or not in time order.
+        """
         column = {name: columns[0] for name, columns in self._columns.items()}
         process, types, f, value_a = (column[name] for name in ("process", "type", "f", "value"))
         is_client = process >= 0
@@ -579,7 +615,8 @@ class _ColumnReader:
         if (
             min(types.min(), f.min()) < 0
             or len(process) - np.count_nonzero(is_client) != len(self._non_client_ops)
-            or (is_client.any() and not (is_client & has_value).any())  # it may have another name
+            # `value` may have another name.
+            or (is_client.any() and not (is_client & has_value).any())
         ):
             raise FastPathError
         value_a[~has_value] = NULL
@@ -600,8 +637,9 @@ class _ColumnReader:
         f_names = tuple(map(str, self._string_tables["f"].values))
         errors = tuple(self._string_tables["error"].values)
         columns = HistoryColumns(
-            time, process, types, f, value_a, value_b, column["error"], column["key"], observed[0], observed[1],
-            f_names, errors, non_client_ops, partner, micro_ops=self._build_micro_op_columns(),
+            time, process, types, f, value_a, value_b, column["error"], column["key"],
+            observed[0], observed[1], f_names, errors, non_client_ops, partner,
+            micro_ops=self._build_micro_op_columns(),
         )  # fmt: skip
         ops = LazyOps(self._data, self._line_offsets, None if is_native else time)
         return ops, columns, is_timed
@@ -618,7 +656,7 @@ class _ColumnReader:
 
 
 def _is_present(column: Any) -> bool:
-    """Whether all lines have it; raises NotPlain where only some do."""
+    """Return True if all lines have a field, False if none does, or raise FastPathError."""
     present = int(np.count_nonzero(column != ABSENT))
     if 0 < present < len(column):
         raise FastPathError

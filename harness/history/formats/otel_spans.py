@@ -1,7 +1,7 @@
-"""OpenTelemetry's spans as the rows of a table: OTLP JSON, or Python's console exporter's.
+"""Read OpenTelemetry spans as table rows, from OTLP JSON or Python's console exporter.
 
-A span's cells are its attributes, those of its resource, and its own fields as `span.name`,
-`span.start` and so on. Source: the OTLP specification, "JSON Protobuf Encoding".
+A span's cells are its attributes, the attributes of its resource, and its built-in fields, named
+`span.name`, `span.start` and so on. See "JSON Protobuf Encoding" in the OTLP specification.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ SPANS_FILE_START = re.compile(
 
 _SPAN_KINDS = ("unspecified", "internal", "server", "client", "producer", "consumer")
 _SPAN_STATUSES = ("unset", "ok", "error")
-# only spans have it: it tells on which line each is
+# Only spans have this field, so it locates the line of each span.
 _SPAN_MARKER = re.compile(r'"startTimeUnixNano"')
 _WHITESPACE = re.compile(r"\s*")
 
 
 def read_spans(text: str, source: str) -> HistoryTable:
-    """The spans of one document, or of several in a row. Raises HistoryError."""
+    """Parse the spans in one or more concatenated JSON documents. Raises HistoryError."""
     records: dict[Any, TableRecord] = {}
     count = 0
     for line, raw, document in _iter_documents(text, source):
@@ -37,9 +37,9 @@ def read_spans(text: str, source: str) -> HistoryTable:
                 else list(_iter_otlp_spans(document))
             )
         except (AttributeError, LookupError, TypeError, ValueError, RecursionError) as error:
-            reason = f"no {error}" if isinstance(error, KeyError) else error
+            reason = f"missing field {error}" if isinstance(error, KeyError) else error
             raise HistoryError(
-                f"{source}:{line}: these are no spans: {reason}", path=source, line=line
+                f"{source}:{line}: invalid OpenTelemetry spans: {reason}", path=source, line=line
             ) from None
         starts, offset = _SPAN_MARKER.finditer(raw), 0
         for cells in spans:
@@ -49,16 +49,16 @@ def read_spans(text: str, source: str) -> HistoryTable:
             record = TableRecord(line, f"{source}:{line}: span {cells['span.id']}", cells)
             records.setdefault(repr(cells) if cells["span.id"] else count, record)
     notes = []
-    if duplicates := count - len(records):  # an exporter that got no answer sends them again
-        notes.append(f"spans that are in the file twice count once: {duplicates:,}")
+    if duplicates := count - len(records):  # Exporters resend spans that were not acknowledged.
+        notes.append(f"ignored duplicate spans: {duplicates:,}")
     hosts = {str(record.cells.get("host.name")) for record in records.values()} - {"None"}
     if len(hosts) > 1:
-        notes.append(f"the spans are from {len(hosts)} hosts: their clocks are taken to agree")
+        notes.append(f"the spans are from {len(hosts)} hosts: assuming that their clocks agree")
     return HistoryTable(source, list(records.values()), tuple(notes), is_spans=True)
 
 
 def _iter_documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:
-    """Each JSON document, with its first line and its text."""
+    """Yield `(first line number, source text, value)` for each JSON document."""
     decode, line, last, end = json.JSONDecoder().raw_decode, 1, 0, 0
     while (start := _WHITESPACE.match(text, end).end()) < len(text):  # type: ignore[union-attr]
         line, last = line + text.count("\n", last, start), start
@@ -67,13 +67,13 @@ def _iter_documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:
         except (ValueError, RecursionError) as error:
             line, reason = getattr(error, "lineno", line), getattr(error, "msg", error)
             raise HistoryError(
-                f"{source}:{line}: not JSON, or cut short: {reason}", path=source, line=line
+                f"{source}:{line}: invalid or truncated JSON: {reason}", path=source, line=line
             ) from None
         yield line, text[start:end], document
 
 
 def _iter_otlp_spans(document: Any) -> Iterator[dict[str, Any]]:
-    """The spans of an OTLP document. One of metrics or logs has none."""
+    """Yield the cells of each span in an OTLP document. Metrics and logs yield nothing."""
     if "resourceMetrics" in document or "resourceLogs" in document:
         return
     for group in document["batches" if "batches" in document else "resourceSpans"]:
@@ -95,7 +95,7 @@ def _iter_otlp_spans(document: Any) -> Iterator[dict[str, Any]]:
 
 
 def _parse_console_span(span: Any) -> dict[str, Any]:
-    """A span of the console exporter."""
+    """Return the cells of a span in the format of the console exporter."""
     return {
         "span.id": span["context"]["span_id"],
         "span.name": span["name"],
@@ -110,10 +110,12 @@ def _parse_console_span(span: Any) -> dict[str, Any]:
 
 
 def _enum_name(code: int | str, names: tuple[str, ...]) -> str:
-    """An enum, which comes as its number or its name.
+    """Return the lowercase name of an enum value that is given as a number or a name.
 
-    >>> _enum_name(2, _SPAN_STATUSES), _enum_name("STATUS_CODE_ERROR", _SPAN_STATUSES), _enum_name("SpanKind.CLIENT", _SPAN_KINDS)
-    ('error', 'error', 'client')
+    >>> [_enum_name(code, _SPAN_STATUSES) for code in (2, "STATUS_CODE_ERROR")]
+    ['error', 'error']
+    >>> _enum_name("SpanKind.CLIENT", _SPAN_KINDS)
+    'client'
     """
     return names[code] if isinstance(code, int) else re.split(r"[._]", code)[-1].lower()
 
@@ -123,7 +125,7 @@ def _parse_attributes(pairs: Any) -> dict[str, Any]:
 
 
 def _parse_any_value(any_value: Any) -> Any:
-    """The value in `{"intValue": "5"}` and its kind."""
+    """Unwrap an OTLP AnyValue, such as `{"intValue": "5"}`."""
     kind, value = next(iter((any_value or {"": None}).items()))
     if kind == "arrayValue":
         return [_parse_any_value(item) for item in value.get("values", ())]

@@ -1,6 +1,6 @@
-"""Tables as histories: a row for each operation with its start and end, or a row for each event.
+"""Convert tables to histories. A row is either a whole operation or a single event.
 
-Where a table leaves room for doubt, it is read in the way that accuses nobody, and a note says so.
+An ambiguous table is interpreted so as to avoid false positives, and a note records the assumption.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from weaklink.harness.history.formats.column_mapping import (
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK
 
-EventRow = tuple[int, dict[str, Any]]  # of a file: the number of the line, and its fields
+EventRow = tuple[int, dict[str, Any]]  # (line number, fields)
 
 _TYPE_SYNONYMS = {
     word: type_
@@ -38,7 +38,7 @@ _TYPE_SYNONYMS = {
         INVOKE: "invoke call start begin",
         OK: "ok success true t unset",
         FAIL: "fail",
-        INFO: "info unknown timeout error failed failure false f",  # it may have happened
+        INFO: "info unknown timeout error failed failure false f",  # These may have taken effect.
     }.items()
     for word in words.split()
 }
@@ -54,12 +54,19 @@ _TIME_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 _UNIT_SUFFIX = re.compile(r"_(s|ms|us|ns)$")
 _LITERAL_EVAL_ERRORS = SyntaxError, ValueError, TypeError, MemoryError  # what `literal_eval` raises
 _OUTPUT_HINT = "--columns output=NAME"
-_EPOCH_TIMESTAMP_THRESHOLD = 10**17  # ns: later than 1973, which no test lasts
+# In ns: the year 1973 as a timestamp, and longer than any test.
+_EPOCH_TIMESTAMP_THRESHOLD = 10**17
 
 
 class TableRecord(Struct, frozen=True):
-    """A row of a table: its line, how errors name it, and its cells by column. `unstripped` has
-    those with blanks at their ends once more, as they were written."""
+    """A row of a table.
+
+    Attributes:
+        line: The line number in the file.
+        location: The prefix for error messages about the row.
+        cells: The cells by column name, without surrounding whitespace.
+        unstripped: The original text of the cells that had surrounding whitespace.
+    """
 
     line: int
     location: str
@@ -68,7 +75,7 @@ class TableRecord(Struct, frozen=True):
 
 
 class HistoryTable(Struct, frozen=True):
-    """The rows of a file, and what was assumed when they were read."""
+    """The rows of a file, with notes on the assumptions made while reading them."""
 
     source: str
     records: list[TableRecord]
@@ -77,7 +84,7 @@ class HistoryTable(Struct, frozen=True):
 
 
 def is_csv(text: str) -> bool:
-    """Whether a text begins with the names of columns."""
+    """Return whether `text` appears to start with a CSV header."""
     first, second, *_ = [*text[:65536].lstrip().splitlines(), "", ""]
     delimiter = _guess_delimiter(first)
     names = [_normalize_column_name(name.strip('" ')) for name in first.split(delimiter)]
@@ -90,12 +97,12 @@ def is_csv(text: str) -> bool:
 
 
 def read_csv(text: str, source: str) -> HistoryTable:
-    """The rows below a line of names. Raises HistoryError."""
+    """Parse CSV with a header line, detecting the delimiter. Raises HistoryError."""
     first = text.lstrip().partition("\n")[0]
     delimiter = _guess_delimiter(first)
-    # else a blank belongs to its value
+    # Unless the header is padded, spaces are part of the values.
     is_padded = f"{delimiter} " in first or f" {delimiter}" in first
-    csv.field_size_limit(max(len(text), csv.field_size_limit()))  # a read of a whole set is long
+    csv.field_size_limit(max(len(text), csv.field_size_limit()))  # A cell may hold a whole set.
     lines = io.StringIO(text, newline="")
     reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=is_padded, strict=True)
     names: list[str] = []
@@ -103,15 +110,17 @@ def read_csv(text: str, source: str) -> HistoryTable:
     try:
         for row in reader:
             cells = [cell.strip() for cell in row]
-            if delimiter == ";":  # where the comma is the decimal point
+            if delimiter == ";":  # Such files use a decimal comma.
                 cells = [re.sub(r"^(-?\d+),(\d+)$", r"\1.\2", cell) for cell in cells]
             if any(cells) and not names:
                 names = cells
                 if duplicates := [name for name in names if name and names.count(name) > 1]:
                     raise csv.Error(f"two columns are named {duplicates[0]!r}")
-            elif any(cells) and cells != names:  # files that were joined repeat the names
+            elif any(cells) and cells != names:  # Concatenated files repeat the header.
                 if len(cells) != len(names):
-                    raise csv.Error(f"{len(cells)} cells, but {len(names)} columns")
+                    raise csv.Error(
+                        f"the row has {len(cells)} cells, but the header has {len(names)} columns"
+                    )
                 named = {name: cell for name, cell in zip(names, cells, strict=True) if name}
                 raw = zip(names, cells if is_padded else row, cells, strict=True)
                 unstripped = {name: text for name, text, cell in raw if text != cell}
@@ -125,18 +134,24 @@ def read_csv(text: str, source: str) -> HistoryTable:
 def table_to_events(
     table: HistoryTable, mapping: ColumnMapping
 ) -> tuple[list[EventRow], list[str]]:
-    """The calls and answers in a table in the order of their times, and what was assumed. Raises
-    HistoryError."""
+    """Convert a table to invocations and completions.
+
+    Returns:
+        The events in time order, and a note for each assumption that was made.
+
+    Raises:
+        HistoryError: If the table is empty, invalid or ambiguous.
+    """
     if not table.records:
         raise HistoryError(
-            f"{table.source}:1: no operation in this file", path=table.source, line=1
+            f"{table.source}:1: the file contains no operations", path=table.source, line=1
         )
     reader = _TableReader(table, mapping)
     return reader.read_events(), reader.notes
 
 
 class _TableReader:
-    """Reads one table. `field_columns` has the name of the column that holds each field."""
+    """Converts one table to events. `field_columns` maps each op field to its column."""
 
     def __init__(self, table: HistoryTable, mapping: ColumnMapping) -> None:
         self.table, self.mapping = table, mapping
@@ -164,7 +179,7 @@ class _TableReader:
         remarks += [f"not used: {', '.join(self.unused_columns)}"] if self.unused_columns else []
         self.notes += ["; ".join(remarks)] if remarks else []
         if not {"type", "error"} & {*self.field_columns}:
-            self.notes.append("no column is the `type`: an operation with an end counts as ok")
+            self.notes.append("no `type` column: treating every operation with an end time as ok")
 
     def read_events(self) -> list[EventRow]:
         records = self._select_records()
@@ -195,8 +210,14 @@ class _TableReader:
         processes: Sequence[int],
         times: Sequence[tuple[int, int]],
     ) -> list[int]:
-        """The places of the rows by their times. The file's order settles a process's ties, and it
-        may have the newest first. Raises HistoryError for such a tie in a file without an order."""
+        """Return the row indices, sorted by their `(start, end)` times.
+
+        Ties are resolved by the order in the file, which may be newest first.
+
+        Raises:
+            HistoryError: If the file is unsorted and two instantaneous operations of one process
+                have the same time.
+        """
         last_start: dict[int, int] = {}
         increases, decreases = False, False
         for process, (start, _) in zip(processes, times, strict=True):
@@ -214,14 +235,16 @@ class _TableReader:
             if other != i and times[i][0] == times[i][1]:
                 raise self._record_error(
                     records[i],
-                    f"was this before or after line {records[other].line}? "
-                    "Sort the rows by time, or leave out the process with --columns process=",
+                    "cannot tell whether this operation precedes or follows line "
+                    f"{records[other].line}. Sort the rows by time, or ignore the process with "
+                    "--columns process=",
                 )
         return order
 
-    # Which columns, and which rows.
+    # Selecting columns and rows.
 
     def _find_columns(self) -> None:
+        """Fill `field_columns` from the user's mapping and the default column names."""
         explicit = {
             field: name
             for field, name in self.mapping.settings.items()
@@ -233,7 +256,7 @@ class _TableReader:
             *self.mapping.pattern_groups["skip"],
         ):
             if name and name not in self.column_names:
-                raise self._table_error(f"there is no {name!r}")
+                raise self._table_error(f"{name!r} was not found")
         unassigned = {
             _normalize_column_name(name): name
             for name in self.column_names
@@ -253,31 +276,36 @@ class _TableReader:
             required = ("f", "process", "type")
         for field in required:
             if field not in column:
-                raise self._table_error(f"which is `{field}`? Say so with --columns {field}=NAME")
+                raise self._table_error(
+                    f"cannot find the `{field}` column. Specify it with --columns {field}=NAME"
+                )
         if "start" in column:
             column.pop("time", None)
 
     def _can_hold_field(self, field: str, name: str) -> bool:
-        """Whether a column may hold this field: a `result` is an outcome, or what was returned."""
+        """Return whether the column `name` can hold `field`, based on its contents.
+
+        This matters only for a column called `result`, which may hold outcomes or returned values.
+        """
         if field != "type" or _normalize_column_name(name) != "result":
             return True
         results = [(self._read_f(record), record.cells.get(name)) for record in self.table.records]
         if any(f == "contains" and isinstance(_parse_boolean(cell), bool) for f, cell in results):
             return False
         reads = [cell for f, cell in results if f in _READ_OPS]
-        if reads and all(map(_is_null, reads)):  # they found nothing
+        if reads and all(map(_is_null, reads)):  # The reads returned no value.
             return False
         return all(_is_null(cell) or self._translate_type(cell) for _, cell in results)
 
     def _select_records(self) -> list[TableRecord]:
-        """The rows that are operations. A note counts the others."""
+        """Return the rows that are operations, and add a note that counts the others."""
         records = [
             record for record in self.table.records if self.mapping.accepts_row(record.cells)
         ]
         if self.table.is_spans:
             records = self._select_operation_spans(records)
         if not records:
-            raise self._table_error("no operation is left")
+            raise self._table_error("no operations remain after filtering")
         kept = set(map(id, records))
         dropped = (record for record in self.table.records if id(record) not in kept)
         dropped_counts = Counter(
@@ -285,12 +313,18 @@ class _TableReader:
         )
         if dropped_counts:
             counts = (f"{name} ({count:,})" for name, count in dropped_counts.most_common())
-            self.notes.append(f"left out: {join_truncated(counts, 20)}")
+            self.notes.append(f"ignored: {join_truncated(counts, 20)}")
         return records
 
     def _select_operation_spans(self, spans: Sequence[TableRecord]) -> list[TableRecord]:
-        """The spans whose name comes with a key or value somewhere, or was given a meaning. An HTTP
-        library's `GET` is no `get`. Raises HistoryError for an operation without a name."""
+        """Return the spans that represent operations.
+
+        An operation name qualifies if some span with that name has a key or value, or if the user
+        mapped it. The `GET` span of an HTTP library is not treated as a `get` operation.
+
+        Raises:
+            HistoryError: If a span has a value but no operation name.
+        """
         named = [(str(self._cell(span, "f")), span) for span in spans if self._has_cell(span, "f")]
         for span in spans:
             if not self._has_cell(span, "f") and (
@@ -298,8 +332,8 @@ class _TableReader:
             ):
                 raise self._record_error(
                     span,
-                    f"it has a value, but no {self.field_columns['f']}. If it is no "
-                    f"operation, say --columns skip.span.name={span.cells['span.name']}",
+                    f"the span has a value, but no {self.field_columns['f']}. If it is not an "
+                    f"operation, use --columns skip.span.name={span.cells['span.name']}",
                 )
         fields = "key", "value", "output"
         op_names = {
@@ -315,22 +349,25 @@ class _TableReader:
         return [span for name, span in named if name in op_names]
 
     def _table_error(self, message: str) -> HistoryError:
+        """Create an error about the whole table, which lists the available columns."""
         kind = "attributes" if self.table.is_spans else "columns"
         return HistoryError(
-            f"{self.table.source}:1: {message}. The {kind}: {', '.join(self.column_names)}",
+            f"{self.table.source}:1: {message}. Available {kind}: {', '.join(self.column_names)}",
             path=self.table.source,
             line=1,
         )
 
     def _require_value_columns(self, rows: Sequence[EventRow]) -> None:
-        """Raises HistoryError where what was written or read may be in an unused column."""
+        """Raise HistoryError if written or read values are missing and some column is unused."""
         has_value_column = "value" in self.field_columns or "value" in self.mapping.settings
         if (
             self.unused_columns
             and not has_value_column
             and any(row["f"] not in _VALUELESS_OPS for _, row in rows)
         ):
-            raise self._table_error("which is `value`? Say so with --columns value=NAME")
+            raise self._table_error(
+                "cannot find the `value` column. Specify it with --columns value=NAME"
+            )
         reads = [row["value"] for _, row in rows if row["type"] == OK and row["f"] in _READ_OPS]
         if (
             self.unused_columns
@@ -338,27 +375,28 @@ class _TableReader:
             and reads
             and reads == [None] * len(reads)
         ):
-            raise self._table_error(f"no read has a value. Say where it is with {_OUTPUT_HINT}")
+            raise self._table_error(f"no read has a value. Specify the column with {_OUTPUT_HINT}")
 
-    # Calls and answers.
+    # Building invocations and completions.
 
     def _read_operation_rows(
         self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
     ) -> list[EventRow]:
+        """Create an invocation and a completion from each `(row, process, [start, end])`."""
         rows: list[EventRow] = []
-        last_completion: dict[int, EventRow] = {}  # the answer to each process's latest call
+        last_completion: dict[int, EventRow] = {}  # By process.
         for record, process, (start, end) in ordered:
             type_ = self._read_type(record) if end is not None else INFO
             type_ = INFO if type_ == INVOKE else type_
             if end is not None and end < start:
-                raise self._record_error(record, "it ends before it starts")
+                raise self._record_error(record, "the operation ends before it starts")
             line, previous = last_completion.get(process, (0, {"time": start}))
             if previous["time"] > start and previous["type"] != INFO:
                 raise self._record_error(
                     record,
-                    f"{self.field_columns['process']} {self._cell(record, 'process')} is "
-                    f"still busy with line {line}. If it does several things at once, leave it "
-                    "unnamed with --columns process=",
+                    f"{self.field_columns['process']} {self._cell(record, 'process')} is still "
+                    f"busy with the operation on line {line}. If it runs operations concurrently, "
+                    "ignore this column with --columns process=",
                 )
             previous["time"] = min(previous["time"], start)
             invocation = self._build_invocation(record) | {"process": process, "time": start}
@@ -372,6 +410,7 @@ class _TableReader:
     def _read_event_rows(
         self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
     ) -> list[EventRow]:
+        """Create one event from each `(row, process, [time])`."""
         rows: list[EventRow] = []
         pending: dict[int, dict[str, Any]] = {}
         for record, process, (time,) in ordered:
@@ -384,8 +423,9 @@ class _TableReader:
             else:
                 raise self._record_error(
                     record,
-                    f"an answer without a call. If each row is a whole operation, "
-                    f"say --columns start=NAME,end=NAME. The columns: {', '.join(self.column_names)}",
+                    "a completion has no invocation. If each row is a whole operation, use "
+                    "--columns start=NAME,end=NAME. Available columns: "
+                    f"{', '.join(self.column_names)}",
                 )
             rows.append((record.line, row | {"process": process, "time": time}))
         return rows
@@ -406,12 +446,12 @@ class _TableReader:
             and self._has_keys()
         ):
             raise self._record_error(
-                record, f"no {self.field_columns['key']}, though others have one"
+                record, f"this row has no {self.field_columns['key']}, but others do"
             )
         return invocation
 
     def _read_node_and_key(self, record: TableRecord) -> dict[str, Any]:
-        """The node and the key, as far as a row has them."""
+        """Return the `node` and `key` fields of a row, omitting those that are empty."""
         fields: dict[str, Any] = {
             field: str(self._cell(record, field))
             for field in ("node", "key")
@@ -422,6 +462,7 @@ class _TableReader:
         return fields
 
     def _has_keys(self) -> bool:
+        """Return whether any row has a key. If none does, stop using the key column."""
         if not any(self._has_cell(record, "key") for record in self.table.records):
             del self.field_columns["key"]
         return "key" in self.field_columns
@@ -447,15 +488,22 @@ class _TableReader:
         return completion if value is None or f == "cas" else completion | {"value": value}
 
     def _resolve_read_result(self, record: TableRecord, value: Any, output: Any) -> Any:
-        """What a read returned. Raises HistoryError where two columns may say it."""
+        """Choose the result of a read from its `value` and `output` cells.
+
+        Raises:
+            HistoryError: If they conflict and the user has not specified the output column.
+        """
         if self.mapping.settings.get("output") or value is None:
             return output
         if output not in (None, value):
             both = f"{self.field_columns['value']} or {self.field_columns['output']}"
-            raise self._record_error(record, f"did this read return {both}? Say {_OUTPUT_HINT}")
+            raise self._record_error(
+                record,
+                f"the result of this read could be {both}. Specify the column with {_OUTPUT_HINT}",
+            )
         return value
 
-    # What cells mean.
+    # Interpreting cells.
 
     def _cell(self, record: TableRecord, field: str) -> Any:
         return record.cells.get(self.field_columns.get(field, ""))
@@ -485,9 +533,9 @@ class _TableReader:
         if not type_:
             raise self._record_error(
                 record,
-                f"what does {self.field_columns.get('type', 'status')} {status!r} mean? Say "
-                f"--columns type.ok={status} if it took effect, type.fail={status} if it certainly did "
-                f"not, or type.info={status}",
+                f"unknown {self.field_columns.get('type', 'status')} {status!r}. Use --columns "
+                f"type.ok={status} if the operation took effect, type.fail={status} if it "
+                f"certainly did not, or type.info={status} if the outcome is unknown",
             )
         return type_
 
@@ -508,7 +556,7 @@ class _TableReader:
 
     def _read_processes(self, records: Sequence[TableRecord]) -> list[int]:
         if "process" not in self.field_columns:
-            self.notes.append("no column is the `process`: each operation has its own")
+            self.notes.append("no `process` column: assuming one process per operation")
             return list(range(len(records)))
         for record in records:
             if not self._has_cell(record, "process"):
@@ -523,7 +571,11 @@ class _TableReader:
         return [numbers[name] for name in names]
 
     def _read_times(self, records: Sequence[TableRecord], fields: Sequence[str]) -> list[list[Any]]:
-        """These times of each row in ns; dates count from the first one. Only an end may lack."""
+        """Return the given time fields of each row, in nanoseconds.
+
+        Absolute timestamps become relative to the earliest one. A missing end time is None, as is
+        every time if the table has no time column.
+        """
         if fields[0] not in self.field_columns:
             return [[None] for _ in records]
         unit = self._infer_time_units(records, fields)
@@ -532,7 +584,7 @@ class _TableReader:
         ]
         cells = (str(self._cell(record, field)) for record in records for field in fields)
         if len({bool(_TIME_ZONE.search(cell)) for cell in cells if ":" in cell}) > 1:
-            self.notes.append("only some times have a zone: the others are taken to be in UTC")
+            self.notes.append("only some times have a time zone: assuming UTC for the others")
         first = min(row[0] or 0 for row in times)
         origin = 0 if 0 <= first < _EPOCH_TIMESTAMP_THRESHOLD else first
         for record, row in zip(records, times, strict=True):
@@ -540,15 +592,19 @@ class _TableReader:
             if max(filter(None, row), default=0) >= 2**62:
                 raise self._record_error(
                     record,
-                    "this time is centuries after the first one. If the unit is "
-                    "wrong, give it with --columns unit=ns",
+                    "this time is centuries after the first one. If the unit is wrong, set it "
+                    "with --columns unit=ns",
                 )
         return times
 
     def _infer_time_units(
         self, records: Sequence[TableRecord], fields: Sequence[str]
     ) -> dict[str, int]:
-        """The ns in one unit of each field: as given, by its column's name, or by its size."""
+        """Return the unit of each time field, in nanoseconds.
+
+        It comes from the user's mapping, the column name or the magnitude of the values, in that
+        order.
+        """
         unit = self.mapping.settings.get("unit") or ("ns" if self.table.is_spans else "")
         suffixes = {
             field: _UNIT_SUFFIX.search(_to_snake_case(self.field_columns[field]))
@@ -564,7 +620,9 @@ class _TableReader:
             unit = next(
                 epoch_units, "s" if any("." in c or "e-" in c.lower() for c in cells) else "ns"
             )
-            self.notes.append(f"times are taken to be in {unit} (change it with --columns unit=)")
+            self.notes.append(
+                f"assuming that times are in {unit} (change this with --columns unit=)"
+            )
         is_explicit = "unit" in self.mapping.settings
         return {
             f: NANOS_PER_UNIT[m[1] if m and not is_explicit else unit or "ns"]
@@ -585,18 +643,19 @@ class _TableReader:
 
 
 def parse_cell(cell: Any) -> Any:
-    """A cell as a value. A number is the same whether it comes as text, whole or with `.0`: else a
-    store that is given 1 and answers "1" would be accused.
+    """Parse a cell into a value, normalizing the spellings of a number.
+
+    Otherwise a store that is given 1 and returns "1" would cause a false positive.
 
     >>> [parse_cell(cell) for cell in ("1", "1.0", '"1"', "007", "NULL", '["1", 2.5]')]
     [1, 1, 1, '007', None, [1, 2.5]]
     """
-    if isinstance(cell, str) and not re.fullmatch(r"\d+[eE]\d+", cell):  # which may be a hex id
-        if re.fullmatch(r"\{[\w,.-]*\}", cell):  # an array of PostgreSQL
+    if isinstance(cell, str) and not re.fullmatch(r"\d+[eE]\d+", cell):  # "12e3" may be a hex ID.
+        if re.fullmatch(r"\{[\w,.-]*\}", cell):  # A PostgreSQL array.
             return parse_cell(re.findall(r"[^{},]+", cell))
         with suppress(*JSON_DECODE_ERRORS):
             return parse_cell(msgspec.json.decode(cell))
-        if cell[:1] in ("[", "("):  # as Python prints it
+        if cell[:1] in ("[", "("):  # A Python list or tuple.
             with suppress(*JSON_DECODE_ERRORS, *_LITERAL_EVAL_ERRORS), catch_warnings():
                 simplefilter("ignore")
                 return parse_cell(msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell))))
@@ -609,11 +668,17 @@ def parse_cell(cell: Any) -> Any:
 
 
 def parse_time_ns(text: str, unit: int) -> int:
-    """A number of units, or a date, in ns with all its digits. A date without a zone is in UTC.
-    Raises ValueError.
+    """Parse a number or an ISO 8601 time into nanoseconds, without losing precision.
 
-    >>> parse_time_ns("1790000000.000000001", 10**9), parse_time_ns("1970-01-01 01:00:01.5+01:00", 1)
-    (1790000000000000001, 1500000000)
+    A number is multiplied by `unit`, which is in nanoseconds. The default time zone is UTC.
+
+    Raises:
+        ValueError: If `text` is neither.
+
+    >>> parse_time_ns("1790000000.000000001", 10**9)
+    1790000000000000001
+    >>> parse_time_ns("1970-01-01 01:00:01.5+01:00", 1)
+    1500000000
     """
     if _NUMBER.fullmatch(text):
         return int(Decimal(text) * unit)
@@ -632,7 +697,7 @@ def _to_snake_case(name: str) -> str:
 
 
 def _normalize_column_name(name: str) -> str:
-    """A column's name in small letters and without its unit.
+    """Convert a column name to snake case, and remove its unit suffix.
 
     >>> _normalize_column_name("StartTime"), _normalize_column_name("end (ms)")
     ('start_time', 'end')
@@ -649,5 +714,5 @@ def _is_null(cell: Any) -> bool:
 
 
 def _parse_boolean(cell: Any) -> Any:
-    """True or False where a cell says so, also as databases write it; else the cell."""
+    """Parse "true", "t", "false" or "f" in any case. Return other cells unchanged."""
     return _BOOLEAN_SPELLINGS.get(str(cell).lower(), cell)

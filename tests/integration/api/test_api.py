@@ -147,7 +147,7 @@ def test_saved_plan_with_unmarked_component_says_what_to_mark(weaklink: RunPlanF
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"workload": lambda: 1}, "the plan: workload: <lambda> has to be a class or function at"),
+        ({"workload": lambda: 1}, "the plan: workload: <lambda> must be a class or function at"),
         ({"workload": {"name": register_workload, "keys": 1}}, "workload.keys: unknown key"),
         (
             {"workload": EveryNodeResponded},
@@ -235,7 +235,7 @@ def test_read_without_recorded_value_raises_and_is_not_a_null_read() -> None:
     history = weaklink.HistoryRecorder()
     with history.op("write", 1):
         pass
-    with pytest.raises(UserError, match="read: say what was read"), history.op("read"):
+    with pytest.raises(UserError, match="read: the result was not set"), history.op("read"):
         pass
     assert check(history.ops, CasRegisterModel).verdict == "valid"
 

@@ -647,7 +647,7 @@ def test_report_and_check_work_on_unfinished_run(capsys: Output, failing_run: Pa
 INVALID_HISTORIES = {
     "cut short": (
         '{"index":0,"time":1,"process":0,"type":"invoke","f":"read"}\n{"index":1,"ti',
-        "h.jsonl:2: the last line is cut short",
+        "h.jsonl:2: the last line is truncated",
     ),
     "garbled": ('{"index":0,"time":1,"proc%%\n{}\n', "h.jsonl:1: "),
     "empty": ("", "h.jsonl:1: the file is empty"),
@@ -659,7 +659,7 @@ INVALID_HISTORIES = {
     "two open": (
         '{"index":0,"time":1,"process":0,"type":"invoke","f":"read"}\n'
         '{"index":1,"time":2,"process":0,"type":"invoke","f":"read"}\n',
-        "h.jsonl:2: process 0 invokes 'read' while its 'read' of line 1 is open",
+        "h.jsonl:2: process 0 invokes 'read' while its 'read' of line 1 is pending",
     ),
     "unknown type": (
         '{"index":0,"time":1,"process":0,"type":"ask","f":"read"}\n',

@@ -95,7 +95,7 @@ def test_seeded_bugs_require_a_checkout(
 ) -> None:
     assert main(args) == 254
     stderr = capsys.readouterr().err
-    assert "come with a checkout of the project only" in stderr and stderr.count("\n") == 1
+    assert "require a source checkout of Weaklink" in stderr and stderr.count("\n") == 1
 
 
 @pytest.mark.usefixtures("without_checkout")
@@ -180,4 +180,4 @@ def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> N
     run_python("judge.py", history)
     run_python(*weaklink, "run", "mine.yaml", "craq.yaml", "--driver", "live")
     run_python("-m", "pytest", "-q", "test_mine.py")
-    assert "checkout of the project only" in run_python(*weaklink, "bugs", "zookeeper", code=254)
+    assert "source checkout of Weaklink" in run_python(*weaklink, "bugs", "zookeeper", code=254)

@@ -62,7 +62,7 @@ def test_user_package_may_have_an_old_top_level_name(project_dir: Path) -> None:
     (project_dir / "systems").mkdir()
     (project_dir / "systems/__init__.py").write_text("")
     (project_dir / "mine_beside.py").write_text("from systems.nowhere import thing\n")
-    with pytest.raises(UserError, match=r"No module named 'systems.nowhere'; PYTHONPATH says"):
+    with pytest.raises(UserError, match=r"No module named 'systems.nowhere'; add its directory to"):
         components.build_system(SystemSpec("mine_beside:thing", 1, {}))
 
 

@@ -115,12 +115,15 @@ def test_missing_system_module_is_reported_with_its_line(
     Path("p.yaml").write_text(PLAN.replace("own_toy:Own", "nowhere:Own"))
     assert main(["run", "p.yaml"]) == 254
     prefix = "p.yaml:3: system: nowhere:Own: No module named 'nowhere'; "
-    assert f"{prefix}PYTHONPATH says" in capsys.readouterr().err
+    assert f"{prefix}add its directory to PYTHONPATH" in capsys.readouterr().err
     Path("nowhere.py").touch()  # where an installed program does not look
     other_paths = [path for path in sys.path if path not in ("", ".", str(Path.cwd()))]
     monkeypatch.setattr(sys, "path", other_paths)
     assert main(["run", "p.yaml"]) == 254
-    assert f"{prefix}nowhere.py is here: put PYTHONPATH=. before" in capsys.readouterr().err
+    assert (
+        f"{prefix}nowhere.py is in the current directory: run with PYTHONPATH=."
+        in capsys.readouterr().err
+    )
 
 
 def test_run_does_not_call_an_unmarked_function(capsys: Output) -> None:

@@ -95,7 +95,7 @@ def test_only_declared_responses_give_definite_write_outcome() -> None:
     assert run_op(CACHE_PROTOCOL, READ, {GET: "SERVER_ERROR\r\n"}) == ("fail", malformed)
     # of another key
     assert run_op(CACHE_PROTOCOL, READ, {GET: "VALUE k4 0 2\r\n42\r\nEND\r\n"})[0] == "fail"
-    closed = "the connection was closed before the whole answer was there"
+    closed = "the connection was closed before the response was complete"
     assert run_op(CACHE_PROTOCOL, WRITE, {}) == ("info", ["connection-lost", closed])
     assert run_op(CACHE_PROTOCOL, READ, {})[0] == "fail"
 

@@ -373,7 +373,7 @@ def test_json_names_member_key_and_line_of_an_indented_file(
     ("text", "expected"),
     [
         ('{"Input": {"Type": "range"', "operations.json:2: Input data was truncated"),
-        ('{"Input": {"Type": "txn"}, "Output": {}}', ":2: a request of type txn does not say what"),
+        ('{"Input": {"Type": "txn"}, "Output": {}}', ":2: a request of type txn has no body"),
         (
             '{"Input": {"Type": "range", "Range": {"Sort": 1}}}',
             ":2: Object contains unknown field `Sort`",

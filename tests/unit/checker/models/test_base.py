@@ -113,7 +113,7 @@ def test_cli_accepts_custom_model(
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("acount:Account", "No module named 'acount'; PYTHONPATH says where to look"),
+        ("acount:Account", "No module named 'acount'; add its directory to PYTHONPATH"),
         ("account:Acount", "has no attribute 'Acount'"),
         ("account:UNKNOWN", "is not a model: it does not define initial or step"),
         ("registr", "unknown model 'registr': did you mean 'register'"),

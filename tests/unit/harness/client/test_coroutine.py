@@ -141,8 +141,11 @@ def test_coroutine_that_never_waits_completes_immediately():
     ("step", "message"),
     [
         (None, r"run returned None: expected ok\(op, ...\), fail"),
-        (GetRequest(1), r"run yielded Get\(id=1\): expected Ask, Sleep, Send or Note"),
-        (Sleep(MS * 0.5), "run waits 500000.0: expected whole ns, such as SECOND // 10"),
+        (
+            GetRequest(1),
+            r"run yielded Get\(id=1\): expected SendAndWait, Sleep, Send or ReportState",
+        ),
+        (Sleep(MS * 0.5), "run waits 500000.0: expected integer nanoseconds, such as SECOND // 10"),
     ],
 )
 def test_invalid_yield_or_return_raises_a_descriptive_error(step, message):

@@ -61,12 +61,12 @@ def test_path_may_be_a_string(tmp_path: Path) -> None:
     [
         (
             [json_line(), json_line()],
-            ":2: process 0 invokes 'read' while its 'read' of line 1 is open",
+            ":2: process 0 invokes 'read' while its 'read' of line 1 is pending",
         ),
-        ([json_line(type="ok")], ":1: ok of 'read' by process 0, which has no operation open"),
+        ([json_line(type="ok")], ":1: ok of 'read' by process 0, which has no pending operation"),
         (
             [json_line(), json_line(type="ok", f="write")],
-            ":2: ok of 'write' by process 0, whose open operation (line 1) is 'read'",
+            ":2: ok of 'write' by process 0, whose pending operation (line 1) is 'read'",
         ),
         (
             [json_line(time=5), "", json_line(type="ok", time=4)],
@@ -77,7 +77,7 @@ def test_path_may_be_a_string(tmp_path: Path) -> None:
             ":2: type is 'done'; it must be one of invoke, ok, fail, info",
         ),
         ([json_line(process="p1")], ":1: process is 'p1'; it must be a number, nemesis or watch"),
-        ([json_line(), json_line()[:30]], ":2: the last line is cut short: "),
+        ([json_line(), json_line()[:30]], ":2: the last line is truncated: "),
         ([json_line(), "garbage", json_line()], ":2: "),
         ([json_line(time="soon")], ":1: "),
     ],

@@ -175,7 +175,7 @@ def test_truncated_history_line_is_reported(tmp_path: Path) -> None:
     run_dir.record(INVOCATION)
     path = run_dir.path / "history.jsonl"
     path.write_bytes(path.read_bytes() + b'{"index":1,"ti')
-    with pytest.raises(HistoryError, match=r"history\.jsonl:2: the last line is cut short"):
+    with pytest.raises(HistoryError, match=r"history\.jsonl:2: the last line is truncated"):
         load_run(run_dir.path)
 
 

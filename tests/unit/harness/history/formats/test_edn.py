@@ -64,11 +64,11 @@ def test_fast_path_agrees_with_the_general_parser() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("{:a 1}\n{:a", "x:2: the file ends inside what begins here: '{:a'"),
-        ("[1 2", "x:1: the file ends inside what begins here"),
-        ('{:a "b', "x:1: a string is not closed"),
+        ("{:a 1}\n{:a", "x:2: unexpected end of file in the form that starts here: '{:a'"),
+        ("[1 2", "x:1: unexpected end of file in the form that starts here"),
+        ('{:a "b', "x:1: unterminated string"),
         ("{:a 1 :b}", "x:1: a map with a key that has no value"),
-        ("[1\n2}", "x:2: '}' where ']' should close what line 1 opens"),
+        ("[1\n2}", "x:2: expected ']' to close the collection from line 1, got '}'"),
         ("1 )", "x:1: unexpected ')'"),
         ("12x", "x:1: not a number: '12x'"),
         ("{:a 1/0}", "x:1: not a number: '1/0'"),
@@ -82,7 +82,7 @@ def test_errors_name_the_line(text: str, message: str) -> None:
 
 
 def test_nothing_may_follow_a_vector_of_ops() -> None:
-    with pytest.raises(HistoryError, match="x:2: something follows"):
+    with pytest.raises(HistoryError, match="x:2: unexpected content after"):
         list(EdnReader("[{:a 1}]\n{:a 2}", "x").iter_records())
 
 

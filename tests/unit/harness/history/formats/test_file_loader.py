@@ -106,7 +106,9 @@ def test_truncated_operation_is_an_error_in_every_log_format(tmp_path: Path, pre
     line_number = before.count("\n") + 1
     for end in range(len(prefix) or 1, len(line)):
         path = write_history(tmp_path, before + line[:end])
-        with pytest.raises(HistoryError, match=f":{line_number}: not a whole log line: "):
+        with pytest.raises(
+            HistoryError, match=f":{line_number}: incomplete or malformed log line: "
+        ):
             load(path)
 
 
@@ -234,46 +236,52 @@ EDN_INVOKE = "{:process 0, :type :invoke, :f :read}\n"
     [
         ("", ":1: the file is empty"),
         ("\n \n", ":1: the file is empty"),
-        ("; nothing\n", ":1: nothing but blank lines and comments"),
-        (b"\x7fELF\x02\x01\x00\xff\xfe", ":1: not text: 0xff"),
-        (b"{:a 1}\n\x00\x00", ":2: not text: a zero byte"),
+        ("; nothing\n", ":1: the file contains only blank lines and comments"),
+        (b"\x7fELF\x02\x01\x00\xff\xfe", ":1: not text: invalid UTF-8 byte 0xff"),
+        (b"{:a 1}\n\x00\x00", ":2: not text: contains a NUL byte"),
         (b'{"index":0}\n\xff\xfe\n', ":1: "),
-        ("hello world\n", ":1: not a history: neither JSON, EDN, CSV nor lines of jepsen.log"),
-        (EDN_INVOKE + "{:process 0, :type :ok, :f", ":2: the file ends inside"),
+        ("hello world\n", ":1: not a history: expected JSON, EDN, CSV or a jepsen.log"),
+        (EDN_INVOKE + "{:process 0, :type :ok, :f", ":2: unexpected end of file in"),
         (EDN_INVOKE + "{:process 0, :type :done, :f :read}", ":2: type is 'done'"),
         (
             EDN_INVOKE + EDN_INVOKE,
-            ":2: process 0 invokes 'read' while its 'read' of line 1 is open",
+            ":2: process 0 invokes 'read' while its 'read' of line 1 is pending",
         ),
         (
             EDN_INVOKE + "{:process 1, :type :ok, :f :read}",
             ":2: ok of 'read' by process 1, which has",
         ),
-        ("{:process 0, :type :invoke}", ":1: no :f in this operation"),
+        ("{:process 0, :type :invoke}", ":1: this operation has no :f field"),
         ('{:process "a", :type :invoke, :f :read}', ":1: process is 'a'"),
         ("{:process 1.5, :type :invoke, :f :read}", ":1: process is 1.5"),
         ("[1 2]", ":1: not a map: '1'"),
         (
             "# Weaklink\n\nAs jepsen does.",
-            ":1: not a history: neither JSON, EDN, CSV nor lines of",
+            ":1: not a history: expected JSON, EDN, CSV or a",
         ),
-        ("[]", ":1: no operation in this file"),
+        ("[]", ":1: the file contains no operations"),
         (
             "[{:process 0 :type :invoke :f :read :time 9}\n"
             " {:process 0 :type :ok :f :read :time 3}]",
             ":2: 'read' of process 0 returns at 3, before it is called at 9 (line 1)",
         ),
-        (JEPSEN_LOG + "INFO  jepsen.util - 4\t:invoke\t:wri", ":10: not a whole log line"),
-        (JEPSEN_LOG + "INFO  jepsen.util - 4", ":10: not a whole log line"),
-        (JEPSEN_LOG + "%%% garbage", ":10: not a whole log line"),
+        (
+            JEPSEN_LOG + "INFO  jepsen.util - 4\t:invoke\t:wri",
+            ":10: incomplete or malformed log line",
+        ),
+        (JEPSEN_LOG + "INFO  jepsen.util - 4", ":10: incomplete or malformed log line"),
+        (JEPSEN_LOG + "%%% garbage", ":10: incomplete or malformed log line"),
         (
             JEPSEN_LOG + "INFO  jepsen.util - ,\t:invoke\t:read\tnil",
-            ":10: no :process in this operation",
+            ":10: this operation has no :process field",
         ),
         (JEPSEN_LOG + "INFO  jepsen.util - 9\t:ok\t:read\t3", ":10: ok of 'read' by process 9"),
         (JEPSEN_LOG + "INFO  jepsen.util - 9\t:done\t:read\t3", ":10: type is 'done'"),
-        (JEPSEN_LOG + "INFO  jepsen.util - 9\t:invoke\t:cas\t[1 2", ":10: the file ends inside"),
-        ('{"process": 0, "type": "invoke", "f": "read"', ":1: the last line is cut short"),
+        (
+            JEPSEN_LOG + "INFO  jepsen.util - 9\t:invoke\t:cas\t[1 2",
+            ":10: unexpected end of file in",
+        ),
+        ('{"process": 0, "type": "invoke", "f": "read"', ":1: the last line is truncated"),
         ('{"process": 0, "type": "invoke"}\n', ":1: "),
     ],
 )
@@ -356,7 +364,7 @@ def test_negative_time_among_valid_times_is_an_error(tmp_path: Path, file_format
     path = write_history(tmp_path, encode_rows(file_format, rows))
     with pytest.raises(HistoryError) as error:
         load(path)
-    assert str(error.value) == f"{path}:3: time is -1; it must be a whole number from 0"
+    assert str(error.value) == f"{path}:3: time is -1; it must be a non-negative integer"
 
 
 @pytest.mark.parametrize("file_format", ["json", "array", "edn"])
@@ -365,7 +373,7 @@ def test_missing_time_is_reported_with_its_line(tmp_path: Path, file_format: str
     path = write_history(tmp_path, encode_rows(file_format, rows))
     with pytest.raises(HistoryError) as error:
         load(path)
-    assert str(error.value) == f"{path}:2: no time in this operation, though others have one"
+    assert str(error.value) == f"{path}:2: this operation has no time, but others do"
 
 
 @pytest.mark.parametrize("time", [1.5, "12:00"])
@@ -374,7 +382,7 @@ def test_non_integer_times_are_an_error(tmp_path: Path, time: object) -> None:
         make_row(0, "invoke", "read", None, time=time),
         make_row(0, "ok", "read", None, time=time),
     ]
-    with pytest.raises(HistoryError, match=r":1: time is .*; it must be a whole number from 0"):
+    with pytest.raises(HistoryError, match=r":1: time is .*; it must be a non-negative integer"):
         load(write_history(tmp_path, encode_rows("edn", rows)))
 
 
@@ -468,7 +476,7 @@ def test_json_array_elements_keep_their_line_numbers(tmp_path: Path) -> None:
     for malformed, message in [
         (text.replace('"ok"', "3"), ":3: Expected `str`, got `int`"),
         (text.replace("}, {", "} {"), ":5: JSON is malformed"),
-        (text[:-1], ":6: the file is cut short"),
+        (text[:-1], ":6: the file is truncated"),
     ]:
         path = write_history(tmp_path, malformed)
         with pytest.raises(HistoryError) as error:
@@ -493,7 +501,7 @@ def test_fields_omitted_by_elle_are_inferred_and_noted(tmp_path: Path) -> None:
         (0, "invoke", "txn"), (1, "invoke", "txn"), (0, "ok", "txn"), (1, "ok", "txn")
     ]  # fmt: skip
     assert [note.split(":")[0] for note in describe_assumptions(history)][:2] == [
-        "no operation has a process", "only answers are there"
+        "no operation has a process", "the history has only completions"
     ]  # fmt: skip
     alternating = (
         '{"type": "invoke", "f": "read", "value": null}\n{"type": "ok", "f": "read", "value": 1}'

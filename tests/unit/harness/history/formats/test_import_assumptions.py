@@ -35,8 +35,8 @@ def test_timestamp_ties_are_noted_as_concurrent() -> None:
         (6, 1, "ok", "read", 1),
     )
     assert describe_assumptions(tied) == [
-        "an operation begins at the very time at which another process's ends: they count as "
-        "concurrent"
+        "an operation begins at exactly the time at which an operation of another process ends: "
+        "treating them as concurrent"
     ]
 
 
@@ -47,9 +47,7 @@ def test_out_of_order_lines_are_noted() -> None:
         (0, 0, "invoke", "write", 1),
         (1, 0, "ok", "write", 1),
     )
-    assert describe_assumptions(history) == [
-        "its lines are not in the order of their times: the times count"
-    ]
+    assert describe_assumptions(history) == ["the lines are not in time order: using the times"]
 
 
 def test_overlapping_operations_of_one_process_are_an_error() -> None:
@@ -61,8 +59,7 @@ def test_overlapping_operations_of_one_process_are_an_error() -> None:
             (5, 0, "ok", "read", 1),
         )
     assert str(raised.value) == (
-        "history:3: process 0 invokes 'read' at 4, while its 'write' is open, which returns at 9 "
-        "(line 2)"
+        "history:3: process 0 invokes 'read' at 4, while its 'write' is pending until 9 (line 2)"
     )
 
 
@@ -74,7 +71,8 @@ def test_process_reuse_after_info_is_noted() -> None:
         (3, 0, "ok", "read", 1),
     )
     assert describe_assumptions(history) == [
-        "a process goes on after an operation without an answer: that one stays open"
+        "a process continues after an indeterminate operation: treating that operation as still "
+        "pending"
     ]
 
 
@@ -85,7 +83,7 @@ def test_history_without_times_uses_line_order(tmp_path: Path) -> None:
         "{:process 0 :type :ok :f :read :value nil}\n"
     )
     assert describe_assumptions(load(path)) == [
-        "it has no times: what stands first in the file came first"
+        "the history has no times: using the order of the lines"
     ]
 
 
@@ -97,12 +95,13 @@ def test_failures_without_a_reason_are_counted(tmp_path: Path, prefix: str) -> N
     with_reason = f"{prefix}0 :fail :cas [1 2] :precondition-failed\n"
     path.write_text(invocation + plain + invocation + with_reason)
     assert describe_assumptions(load(path))[1:] == [
-        "a compare-and-set failed without a reason: taken to say nothing about the value "
-        "(--cas-mismatch takes it as a mismatch)"
+        "a compare-and-set failed without a reason: assumed to imply nothing about the value "
+        "(use --failed-cas-means-mismatch to treat it as a mismatch)"
     ]
     path.write_text((invocation + plain) * 1_000 + invocation + nested)
     assert describe_assumptions(load(path), cas_mismatch=True)[1:] == [
-        "1,001 compare-and-sets failed without a reason: taken as a mismatch (--cas-mismatch)"
+        "1,001 compare-and-sets failed without a reason: treated as a value mismatch "
+        "(--failed-cas-means-mismatch)"
     ]
     path.write_text(invocation + with_reason)
     assert len(describe_assumptions(load(path))) == 1

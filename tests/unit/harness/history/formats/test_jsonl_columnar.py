@@ -321,8 +321,8 @@ def test_values_of_a_long_file_are_split_into_key_and_value(tmp_path: Path) -> N
     ("bad_line", "message"),
     [
         ("garbage\n", "JSON is malformed"),
-        ('{"index":1,"time":', "the last line is cut short"),
-        ('{"index":7,"time":7,"process":7,"type":"ok","f":"read"}', "has no operation open"),
+        ('{"index":1,"time":', "the last line is truncated"),
+        ('{"index":7,"time":7,"process":7,"type":"ok","f":"read"}', "has no pending operation"),
         ('{"index":7,"time":7,"process":"x","type":"ok","f":"read"}', "process is 'x'"),
         ('{"index":7,"time":7,"process":7,"type":"okay","f":"read"}', "type is 'okay'"),
     ],

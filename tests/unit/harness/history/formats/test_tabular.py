@@ -46,7 +46,7 @@ def summarize_calls(history: History) -> list[tuple[Any, ...]]:
         ("ops.csv", 1, "read as --columns process=client,f=op,key=key,value=value,type=result,"),
         ("spans.json", 1, "returned 4 at 4 us, which was never written"),
         ("jepsen-logging-json.log", 1, "returned nothing, after write 7"),
-        ("last-line.jsonl", 254, ":2: Object missing required field `type` (it has `typ`)"),
+        ("last-line.jsonl", 254, ":2: Object missing required field `type` (found `typ` instead)"),
     ],
 )
 def test_check_reports_on_sample_files(
@@ -107,7 +107,7 @@ def test_timestamps_keep_full_precision(
 
 def test_unused_column_is_noted() -> None:
     first, second, *_ = load_text("op,value,start,end,http\nwrite,1,1,2,504\n").assumptions
-    assert first.endswith("not used: http") and second.endswith("counts as ok")
+    assert first.endswith("not used: http") and second.endswith("with an end time as ok")
 
 
 def test_column_mapping_is_the_same_inline_and_from_a_file() -> None:
@@ -127,7 +127,7 @@ def test_column_mapping_is_the_same_inline_and_from_a_file() -> None:
         ("read", None, "ok", 5),
         ("write", 8, "fail", 8),
     ]
-    assert "left out: PING (1)" in history.assumptions
+    assert "ignored: PING (1)" in history.assumptions
 
 
 def test_row_with_an_error_is_indeterminate() -> None:
@@ -149,7 +149,7 @@ def test_ties_keep_client_order_in_a_file_sorted_by_client() -> None:
 
 def test_times_with_and_without_a_zone_get_a_note() -> None:
     history = load_text(CSV_HEADER + "1,write,1,2026-11-02 09:14:01+01,2026-11-02 09:14:02,ok\n")
-    assert any("only some times have a zone" in note for note in history.assumptions)
+    assert any("only some times have a time zone" in note for note in history.assumptions)
 
 
 @pytest.mark.parametrize("cell", ["\\N", "NULL", "nan", "false", "0"])
@@ -204,42 +204,55 @@ def test_values_can_be_read_as_strings() -> None:
         (
             CSV_HEADER + "1,read,1,1,2,ok",
             "f=verb",
-            "no 'verb'. The columns: client, op, value, start, ",
+            "'verb' was not found. Available columns: client, op, value, start, ",
         ),
         (CSV_HEADER + "1,read,1,1,2,ok", "proces=client", "did you mean 'process'?"),
         (CSV_HEADER + "1,read,1,1,2,ok", "unit=min", "unit: unknown 'min': one of ms, ns, s, us"),
         (CSV_HEADER + "1,read,1,1,2,ok", "nowhere", "expected NAME=COLUMN,... or a file"),
-        ("a,b,c\n1,2,3", "", "h:1: which is `f`? Say so with --columns f=NAME. The columns: a, b"),
-        ("op,body,output,start,end\nwrite,1,,1,2", "", "h:1: which is `value`?"),
+        (
+            "a,b,c\n1,2,3",
+            "",
+            "h:1: cannot find the `f` column. Specify it with --columns f=NAME. "
+            "Available columns: a, b",
+        ),
+        ("op,body,output,start,end\nwrite,1,,1,2", "", "h:1: cannot find the `value` column"),
         ("op,value,got,start,end\nread,,1,1,2", "", "h:1: no read has a value"),
-        ("op,value,result,start,end\nread,1,200,1,2", "", "h:2: did this read return value or"),
-        (CSV_HEADER, "", "h:1: no operation"),
-        (CSV_HEADER + '1,write,"a\nb",1,2,ok\n1,read,1,3', "", "h:4: 4 cells, but 6 columns"),
+        (
+            "op,value,result,start,end\nread,1,200,1,2",
+            "",
+            "h:2: the result of this read could be value or",
+        ),
+        (CSV_HEADER, "", "h:1: the file contains no operations"),
+        (
+            CSV_HEADER + '1,write,"a\nb",1,2,ok\n1,read,1,3',
+            "",
+            "h:4: the row has 4 cells, but the header has 6 columns",
+        ),
         (CSV_HEADER + '1,write,"a,1,2,ok', "", "h:2: unexpected end of data"),
         (CSV_HEADER + "1,read,1,soon,2,ok", "", "h:2: start is 'soon': expected a number"),
-        (CSV_HEADER + "1,read,1,3,2,ok", "", "h:2: it ends before it starts"),
+        (CSV_HEADER + "1,read,1,3,2,ok", "", "h:2: the operation ends before it starts"),
         (CSV_HEADER + "1,read,1,1,1e30,ok", "", "h:2: this time is centuries after"),
-        (CSV_HEADER + "1,read,1,1,2,503", "", "h:2: what does status '503' mean?"),
+        (CSV_HEADER + "1,read,1,1,2,503", "", "h:2: unknown status '503'"),
         (
             CSV_HEADER + "1,read,1,1,5,ok\n1,read,1,2,6,ok",
             "",
-            "h:3: client 1 is still busy with line 2",
+            "h:3: client 1 is still busy with the operation on line 2",
         ),
         (
             CSV_HEADER + "".join(f"1,read,1,{t},{t},ok\n" for t in "2132"),
             "",
-            "before or after line 2?",
+            "precedes or follows line 2.",
         ),
         (
             CSV_HEADER + "1,read,1,1,1,ok\n2,write,1,1,1,ok",
             "",
             "h:1: all operations have the same time",
         ),
-        ("op,key,start,end\nread,a,1,2\nread,,3,4", "", "h:3: no key, though others have one"),
-        ("client,op,status\n1,read,ok", "", "h:2: an answer without a call"),
-        ('{"resourceSpans": []}\n{"resourceSpans": [', "", "h:2: not JSON, or cut short"),
-        ('{"resourceSpans": [3]}', "", "h:1: these are no spans"),
-        ('{"process": 0, "type": "invoke", "f": "read"}', "f=op", "is for CSV and spans"),
+        ("op,key,start,end\nread,a,1,2\nread,,3,4", "", "h:3: this row has no key, but others do"),
+        ("client,op,status\n1,read,ok", "", "h:2: a completion has no invocation"),
+        ('{"resourceSpans": []}\n{"resourceSpans": [', "", "h:2: invalid or truncated JSON"),
+        ('{"resourceSpans": [3]}', "", "h:1: invalid OpenTelemetry spans"),
+        ('{"process": 0, "type": "invoke", "f": "read"}', "f=op", "applies only to CSV files"),
     ],
 )
 def test_invalid_input_gives_a_descriptive_error(text: str, columns: str, message: str) -> None:
@@ -291,7 +304,7 @@ def test_operation_spans_are_selected_among_unrelated_spans(text: str) -> None:
         ("put", 2, "info", 2),
         ("get", None, "ok", 2),
     ]
-    assert "left out: GET (1)" in history.assumptions
+    assert "ignored: GET (1)" in history.assumptions
     assert '"startTimeUnixNano": "10"' in text.splitlines()[history.line_number(2) - 1]
     assert check(history, "register").verdict == "valid"
     assert check(load_text(text, "type.fail=error"), "register").verdict == "invalid"
@@ -302,7 +315,9 @@ def test_server_span_with_the_same_name_can_be_excluded() -> None:
     text = otlp_document(make_span("add", 1, item=items), make_span("add", 2, kind=2, item=items))
     history = load_text(text, "value=item,only.span.kind=client")
     assert summarize_calls(history) == [("add", [1, "a"], "ok", [1, "a"])]
-    with pytest.raises(UserError, match=r"no 'itme'. The attributes: span.id, .*, item$"):
+    with pytest.raises(
+        UserError, match=r"'itme' was not found. Available attributes: span.id, .*, item$"
+    ):
         load_text(text, "value=itme")
 
 
