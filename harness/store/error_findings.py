@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import PurePath
@@ -13,6 +12,8 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, ErrorInfo, is_internal_name
 from weaklink.harness.contracts.findings import Finding, IdentityValue
 from weaklink.harness.store.signature import normalize_message
+
+_SIGINT, _SIGABRT = 2, 6  # Fixed by POSIX, so they also hold on remote hosts.
 
 
 def error_to_finding(error: ErrorInfo) -> Finding:
@@ -48,7 +49,7 @@ def _select_identity(error: ErrorInfo) -> dict[str, IdentityValue]:
 def _find_fatal_error(fields: ErrorFields) -> str:
     """Return the exception type or panic that ended a process, or "" if none or Weaklink's own."""
     signal_number = -(fields.get("exit_status") or 0)
-    if signal_number > 0 and signal_number not in (signal.SIGABRT, signal.SIGINT):
+    if signal_number > 0 and signal_number not in (_SIGABRT, _SIGINT):
         return ""  # No runtime ends with this signal after a report, so the report was handled.
     fatal = fields.get("fatal_error")
     if fatal is None:

@@ -63,7 +63,8 @@ class _Rewriter(ast.NodeTransformer):
     def visit_Constant(self, node: ast.Constant) -> ast.AST:
         text = node.value
         if isinstance(text, str) and _PROSE.search(text):
-            if "\\" not in text and not _IDENTIFIERS.fullmatch(text):
+            is_pattern = "\\" in text or "(?" in text
+            if not is_pattern and not _IDENTIFIERS.fullmatch(text):
                 node.value = reword(text)
         return node
 
