@@ -35,9 +35,9 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
 
 # Modules with a system's planted variants (harness.contracts.workload), for `bug` in a plan.
 SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
-    "craq": ("weaklink.bugs.craq", "weaklink.bugs.craq_rare"),
-    "raft": ("weaklink.bugs.raft", "weaklink.bugs.raft_kv_store", "weaklink.bugs.raft_rare"),
-    "zookeeper": ("weaklink.bugs.zookeeper", "weaklink.bugs.zookeeper_rare", "weaklink.bugs.raft"),
+    "craq": ("bench.bugs.craq", "bench.bugs.craq_rare"),
+    "raft": ("bench.bugs.raft", "bench.bugs.raft_kv_store", "bench.bugs.raft_rare"),
+    "zookeeper": ("bench.bugs.zookeeper", "bench.bugs.zookeeper_rare", "bench.bugs.raft"),
 }
 
 # Systems with commands of their own in `weaklink shell` (harness.shell.command_set),

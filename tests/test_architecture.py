@@ -6,7 +6,6 @@ import ast
 import functools
 import re
 import tomllib
-from pathlib import Path
 
 import grimp
 import networkx as nx
@@ -130,7 +129,7 @@ def test_wheel_and_editable_install_have_the_same_packages() -> None:
     linked = {
         str(link.resolve().relative_to(ROOT)): f"weaklink/{link.name}"
         for link in (ROOT / "src/weaklink").iterdir()
-        if link.is_symlink() and Path("bench") not in link.resolve().relative_to(ROOT).parents
+        if link.is_symlink()
     }
     assert linked == in_wheel
     assert set(in_wheel) <= set(build["only-include"])

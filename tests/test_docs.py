@@ -34,7 +34,7 @@ EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MUL
 
 FAST_COMMANDS = r"weaklink (check|run majority)"
 # What these print depends on the machine.
-MACHINE_DEPENDENT_OUTPUT = r"live|examples/|known|shell|doctor|chaos|jetstream"
+MACHINE_DEPENDENT_OUTPUT = r"live|examples/|weaklink demo|shell|doctor|chaos|jetstream"
 SETUP_COMMANDS = {  # what a command needs, by its words: another command
     r"latest|weaklink github": "weaklink run plans/demo/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
@@ -47,13 +47,13 @@ REQUIRED_CAPABILITIES = {  # and abilities, as `weaklink doctor` calls them
     r"rabbitmq": "system: rabbitmq",
     r"jetstream": "system: nats",
     r"zookeeper-server": "system: zookeeper-server",
-    r"known.(redis-unsynced|zookeeper-server-disks)": "disks of databases",
+    r"demo.(redis-unsynced|zookeeper-server-disks)": "disks of databases",
 }
 SKIP_REASONS = {  # what no test can run, and why
     r"^make|^source|pip install": "CI sets up a clean clone by `make test`",
     r"ssh://|^ssh": "its hosts do not exist; tests/integration/live/test_ssh_runs.py makes some",
     r"tcp://|^dask": "its cluster does not exist; tests/integration/cli/test_dask.py makes one",
-    r"^\.venv/bin/pytest|bench/": "it is a test or a measurement itself",
+    r"^\.venv/bin/pytest|bench[/.]": "it is a test or a measurement itself",
     r"orders\.yaml": "it needs the steps before it; test_debugging.py runs them all",
     r"latest/|kinto-|acknowledged\.yaml": "it needs a library that Weaklink does not install",
     r"journal": "it needs Go and a module; tests/integration/live/test_log_role_assertion_checks.py builds and runs it",
@@ -112,7 +112,7 @@ def matches_command(pattern: str, command: DocumentedCommand) -> bool:
 @pytest.fixture
 def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The folder in which a reader tries commands."""
-    shutil.copytree(ROOT / "plans", tmp_path / "plans")  # `weaklink new` adds to them
+    shutil.copytree(ROOT / "plans", tmp_path / "plans")  # `weaklink init` adds to them
     (tmp_path / "docs").symlink_to(ROOT / "docs")
     (tmp_path / ".venv").symlink_to(sys.prefix)
     monkeypatch.chdir(tmp_path)
@@ -177,13 +177,13 @@ def validate_cli_args(argv: list[str]) -> None:
             plans, plan_loader.PlanOverrides(**flags, set_options=tuple(params["set_"] or ()))
         )
     elif command.name == "check" and params["model"] and ":" not in params["model"]:
-        limits = params["time_limit"], params["memory_limit"]
+        limits = params["timeout"], params["memory_limit"]
         check.parse_check_options(
             params["model"],
             *limits,
-            params["split"],
-            params["bound"],
-            consistency_models=params["level"],
+            params["partition_by"],
+            params["max_staleness"],
+            consistency_models=params["consistency_models"],
         )
     elif command.name == "test":
         flags = {key: value for key, value in params.items() if key not in ("json", "args")}

@@ -77,7 +77,7 @@ WORKLOADS_BY_SYSTEM: dict[str, Mapping[str, Callable[..., Workload]]] = {
 # The module with a workload's planted variants (harness.contracts.workload), for `bug` in a plan:
 # those of recipes.
 SEEDED_BUG_MODULES: dict[str, str] = {
-    name: "weaklink.bugs.zookeeper_recipes"
+    name: "bench.bugs.zookeeper_recipes"
     for name, make in REGISTRY.items()
     if make.__module__.startswith("weaklink.workloads.zookeeper_recipes.")
 }

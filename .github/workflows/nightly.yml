@@ -3,7 +3,7 @@ on:
   schedule: [{cron: "17 3 * * *"}]
   workflow_dispatch:
 env:
-  CHAOS: .venv/bin/weaklink chaos plans/craq plans/demo plans/faults plans/raft plans/zookeeper plans/zookeeper/recipes --budget 30m --junit results/chaos.xml
+  CHAOS: .venv/bin/weaklink chaos plans/craq plans/demo plans/faults plans/raft plans/zookeeper plans/zookeeper/recipes --max-time 30m --junit-xml results/chaos.xml
 jobs:
   night:
     runs-on: ubuntu-latest

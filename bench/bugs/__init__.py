@@ -1,1 +1,1 @@
-"""Planted bugs: systems and recipes with one thing changed, for `weaklink bugs` to find."""
+"""Planted bugs: systems and recipes with one thing changed, for `python -m bench.bugs` to find."""

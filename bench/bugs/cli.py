@@ -1,4 +1,4 @@
-"""`weaklink bugs`: is every planted bug found, how soon, and is nothing correct accused?"""
+"""`python -m bench.bugs`: is every planted bug found, how soon, and is nothing correct accused?"""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from shutil import get_terminal_size
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.bugs import search
-from weaklink.bugs.search import TrialLog, TrialSummary
+from bench.bugs import search
+from bench.bugs.search import TrialLog, TrialSummary
 from weaklink.harness.base.errors import InfrastructureError, UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
 from weaklink.harness.cli.terminal import echo
@@ -73,12 +73,12 @@ def run_bug_search(
 
     0: every safety bug was caught within `seeds` runs, and nothing correct was accused; else 1.
     """
-    minimums = {"--seeds": (seeds, 0), "--correct": (control_runs, 0), "--jobs": (jobs, 1)}
+    minimums = {"--seeds": (seeds, 0), "--control-runs": (control_runs, 0), "--jobs": (jobs, 1)}
     for flag, (value, minimum) in minimums.items():
         if value < minimum:
             raise UserError(f"{flag}: expected at least {minimum}, got {value}")
     if not seeds and not control_runs:
-        raise UserError("nothing to run: --seeds 0 hunts no bug, and --correct is 0")
+        raise UserError("nothing to run: --seeds 0 hunts no bug, and --control-runs is 0")
     plans = _list_plan_names(system)
     variants = _select_variants(_load_variants(system, plans), only)
     if not only and not fuzz:
@@ -101,7 +101,7 @@ def run_bug_search(
         ]
     harmless = [name for name, bug in variants.items() if bug.variant.kind == CORRECT]
     if only and harmless and not control_runs:
-        echo(f"{', '.join(harmless)}: harmless by design; --correct 100 runs what is harmless")
+        echo(f"{', '.join(harmless)}: harmless by design; --control-runs 100 runs what is harmless")
     echo(
         f"{len(variant_jobs)} variants to try; what is done is kept in {directory}/, and goes on there"
     )
@@ -129,7 +129,7 @@ def list_bugs(system: str) -> int:
         echo(heading)
         for name, bug in variants.items():
             if bug.variant.kind == kind:
-                found_by = ("--explore",) if _is_rare(bug.variant) else bug.variant.plans
+                found_by = ("--fuzz",) if _is_rare(bug.variant) else bug.variant.plans
                 suffix = f" [{', '.join(found_by)}]" if found_by else ""
                 echo(f"  {name:<{name_width}}  {bug.variant.description}{suffix}")
     echo("plant one with --set system.bug=NAME, a recipe's with --set workload.bug=NAME")
@@ -141,7 +141,7 @@ def _check_writable(results: Path) -> None:
     try:
         (results / "bugs").mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise UserError(f"--results {results}: {error.strerror}") from None
+        raise UserError(f"--results-dir {results}: {error.strerror}") from None
 
 
 def _format_repro_commands(
@@ -164,8 +164,8 @@ def _format_repro_commands(
         if not fuzzed_system:
             yield f"{executable_name()} run {first_failure.plan} {set_flags} --seed {first_failure.seed}"
         elif bug.plan_field == "system" and not bug.variant.options:
-            flags = f"--driver sim --budget 0s {set_flags} --seed {first_failure.seed}"
-            yield f"{executable_name()} explore {fuzzed_system} {flags}"
+            flags = f"--driver sim --max-time 0s {set_flags} --seed {first_failure.seed}"
+            yield f"{executable_name()} fuzz {fuzzed_system} {flags}"
 
 
 class VariantJob(Struct, frozen=True):
@@ -214,7 +214,7 @@ def _select_variants(
 
 
 def _is_rare(variant: SeededVariant) -> bool:
-    """Whether no plan was made for it: `--explore` is to find it."""
+    """Whether no plan was made for it: `--fuzz` is to find it."""
     return variant.kind == SAFETY and not variant.plans
 
 
@@ -455,7 +455,7 @@ def format_markdown(system: str, rows: Sequence[BugTableRow], seeds: int) -> str
     lines = [
         f"# Planted bugs of {system}, and who finds them",
         "",
-        f"`weaklink bugs {system} --table FILE` made this page. To switch a bug on in any plan, "
+        f"`python -m bench.bugs {system} --table FILE` made this page. To switch a bug on in any plan, "
         "use `--set system.bug=NAME`, for a recipe's `--set workload.bug=NAME`.",
         "",
         "The simulator runs plans with one seed after another until a checker finds the bug. "

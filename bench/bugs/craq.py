@@ -13,8 +13,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs import craq_features
-from weaklink.bugs.inject import (
+from bench.bugs import craq_features
+from bench.bugs.inject import (
     INVARIANTS,
     SystemPatch,
     harmless_variant,

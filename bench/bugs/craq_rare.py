@@ -1,4 +1,4 @@
-"""Bugs of chain replication and CRAQ that take a rare situation, for `weaklink explore` to find.
+"""Bugs of chain replication and CRAQ that take a rare situation, for `weaklink fuzz` to find.
 No plan of craq was made for any of them."""
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs.craq import patch_manager
-from weaklink.bugs.inject import patch_node, rare_bug
+from bench.bugs.craq import patch_manager
+from bench.bugs.inject import patch_node, rare_bug
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import Effect
 from weaklink.harness.contracts.workload import SeededVariant

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs.inject import (
+from bench.bugs.inject import (
     INVARIANTS,
     SystemPatch,
     harmless_variant,

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs.inject import (
+from bench.bugs.inject import (
     SystemPatch,
     harmless_variant,
     make_subclass,
@@ -14,7 +14,7 @@ from weaklink.bugs.inject import (
     patch_state_machine,
     safety_bug,
 )
-from weaklink.bugs.raft import patch_raft
+from bench.bugs.raft import patch_raft
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.systems.raft.kv_state_machine import (

@@ -1,6 +1,6 @@
 """Bugs of the replicated log and its store that take a rare situation: copies that come seconds
 late, a client at a leader that was cut off, a snapshot that is loaded, a cluster of even size.
-No plan was made for them: `weaklink explore` is to find them."""
+No plan was made for them: `weaklink fuzz` is to find them."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from weaklink.bugs.inject import INVARIANTS, patch_node, patch_state_machine, rare_bug
-from weaklink.bugs.raft import patch_raft
-from weaklink.bugs.raft_kv_store import patch_lease
+from bench.bugs.inject import INVARIANTS, patch_node, patch_state_machine, rare_bug
+from bench.bugs.raft import patch_raft
+from bench.bugs.raft_kv_store import patch_lease
 from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.state_machine import WalRecord
 from weaklink.harness.contracts.workload import SeededVariant

@@ -197,7 +197,7 @@ def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
         name, check = next((v for v in violations if v[0] == "invariants"), violations[0])
         cause = check.cause or f"{name} {check.verdict}, expected {check.expected}"
         raised_in = (str(finding.details.get("function", "")) for finding in check.findings)
-        is_in_seeded_code = any(function.startswith("weaklink.bugs.") for function in raised_in)
+        is_in_seeded_code = any(function.startswith("bench.bugs.") for function in raised_in)
         assert not is_in_seeded_code, f"a mistake in what is planted, and no catch: {cause}"
     ok_ops = result.results["stats"].data.get("ok", 0) if "stats" in result.results else 0
     unknown = any(

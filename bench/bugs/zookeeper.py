@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.bugs.inject import (
+from bench.bugs.inject import (
     SystemPatch,
     harmless_variant,
     make_subclass,

@@ -1,4 +1,4 @@
-"""Bugs of the ZooKeeper-like service that take a rare situation, for `weaklink explore` to find.
+"""Bugs of the ZooKeeper-like service that take a rare situation, for `weaklink fuzz` to find.
 No plan of zookeeper was made for any of them."""
 
 from __future__ import annotations
@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from weaklink.bugs.inject import patch_node, patch_state_machine, rare_bug
-from weaklink.bugs.raft import patch_raft
-from weaklink.bugs.raft_rare import ReusesTokens
-from weaklink.bugs.zookeeper import patch_client_link
+from bench.bugs.inject import patch_node, patch_state_machine, rare_bug
+from bench.bugs.raft import patch_raft
+from bench.bugs.raft_rare import ReusesTokens
+from bench.bugs.zookeeper import patch_client_link
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.workload import SeededVariant, copy_with
 from weaklink.harness.history.op import fail

@@ -1,4 +1,4 @@
-"""Bugs that people had, found again: the runs of `weaklink explore PLAN --driver sim --seed 0`,
+"""Bugs that people had, found again: the runs of `weaklink fuzz PLAN --driver sim --seed 0`,
 with the last wrong version of a library and with the mended one. bench/findings/fixed_upstream.yaml
 lists the bugs, bench/findings/fixed_upstream.tsv has what came out, and the tables in
 docs/why/mended.md are made of that.
@@ -87,7 +87,9 @@ def main() -> int:
     parser.add_argument("--wrong", action="store_true")
     parser.add_argument("--mended", type=int, default=0, metavar="RUNS")
     parser.add_argument("--minutes", type=float, default=10, help="of the processor, for each")
-    parser.add_argument("--results", type=Path, default=ROOT / "results" / "mended")
+    parser.add_argument(
+        "--results-dir", dest="results", type=Path, default=ROOT / "results" / "mended"
+    )
     args = parser.parse_args()
     bugs = [bug for section in load_bugs().values() for bug in section]
     if unknown := set(args.bugs) - {name for bug in bugs for name in (bug.name, bug.library)}:
@@ -174,7 +176,7 @@ def fuzz_version(
     try:
         plans = [load_built_plan(ROOT / bug.plan, ["driver=sim"]).plan]
         for seed in seeds:
-            repro_command = f"weaklink explore {bug.plan} --driver sim --budget 0s --seed {seed}"
+            repro_command = f"weaklink fuzz {bug.plan} --driver sim --max-time 0s --seed {seed}"
             result = run_catching_errors(
                 generate_plan(plans, seed),
                 RunOptions(

@@ -2,7 +2,7 @@
 #
 #   what, source    what goes wrong, and where that is told
 #   wrong, mended   requirements for pip; the library's own comes first
-#   shows           a pattern for what `weaklink explore` calls the failure. Write it down only after
+#   shows           a pattern for what `weaklink fuzz` calls the failure. Write it down only after
 #                   you have looked at such a run, and have seen that it is this bug
 #   prepare         a shell command that runs in the virtual environment's folder, after pip
 

@@ -156,7 +156,7 @@ def run_in_subprocess(plan: Path, seed: int, kill_after_s: float | None) -> Repr
     ]
     start = time.monotonic()
     process = subprocess.Popen(
-        [*command, "--results", str(results), "--json"],
+        [*command, "--results-dir", str(results), "--json"],
         env={**os.environ, RUN_TOKEN_VARIABLE: token},
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,  # how far it is

@@ -1,1 +1,1 @@
-"""What the lectures and papers claim of the bundled systems, measured: `weaklink claims`."""
+"""What the lectures and papers claim of the bundled systems, measured: `python -m bench.papers`."""

@@ -6,10 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.history.node_state import NodeId
-from weaklink.papers.experiment import (
+from bench.papers.experiment import (
     EXACT_COUNT,
     LECTURE,
     SERVICE_TIMES,
@@ -26,7 +23,10 @@ from weaklink.papers.experiment import (
     join_numbers,
     ops_per_second,
 )
-from weaklink.papers.message_counts import count_messages
+from bench.papers.message_counts import count_messages
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.history.node_state import NodeId
 
 SEEDS = range(1, 11)
 CHAIN_LENGTHS = (3, 5, 7)

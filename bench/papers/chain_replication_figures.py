@@ -9,10 +9,8 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.history.node_state import NodeId
-from weaklink.papers import plot
-from weaklink.papers.experiment import (
+from bench.papers import plot
+from bench.papers.experiment import (
     FIGURE,
     SERVICE_TIMES,
     SIMULATION,
@@ -23,6 +21,8 @@ from weaklink.papers.experiment import (
     PaperClaim,
     ops_per_second,
 )
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.history.node_state import NodeId
 
 # Section 5.1, in ms
 QUERY_MS, UPDATE_MS, FORWARD_MS, MESSAGE_MS = 5, 50, 20, 1

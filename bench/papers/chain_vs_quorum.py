@@ -6,9 +6,8 @@ from collections.abc import Mapping, Sequence
 from fractions import Fraction
 from typing import Any
 
-from weaklink.harness.base.durations import SECOND
-from weaklink.papers import plot
-from weaklink.papers.experiment import (
+from bench.papers import plot
+from bench.papers.experiment import (
     EXACT_COUNT,
     FIGURE,
     SERVICE_TIMES,
@@ -21,7 +20,8 @@ from weaklink.papers.experiment import (
     median_latency_ms,
     ops_per_second,
 )
-from weaklink.papers.message_counts import MessagesPerOp, count_messages
+from bench.papers.message_counts import MessagesPerOp, count_messages
+from weaklink.harness.base.durations import SECOND
 
 # --- messages
 

@@ -1,4 +1,4 @@
-"""`weaklink claims`: measure what the lectures and papers claim, two rows at a time."""
+"""`python -m bench.papers`: measure what the lectures and papers claim, two rows at a time."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from pathlib import Path
 
 import msgspec
 
+from bench.papers import report
+from bench.papers.experiment import ClaimRow, ExperimentRunner, PaperClaim, make_claim_row
+from bench.papers.registry import CLAIMS, select_claims, sort_for_execution
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
 from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.store.run_directory import ensure_inside, write_atomic
-from weaklink.papers import report
-from weaklink.papers.experiment import ClaimRow, ExperimentRunner, PaperClaim, make_claim_row
-from weaklink.papers.registry import CLAIMS, select_claims, sort_for_execution
 
 CLAIM_TIMEOUT_S = 900.0  # seconds; a row that takes longer is given up
 
@@ -41,7 +41,7 @@ def measure_claims(
     try:
         (directory / "rows").mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise UserError(f"--results {results}: {error.strerror}") from None
+        raise UserError(f"--results-dir {results}: {error.strerror}") from None
     start = time.monotonic()
     by_name = {row.name: row for row in _measure_in_workers(selected, directory, jobs)}
     rows = [by_name[claim.name] for claim in CLAIMS if claim.name in by_name]

@@ -8,10 +8,8 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.history.history import Call
-from weaklink.papers import plot
-from weaklink.papers.experiment import (
+from bench.papers import plot
+from bench.papers.experiment import (
     FIGURE,
     LIVE,
     SERVICE_TIMES,
@@ -26,6 +24,8 @@ from weaklink.papers.experiment import (
     ops_per_second,
     select_ok_calls,
 )
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.history.history import Call
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

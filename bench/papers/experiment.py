@@ -17,6 +17,7 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from bench.papers.message_trace import MessageTrace, TracedSystem
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import Verdict
@@ -34,7 +35,6 @@ from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_checkers, run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected
-from weaklink.papers.message_trace import MessageTrace, TracedSystem
 
 ROOT = Path(__file__).resolve().parents[2]
 PLANS_DIR = ROOT / "bench" / "papers" / "plans"

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from statistics import median
 
-from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.papers import plot
-from weaklink.papers.experiment import (
+from bench.papers import plot
+from bench.papers.experiment import (
     LECTURE,
     SIMULATION,
     ClaimMeasurement,
@@ -17,6 +15,8 @@ from weaklink.papers.experiment import (
     all_have_verdict,
     count_ok_ops,
 )
+from weaklink.harness.base.durations import MS, SECOND, Nanos
+from weaklink.harness.contracts.checker import Verdict
 
 SEEDS = range(1, 11)
 SLOW_FROM, SLOW_UNTIL = 5 * SECOND, 15 * SECOND  # as the plans have it

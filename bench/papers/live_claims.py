@@ -9,10 +9,8 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
-from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.papers import plot
-from weaklink.papers.experiment import (
+from bench.papers import plot
+from bench.papers.experiment import (
     FIGURE,
     LIVE,
     ClaimMeasurement,
@@ -24,6 +22,8 @@ from weaklink.papers.experiment import (
     median_latency_ms,
     ops_per_second,
 )
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.base.durations import MS, SECOND, Nanos
 
 BIN_WIDTH: Nanos = 200 * MS  # of the plots
 MAX_STALL: Nanos = 2 * SECOND  # a stall is to be shorter; detection and lease take 0.8 s

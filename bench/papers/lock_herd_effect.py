@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
-from weaklink.papers import plot
-from weaklink.papers.experiment import (
+from bench.papers import plot
+from bench.papers.experiment import (
     EXACT_COUNT,
     FIGURE,
     ClaimMeasurement,
     ExperimentRunner,
     PaperClaim,
 )
+from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
 
 CLIENT_COUNTS = (10, 30, 100, 300, 1000)
 # clients for whom one server must do: what they send and hear is the same

@@ -9,10 +9,10 @@ from itertools import pairwise
 
 from msgspec import Struct
 
+from bench.papers.experiment import ExperimentRun, ExperimentRunner
+from bench.papers.message_trace import MessageEvent
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
-from weaklink.papers.experiment import ExperimentRun, ExperimentRunner
-from weaklink.papers.message_trace import MessageEvent
 
 MIN_IDLE_GAP: Nanos = 30 * MS  # between two operations: what belongs to the first is over by then
 # the cluster has settled; the plans run for 30 s

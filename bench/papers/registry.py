@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from weaklink.harness.base.errors import UserError, suggest_spelling
-from weaklink.papers import (
+from bench.papers import (
     chain_replication_claims,
     chain_replication_figures,
     chain_vs_quorum,
@@ -14,7 +13,8 @@ from weaklink.papers import (
     zookeeper_claims,
     zookeeper_figures,
 )
-from weaklink.papers.experiment import PaperClaim
+from bench.papers.experiment import PaperClaim
+from weaklink.harness.base.errors import UserError, suggest_spelling
 
 CLAIMS: tuple[PaperClaim, ...] = (
     *general_claims.LINEARIZABILITY_CLAIMS,

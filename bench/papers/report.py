@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from weaklink.papers.experiment import (
+from bench.papers.experiment import (
     EXACT_COUNT,
     FIGURE,
     LECTURE,
@@ -21,8 +21,8 @@ SECTION_TITLES = {
 INTRO = f"""\
 # What lectures and papers claim, measured
 
-Every figure in the column *ours* comes from a run of the bundled systems. `weaklink claims --table
-docs/why/claims.md` made this page; `weaklink claims NAME` measures one row again. A row holds if
+Every figure in the column *ours* comes from a run of the bundled systems. `python -m bench.papers --table
+docs/why/claims.md` made this page; `python -m bench.papers NAME` measures one row again. A row holds if
 the claim came out: often an order, a shape or a share. The milliseconds beside it may differ from
 the paper's. [Details](DETAILS) say for each row what was run, and what must hold.
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaklink.harness.contracts.checker import Verdict
-from weaklink.papers.experiment import (
+from bench.papers.experiment import (
     EXACT_COUNT,
     LECTURE,
     SIMULATION,
@@ -20,7 +19,8 @@ from weaklink.papers.experiment import (
     join_numbers,
     sum_metric,
 )
-from weaklink.papers.message_counts import count_messages
+from bench.papers.message_counts import count_messages
+from weaklink.harness.contracts.checker import Verdict
 
 SEEDS, FEW_SEEDS = range(1, 11), range(1, 6)
 ENSEMBLE_SIZES = (3, 5, 7)

@@ -6,9 +6,8 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from math import log
 
-from weaklink.harness.base.durations import MS, SECOND
-from weaklink.papers import plot
-from weaklink.papers.experiment import (
+from bench.papers import plot
+from bench.papers.experiment import (
     FIGURE,
     SERVICE_TIMES,
     ClaimMeasurement,
@@ -20,6 +19,7 @@ from weaklink.papers.experiment import (
     longest_gap_ms,
     ops_per_second,
 )
+from weaklink.harness.base.durations import MS, SECOND
 
 # --- table 1 and figure 5: operations a second by the share of reads
 

@@ -1,9 +1,9 @@
 """How small failures become, and in how much processor time.
 
-    python -m bench.performance.shrinking [BUG ...] [--budget 50s] [--runs 400] [--results results]
+    python -m bench.performance.shrinking [BUG ...] [--max-time 50s] [--runs 400] [--results-dir results]
 
 For each rare bug (bench/bugs/*_rare.py), or those that are named, this takes the first drawn run
-that fails, and shrinks it as `weaklink shrink` does. The hunt is that of `weaklink bugs --explore`
+that fails, and shrinks it as `weaklink shrink` does. The hunt is that of `python -m bench.bugs --fuzz`
 and shares its files. The plan that it finds is kept in results/shrinking/, and is used as long as
 it fails. The budget counts processor time. The seconds that are printed also include the last run
 of the smallest plan, with its pictures.
@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from weaklink.bugs import cli, search
+from bench.bugs import cli, search
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED
 from weaklink.harness.cli.commands import shrink
@@ -120,9 +120,11 @@ def main() -> int:
     """Print a line for each bug, and the medians."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("bugs", nargs="*", metavar="BUG")
-    parser.add_argument("--budget", default="50s", help="of the processor, for each failure")
+    parser.add_argument(
+        "--max-time", dest="budget", default="50s", help="of the processor, for each failure"
+    )
     parser.add_argument("--runs", type=int, default=400, help="to find each failure, at most")
-    parser.add_argument("--results", type=Path, default=Path("results"))
+    parser.add_argument("--results-dir", dest="results", type=Path, default=Path("results"))
     args = parser.parse_args()
     shrink.time = SimpleNamespace(monotonic=time.process_time)  # a busy machine shrinks as far
     shrink.imap_unordered = lambda fn, plans, *_: [(0, plan, fn(plan)) for plan in plans]

@@ -27,7 +27,7 @@ from weaklink.harness.history.op import Op
 MAX_LISTED_ERRORS = 32  # errors of a kind that are listed; all are counted
 
 _PRIMITIVE_TYPES = frozenset({int, str})
-_SPLIT_HINT = " (--split key takes values [key value] apart)"
+_SPLIT_HINT = " (--partition-by key takes values [key value] apart)"
 NO_READS = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no read was answered", operation="read")
 
 

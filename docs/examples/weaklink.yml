@@ -5,9 +5,9 @@ on:
   workflow_dispatch:  # a button that runs it now
 env:
   WEAKLINK: git+https://github.com/OWNER/weaklink  # where you cloned Weaklink from
-  HUNT: explore plans/store.yaml --budget 30m      # your plans, and for how long
+  HUNT: fuzz plans/store.yaml --max-time 30m      # your plans, and for how long
 permissions:
-  contents: write  # for --pictures
+  contents: write  # for --upload-images
   issues: write    # for --issues
 concurrency: weaklink  # each night builds on the one before
 jobs:
@@ -35,7 +35,7 @@ jobs:
         run: weaklink ${{ env.HUNT }}
       - name: Tell what was found
         if: ${{ !cancelled() }}
-        run: weaklink github --pictures  # add --issues to have them filed
+        run: weaklink github --upload-images  # add --issues to have them filed
         env: {GITHUB_TOKEN: "${{ github.token }}"}
       - name: Keep the results for the next night
         if: ${{ !cancelled() }}

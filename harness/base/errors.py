@@ -239,7 +239,7 @@ def describe_exception(error: BaseException) -> ErrorInfo:
 
 def is_internal_name(name: str) -> bool:
     """Return whether a qualified name is Weaklink's own, and so may change in any release."""
-    return name.partition(".")[0] in ("weaklink", "weaklink_guest")
+    return f"{name}.".startswith(("weaklink.", "weaklink_guest.", "bench.bugs."))
 
 
 def stable_exception_name(error: BaseException) -> str:

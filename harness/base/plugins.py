@@ -1,8 +1,10 @@
-"""Import user-defined plugins and development-only modules by name."""
+"""Import modules by name: the user's plugins, and the seeded bugs of a checkout."""
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +13,9 @@ from weaklink.harness.base.errors import UserError
 
 # Earlier versions were imported under these top-level names.
 LEGACY_PACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
-DEV_PACKAGES = ("weaklink.bugs", "weaklink.papers")  # Directories of bench/, not in the wheel.
+SEEDED_BUGS_PACKAGE = "bench.bugs"
+# Wheels do not include this directory. Code archives for remote hosts do, at the same relative path.
+SEEDED_BUGS_DIR = Path(__file__).resolve().parents[2] / "bench" / "bugs"
 
 
 def import_object(import_path: str) -> Any:
@@ -34,18 +38,24 @@ def import_object(import_path: str) -> Any:
         raise UserError(str(error), code=ErrorCode.IMPORT_FAILED) from error
 
 
-def import_dev_module(name: str) -> Any:
-    """Import a module of `weaklink.bugs` or `weaklink.papers`.
+def import_seeded_bugs(module_name: str) -> Any:
+    """Import a module of `bench.bugs`, in any process and from any working directory.
+
+    The package is loaded by its path. Adding the checkout to `sys.path` instead would expose names
+    such as `tests` and `checker` to the system under test.
 
     Raises:
-        UserError: If Weaklink was installed without these packages.
+        UserError: If Weaklink was not installed from a checkout.
     """
-    try:
-        return import_module(name)
-    except ModuleNotFoundError as error:
-        if error.name not in DEV_PACKAGES:
-            raise
-        message = "seeded bugs and paper reproductions require a source checkout of Weaklink"
+    init_file = SEEDED_BUGS_DIR / "__init__.py"
+    if not init_file.is_file():
         raise UserError(
-            f"{message} (pip install -e CHECKOUT)", code=ErrorCode.IMPORT_FAILED
-        ) from error
+            "seeded bugs require a checkout of the Weaklink repository (pip install -e CHECKOUT)",
+            code=ErrorCode.IMPORT_FAILED,
+        )
+    if SEEDED_BUGS_PACKAGE not in sys.modules:
+        spec = spec_from_file_location(SEEDED_BUGS_PACKAGE, init_file)
+        assert spec is not None and spec.loader is not None
+        sys.modules[SEEDED_BUGS_PACKAGE] = package = module_from_spec(spec)
+        spec.loader.exec_module(package)
+    return import_module(module_name)

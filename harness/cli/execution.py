@@ -95,7 +95,9 @@ class ExecutorConfig(Struct, frozen=True):
         try:
             from weaklink.harness.cli.executors import dask as cluster
         except ModuleNotFoundError as error:
-            raise UserError(f"--cluster: {error}: {pip_install_command('distributed')}") from error
+            raise UserError(
+                f"--dask-scheduler: {error}: {pip_install_command('distributed')}"
+            ) from error
         return cluster.imap_unordered(self.dask_scheduler, fn, items, jobs, timeout_s)
 
 

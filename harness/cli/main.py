@@ -1,6 +1,7 @@
-"""The `weaklink` command: its options, and the exit code of whatever happens (exit_code.py).
+"""Define the `weaklink` commands and options, and convert every outcome to an exit code.
 
-Imports are inside the commands, so that `weaklink --help` is quick.
+The docstrings and option descriptions here are the text of `--help` and of the CLI reference.
+Each command imports its implementation when it is called, so that `weaklink --help` is fast.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, NoReturn
+from typing import Annotated, Any, NoReturn, TypeVar
 
 import typer
 
@@ -31,68 +32,118 @@ from weaklink.harness.cli.global_options import (
     print_version,
     remove_completion_installer,
 )
+from weaklink.harness.cli.help_format import CommandWithExamples, SectionedGroup
+from weaklink.harness.cli.renames import resolve_name, translate_arguments
 
-# Errors that are no bug of ours.
+# These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
-# Commands that may simulate code of the user's own.
-SIMULATING_COMMANDS = frozenset({"run", "chaos", "explore", "doubt", "shrink", "replay"})
-COMPLETION_VARIABLE = "_WEAKLINK_COMPLETE"  # set by the completion script of the shell
+# These commands may simulate the user's code, which requires a fixed hash seed.
+SIMULATING_COMMANDS = frozenset({"run", "chaos", "fuzz", "mutate", "shrink", "replay"})
+COMPLETION_VARIABLE = "_WEAKLINK_COMPLETE"  # Set by the shell's completion script.
+DEFAULT_RESULTS_DIR = Path("results")
+TYPER_SETTINGS: dict[str, Any] = {
+    "rich_markup_mode": None,
+    "pretty_exceptions_enable": False,
+    "context_settings": {"help_option_names": ["-h", "--help"], "max_content_width": 100},
+}
+
+CommandFunction = TypeVar("CommandFunction", bound=Callable[..., int])
 
 app = typer.Typer(
     name="weaklink",
-    help="Break replicated systems, record what clients saw, judge it, draw it.",
+    cls=SectionedGroup,
+    help="Test distributed systems: inject faults, record a history, and check it for anomalies.",
+    epilog="Run `weaklink COMMAND --help` for a command's options and examples.",
     no_args_is_help=True,
-    rich_markup_mode=None,
-    pretty_exceptions_enable=False,
-    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
+    **TYPER_SETTINGS,
 )
+maelstrom_app = typer.Typer(cls=SectionedGroup, no_args_is_help=True, rich_markup_mode=None)
+app.add_typer(maelstrom_app, name="maelstrom", help="Test a program written for Maelstrom.")
 
 PlansArgument = Annotated[
-    list[str], typer.Argument(metavar="PLAN...", help="files, folders, or names of plans")
+    list[str],
+    typer.Argument(metavar="PLAN...", help="Plan files, directories of plans, or plan names."),
 ]
-RunArgument = Annotated[str, typer.Argument(metavar="RUN", help="a run's folder, or `latest`")]
+RunArgument = Annotated[
+    str, typer.Argument(metavar="RUN", help="A run directory, or `latest` for the most recent run.")
+]
 DriverOption = Annotated[
-    str | None, typer.Option(help="sim (simulated) or live (real processes)", metavar="sim|live")
+    str | None,
+    typer.Option(
+        metavar="sim|live",
+        help="Use deterministic simulation (sim) or real processes (live). Default: from the plan.",
+    ),
 ]
 HostsOption = Annotated[
     str | None,
     typer.Option(
-        help="where live nodes run: on this machine, each in a network namespace of its own, or on "
-        "other machines",
-        metavar="local|namespaces|ssh://user@host:port,...",
+        metavar="HOSTS",
+        help="Where live nodes run: `local` (this machine), `namespaces` (one network namespace "
+        "per node), or a comma-separated list of ssh://user@host:port.",
     ),
 ]
-SeedOption = Annotated[int | None, typer.Option(help="the first seed; the plan's own otherwise")]
+SeedOption = Annotated[
+    int | None, typer.Option(metavar="INTEGER", help="First seed. Default: from the plan.")
+]
 RandomSeedOption = Annotated[
     int | None,
     typer.Option(
-        help="the first seed; otherwise it is random, and earlier failures are tried first"
+        metavar="INTEGER",
+        help="First seed. If omitted, saved failures are retried first, and then random seeds "
+        "are used.",
     ),
 ]
-MaxTimeOption = Annotated[str, typer.Option(help="how long to go on, such as 60s or 30m")]
+MaxTimeOption = Annotated[
+    str, typer.Option(metavar="DURATION", help="Total time to search, such as 90s or 30m.")
+]
 TimeLimitOption = Annotated[
-    str | None, typer.Option(help="how long clients go on, such as 20s or 2m")
+    str | None,
+    typer.Option(
+        metavar="DURATION",
+        help="Workload duration of each run, such as 20s or 2m. Default: from the plan.",
+    ),
 ]
 SetOption = Annotated[
     list[str] | None,
-    typer.Option("--set", metavar="KEY=VALUE", help="change the plan: --set system.bug=x"),
+    typer.Option(
+        "--set", metavar="KEY=VALUE", help="Override a plan key, such as nodes=5. Repeatable."
+    ),
 ]
-ResultsDirOption = Annotated[Path, typer.Option(help="where runs are kept")]
-JsonOption = Annotated[bool, typer.Option("--json", help="one JSON object a line")]
+ResultsDirOption = Annotated[
+    Path, typer.Option(metavar="DIRECTORY", help="Directory for saved runs and reports.")
+]
+JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
 JobsOption = Annotated[
     int | None,
-    typer.Option(min=1, help="runs at a time; simulated ones on all processors otherwise"),
+    typer.Option(
+        min=1,
+        metavar="INTEGER",
+        help="Number of parallel runs. Default: the CPU count, or 1 for live runs.",
+    ),
 ]
 ShardOption = Annotated[
-    str, typer.Option(metavar="K/N", help="the Kth of N parts, for machines that share the work")
+    str,
+    typer.Option(
+        metavar="K/N",
+        help="Execute every Nth run, starting with the Kth, to divide the work among N machines.",
+    ),
 ]
 DaskSchedulerOption = Annotated[
     str,
     typer.Option(
-        metavar="ADDRESS", help="have a Dask cluster do the runs: its scheduler's address"
+        metavar="ADDRESS", help="Distribute the runs over the Dask cluster with this scheduler."
     ),
 ]
-JUnitXmlOption = Annotated[Path | None, typer.Option("--junit", help="write JUnit XML for CI")]
+JUnitXmlOption = Annotated[
+    Path | None, typer.Option(metavar="FILE", help="Write a JUnit XML report to this file.")
+]
+
+
+def register_command(
+    *examples: str, parent: typer.Typer = app, **settings: Any
+) -> Callable[[CommandFunction], CommandFunction]:
+    """Return a decorator that adds a command to `parent`, with `examples` at the end of its help."""
+    return parent.command(cls=CommandWithExamples, epilog="\n".join(examples), **settings)
 
 
 @app.callback()
@@ -107,7 +158,10 @@ def _global_options(
     """Declare the options that come before a command's name."""
 
 
-@app.command()
+@register_command(
+    "weaklink run demo-craq",
+    "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
+)
 def run(
     plans: PlansArgument,
     driver: DriverOption = None,
@@ -115,283 +169,337 @@ def run(
     seed: SeedOption = None,
     time_limit: TimeLimitOption = None,
     test_count: Annotated[
-        int | None, typer.Option(help="how often, with seeds seed, seed+1, ...")
+        int | None,
+        typer.Option(
+            metavar="INTEGER",
+            help="Number of runs of each plan, with consecutive seeds. Default: from the plan.",
+        ),
     ] = None,
     set_: SetOption = None,
     jobs: JobsOption = None,
     shard: ShardOption = "",
-    cluster: DaskSchedulerOption = "",
-    results: ResultsDirOption = Path("results"),
+    dask_scheduler: DaskSchedulerOption = "",
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
     json: JsonOption = False,
-    junit: JUnitXmlOption = None,
+    junit_xml: JUnitXmlOption = None,
 ) -> int:
-    """Run plans and say whether each came out as it expects."""
+    """Run test plans and check the results.
+
+    Each run starts the system, applies the workload and the faults, and checks the recorded
+    history. A run passes if its verdicts match the plan's expectations.
+    """
     from weaklink.harness.cli.commands import run as commands
     from weaklink.harness.cli.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(
-        driver, seed, time_limit, test_count, tuple(set_ or ()), results, hosts
+        driver, seed, time_limit, test_count, tuple(set_ or ()), results_dir, hosts
     )
     return commands.run_plans(
         plans,
         overrides,
         as_json=json,
-        junit_path=junit,
-        executor=ExecutorConfig(jobs, shard, cluster),
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
     )
 
 
-@app.command()
+@register_command("weaklink chaos plans/raft --driver sim --max-time 30m")
 def chaos(
     plans: PlansArgument,
-    budget: MaxTimeOption = "60s",
-    junit: JUnitXmlOption = None,
+    max_time: MaxTimeOption = "60s",
+    time_limit: TimeLimitOption = None,
     driver: DriverOption = None,
     hosts: HostsOption = None,
     seed: RandomSeedOption = None,
-    time_limit: TimeLimitOption = None,
     set_: SetOption = None,
     jobs: JobsOption = None,
     shard: ShardOption = "",
-    cluster: DaskSchedulerOption = "",
-    results: ResultsDirOption = Path("results"),
+    dask_scheduler: DaskSchedulerOption = "",
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
+    junit_xml: JUnitXmlOption = None,
 ) -> int:
-    """Run plans with fresh seeds until the budget is spent; keep and draw what fails."""
-    from weaklink.harness.cli.commands import fuzz as commands
-    from weaklink.harness.cli.execution import ExecutorConfig
-    from weaklink.harness.runner.plan_loader import PlanOverrides
+    """Run plans repeatedly with new seeds, for a given time.
 
-    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
-    return commands.run_chaos(
-        plans,
-        overrides,
-        max_time=budget,
-        junit_path=junit,
-        executor=ExecutorConfig(jobs, shard, cluster),
-    )
-
-
-@app.command()
-def explore(
-    names: Annotated[
-        list[str], typer.Argument(metavar="SYSTEM|PLAN...", help="craq, raft, etcd ...; or plans")
-    ],
-    budget: MaxTimeOption = "60s",
-    junit: JUnitXmlOption = None,
-    driver: DriverOption = None,
-    hosts: HostsOption = None,
-    seed: RandomSeedOption = None,
-    time_limit: TimeLimitOption = None,
-    set_: SetOption = None,
-    jobs: JobsOption = None,
-    shard: ShardOption = "",
-    cluster: DaskSchedulerOption = "",
-    results: ResultsDirOption = Path("results"),
-) -> int:
-    """Run plans that are drawn, each only once: other faults, nodes, clocks and readers each time.
-
-    They are drawn from the plans given, or from all of a system's: those say what it promises.
+    The plans run unchanged, in rotation. New failures are shrunk and saved; passing runs are only
+    counted. To vary the plans as well, use `weaklink fuzz`.
     """
     from weaklink.harness.cli.commands import fuzz as commands
     from weaklink.harness.cli.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
-    return commands.run_fuzz(
-        names,
+    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results_dir, hosts)
+    return commands.run_chaos(
+        plans,
         overrides,
-        max_time=budget,
-        junit_path=junit,
-        executor=ExecutorConfig(jobs, shard, cluster),
+        max_time=max_time,
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
     )
 
 
-@app.command()
-def doubt(
+@register_command(
+    "weaklink fuzz craq --max-time 10m",
+    "weaklink fuzz plans/my-store.yaml --driver sim --junit-xml results.xml",
+)
+def fuzz(
+    names: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="SYSTEM|PLAN...", help="Base plans, or system names such as raft or etcd."
+        ),
+    ],
+    max_time: MaxTimeOption = "60s",
+    time_limit: TimeLimitOption = None,
+    driver: DriverOption = None,
+    hosts: HostsOption = None,
+    seed: RandomSeedOption = None,
+    set_: SetOption = None,
+    jobs: JobsOption = None,
+    shard: ShardOption = "",
+    dask_scheduler: DaskSchedulerOption = "",
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
+    junit_xml: JUnitXmlOption = None,
+) -> int:
+    """Search for bugs with randomly generated test plans.
+
+    Each run takes the workload and checks from a base plan, and randomizes the faults, cluster
+    size, clocks and clients. New failures are shrunk and saved. Pass a system name to use all its
+    plans as base plans.
+    """
+    from weaklink.harness.cli.commands import fuzz as commands
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results_dir, hosts)
+    return commands.run_fuzz(
+        names,
+        overrides,
+        max_time=max_time,
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    )
+
+
+@register_command("weaklink mutate raft-bank --runs-per-mutation 3")
+def mutate(
     plans: PlansArgument,
-    seeds: Annotated[int, typer.Option(min=1, help="runs for each lie")] = 10,
+    runs_per_mutation: Annotated[
+        int, typer.Option(min=1, metavar="INTEGER", help="Number of runs for each kind of anomaly.")
+    ] = 10,
     driver: DriverOption = None,
     hosts: HostsOption = None,
     seed: SeedOption = None,
     time_limit: TimeLimitOption = None,
     set_: SetOption = None,
     jobs: JobsOption = None,
-    results: ResultsDirOption = Path("results"),
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
 ) -> int:
-    """Would this plan notice? Lie on the system's behalf, once in a run, and say what was missed.
+    """Inject anomalies to test whether a plan detects them.
 
-    A write is acknowledged and dropped, an old value is read, a request is done twice, half of a
-    transaction is shown, or a node comes back without its data. Nothing of these runs is kept.
+    This is mutation testing for plans. Each run injects one anomaly: a lost write, a stale read,
+    a duplicated request, a partially visible transaction, or a node that restarts without its
+    data. The report lists the anomalies that the plan's checks missed. The runs are not saved.
     """
     from weaklink.harness.cli.commands import mutate as commands
     from weaklink.harness.cli.execution import ExecutorConfig
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results, hosts)
+    overrides = PlanOverrides(driver, seed, time_limit, None, tuple(set_ or ()), results_dir, hosts)
     return commands.run_mutation_tests(
-        plans, overrides, runs_per_mutation=seeds, executor=ExecutorConfig(jobs)
+        plans, overrides, runs_per_mutation=runs_per_mutation, executor=ExecutorConfig(jobs)
     )
 
 
-@app.command()
+@register_command(
+    "weaklink check history.jsonl --model cas-register --plot-dir plots",
+    "weaklink check history.edn --model list-append --consistency-models serializable",
+    "weaklink check results/latest --timeout 10m",
+)
 def check(
     histories: Annotated[
         list[str],
         typer.Argument(
             metavar="HISTORY...",
-            help="history.jsonl, history.edn, jepsen.log, CSV, OpenTelemetry spans, run folders, "
-            "etcd's robustness reports; - is the standard input",
+            help="History files (JSON Lines, EDN, jepsen.log, CSV or OpenTelemetry spans), run "
+            "directories, or etcd robustness reports. Use - for standard input.",
         ),
     ],
     model: Annotated[
         str | None,
         typer.Option(
+            "--model",
             metavar="MODEL",
-            help="register, cas-register, versioned-register, multi-register, kv, kv-append, "
-            "multi-kv, append-list, set, fifo-queue, stack, priority-queue, counter, unique-ids, "
-            "mutex, owner-mutex, reentrant-mutex, fenced-lock, leased-lock or semaphore (:3 for 3 "
-            "permits); or module:Class, a model of your own; or zookeeper, which is judged by its "
-            "own guarantee; or list-append or rw-register, transactions; or bounded-staleness; or "
-            "a workload of Jepsen: adya, bank (:100 for the total), causal, causal-reverse, "
-            "comments, kafka, long-fork, sequential, set-full, total-queue, unordered-queue, "
-            "jepsen:counter, jepsen:set; a run has its own checks. See docs/reference/models.md",
+            help="The model to check against. A run directory defaults to its plan's checks. "
+            "Linearizable objects: register, cas-register, versioned-register, multi-register, kv, "
+            "kv-append, multi-kv, append-list, set, fifo-queue, stack, priority-queue, counter, "
+            "unique-ids, mutex, owner-mutex, reentrant-mutex, fenced-lock, leased-lock, "
+            "semaphore[:PERMITS], or your own module:Class. Transactions: list-append, "
+            "rw-register. Weaker guarantees: zookeeper, bounded-staleness. Jepsen workloads: adya, "
+            "bank[:TOTAL], causal, causal-reverse, comments, kafka, long-fork, sequential, "
+            "set-full, total-queue, unordered-queue, jepsen:counter, jepsen:set.",
         ),
     ] = None,
-    level: Annotated[
+    consistency_models: Annotated[
         str,
         typer.Option(
-            metavar="LEVEL",
-            help="transactions: read-committed, snapshot-isolation, serializable, ..., as "
-            "strong-session-LEVEL or strong-LEVEL too; strict-serializable otherwise. Several "
-            "are separated by commas: serializable,linearizable-keys",
+            metavar="MODEL,...",
+            help="Consistency models that transactions must satisfy, such as read-committed, "
+            "snapshot-isolation, serializable or linearizable-keys. An isolation level can have "
+            "the prefix strong-session- or strong-. Default: strict-serializable.",
         ),
     ] = "",
-    allow: Annotated[
+    allow_anomalies: Annotated[
         str,
         typer.Option(
-            metavar="ANOMALIES",
-            help="transactions: what the database does not promise to avoid, such as internal",
+            metavar="ANOMALY,...",
+            help="Transaction anomalies that the database permits, such as internal.",
         ),
     ] = "",
-    initial: Annotated[
+    initial_value: Annotated[
         str | None,
-        typer.Option(metavar="VALUE", help="what the object holds at first, as JSON: 9, [1, 2]"),
+        typer.Option(metavar="JSON", help="Initial value of the object, such as 9 or [1, 2]."),
     ] = None,
     columns: Annotated[
         str,
         typer.Option(
-            metavar="NAME=COLUMN,...",
-            help="CSV and spans: which column or attribute holds what, as in f=verb,value=body; or "
-            "a file with one pair a line. See docs/reference/histories.md",
+            metavar="FIELD=COLUMN,...",
+            help="Map operation fields to CSV columns or span attributes, such as "
+            "f=verb,value=body. Also accepts a file with one pair per line.",
         ),
     ] = "",
-    time_limit: Annotated[str, typer.Option(help="processor time for each history")] = "60s",
-    memory_limit: Annotated[
-        str | None, typer.Option(help="for each history; 1GB otherwise")
-    ] = None,
-    split: Annotated[
+    partition_by: Annotated[
         str,
         typer.Option(
             metavar="key|none",
-            help="key: values are [key value], each key by itself; none: all is one object",
+            help="With `key`, values are [key value] pairs, and each key is checked separately. "
+            "With `none`, the whole history is checked as one object.",
         ),
     ] = "",
-    bound: Annotated[
-        str, typer.Option(metavar="TIME", help="bounded-staleness: how far behind reads may be")
-    ] = "",
-    bound_versions: Annotated[
-        int | None, typer.Option(help="bounded-staleness: by how many versions")
-    ] = None,
-    jobs: Annotated[
-        int | None, typer.Option(help="processes that decide keys; one a processor otherwise")
-    ] = None,
-    pictures: Annotated[
-        Path | None,
+    max_staleness: Annotated[
+        str,
         typer.Option(
-            metavar="FOLDER",
-            help="draw what is wrong: an SVG for each bad key, and a page to step through",
+            metavar="DURATION", help="For bounded-staleness: the maximum time by which a read lags."
+        ),
+    ] = "",
+    max_staleness_versions: Annotated[
+        int | None,
+        typer.Option(
+            metavar="INTEGER",
+            help="For bounded-staleness: the maximum number of versions by which a read lags.",
         ),
     ] = None,
-    unique: Annotated[
-        bool, typer.Option("--unique", help="no value is written twice: where one is, say so")
+    require_unique_values: Annotated[
+        bool,
+        typer.Option("--require-unique-values", help="Report any value that is written twice."),
     ] = False,
-    cas_mismatch: Annotated[
+    failed_cas_means_mismatch: Annotated[
         bool,
         typer.Option(
-            "--cas-mismatch",
-            help="a compare-and-set that failed without a reason met another value; otherwise it "
-            "says nothing of the value",
+            "--failed-cas-means-mismatch",
+            help="Assume that a compare-and-set that failed without a reason saw a different "
+            "value. By default, such a failure implies nothing about the value.",
         ),
     ] = False,
+    timeout: Annotated[
+        str, typer.Option(metavar="DURATION", help="CPU time limit for each history.")
+    ] = "60s",
+    memory_limit: Annotated[
+        str | None,
+        typer.Option(metavar="SIZE", help="Memory limit for each history. Default: 1GB."),
+    ] = None,
+    jobs: Annotated[
+        int | None,
+        typer.Option(
+            metavar="INTEGER",
+            help="Number of processes that check keys in parallel. Default: the CPU count.",
+        ),
+    ] = None,
+    plot_dir: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="DIRECTORY",
+            help="Write an SVG plot and an interactive page for each invalid key.",
+        ),
+    ] = None,
     json: JsonOption = False,
 ) -> int:
-    """Judge recorded histories, of this tool or of others.
+    """Check recorded histories from Weaklink or other tools.
 
-    Of an invalid one it says which few operations contradict one another, as a small timeline.
+    For an invalid history, print a counterexample: a timeline of a few operations that contradict
+    each other.
     """
     from weaklink.harness.cli.commands import check as commands
 
     if model is None:
         commands.reject_without_model(
             {
-                "--level": level,
-                "--allow": allow,
-                "--initial": initial,
+                "--consistency-models": consistency_models,
+                "--allow-anomalies": allow_anomalies,
+                "--initial-value": initial_value,
                 "--columns": columns,
-                "--split": split,
-                "--bound": bound,
-                "--bound-versions": bound_versions,
+                "--partition-by": partition_by,
+                "--max-staleness": max_staleness,
+                "--max-staleness-versions": max_staleness_versions,
                 "--jobs": jobs,
-                "--pictures": pictures,
-                "--unique": unique or None,
-                "--cas-mismatch": cas_mismatch or None,
+                "--plot-dir": plot_dir,
+                "--require-unique-values": require_unique_values or None,
+                "--failed-cas-means-mismatch": failed_cas_means_mismatch or None,
             }
         )
-        return commands.check_directories(histories, time_limit, memory_limit, as_json=json)
+        return commands.check_directories(histories, timeout, memory_limit, as_json=json)
     options = commands.parse_check_options(
         model,
-        time_limit,
+        timeout,
         memory_limit,
-        split,
-        bound,
-        bound_versions,
+        partition_by,
+        max_staleness,
+        max_staleness_versions,
         jobs,
-        unique,
-        cas_mismatch,
-        level,
-        initial_value=initial,
-        allowed_anomalies=allow,
+        require_unique_values,
+        failed_cas_means_mismatch,
+        consistency_models,
+        initial_value=initial_value,
+        allowed_anomalies=allow_anomalies,
         columns=columns,
     )
-    return commands.check_files(histories, options, as_json=json, plot_dir=pictures)
+    return commands.check_files(histories, options, as_json=json, plot_dir=plot_dir)
 
 
-@app.command()
+@register_command("weaklink report latest")
 def report(run: RunArgument) -> int:
-    """Draw a run's report again from its history."""
+    """Regenerate the HTML report and plots of a saved run."""
     from weaklink.harness.cli.commands import report as commands
 
     return commands.regenerate_report(run)
 
 
-@app.command()
+@register_command("weaklink github --upload-images --issues")
 def github(
-    results: ResultsDirOption = Path("results"),
-    pictures: Annotated[
-        bool, typer.Option("--pictures", help="show pictures: they become a commit on no branch")
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
+    upload_images: Annotated[
+        bool,
+        typer.Option(
+            "--upload-images",
+            help="Include plots. They are uploaded to the repository as a commit on no branch.",
+        ),
     ] = False,
-    issues: Annotated[bool, typer.Option("--issues", help="file an issue for each cause")] = False,
+    issues: Annotated[
+        bool, typer.Option("--issues", help="File a GitHub issue for each distinct failure.")
+    ] = False,
 ) -> int:
-    """Tell a GitHub job what the last night found: its summary, annotations and issues."""
+    """Publish the latest results in a GitHub Actions job.
+
+    Write the job summary and annotations for the most recent session of runs.
+    """
     from weaklink.harness.cli.commands import github as commands
 
-    return commands.publish_to_github(results, upload_images=pictures, file_issues=issues)
+    return commands.publish_to_github(results_dir, upload_images=upload_images, file_issues=issues)
 
 
-@app.command()
+@register_command("weaklink validate plans/raft")
 def validate(plans: PlansArgument, driver: DriverOption = None, set_: SetOption = None) -> int:
-    """Look for mistakes in plans, without running them."""
+    """Check plans for errors without running them."""
     from weaklink.harness.cli.commands import list_plans
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
@@ -399,9 +507,12 @@ def validate(plans: PlansArgument, driver: DriverOption = None, set_: SetOption 
     return 0
 
 
-@app.command()
+@register_command("weaklink schema > plan.schema.json")
 def schema() -> int:
-    """Print the JSON Schema of plans, for completion and checking in editors."""
+    """Print the JSON Schema of plans.
+
+    Editors can use the schema for completion and validation.
+    """
     from weaklink.harness.cli.terminal import echo
     from weaklink.harness.runner.plan_schema import format_plan_schema
 
@@ -409,300 +520,260 @@ def schema() -> int:
     return 0
 
 
-@app.command()
+@register_command("weaklink shrink latest --max-time 2m")
 def shrink(
     run: RunArgument,
-    budget: Annotated[str, typer.Option(help="how long to go on, such as 60s")] = "60s",
-    results: ResultsDirOption = Path("results"),
+    max_time: MaxTimeOption = "60s",
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
 ) -> int:
-    """Make the plan of a run smaller, as long as what was wrong stays wrong."""
+    """Find a smaller plan that reproduces a run's failure."""
     from weaklink.harness.cli.commands import shrink as commands
 
-    return commands.run_shrink(run, max_time=budget, results_dir=results)
+    return commands.run_shrink(run, max_time=max_time, results_dir=results_dir)
 
 
-@app.command()
+@register_command("weaklink replay latest", "weaklink replay latest --debug n1 --at 9.1s")
 def replay(
     run: RunArgument,
-    results: Annotated[
+    results_dir: Annotated[
         Path | None,
         typer.Option(
-            help="where the new run is kept; beside the old one otherwise, or in results/"
+            metavar="DIRECTORY",
+            help="Directory for the new run. Default: the results directory that contains the "
+            "original run, or else `results`.",
         ),
     ] = None,
     debug: Annotated[
-        str, typer.Option(metavar="NODE", help="stop this node's program, and look at it with pdb")
+        str, typer.Option(metavar="NODE", help="Stop this node's program in the pdb debugger.")
     ] = "",
-    at: Annotated[str, typer.Option(metavar="TIME", help="when, such as 9.1s")] = "0s",
+    at: Annotated[
+        str, typer.Option(metavar="TIME", help="Time at which --debug stops, such as 9.1s.")
+    ] = "0s",
 ) -> int:
-    """Run a kept run again, with its seed; a simulated one must give the same history."""
+    """Repeat a saved run with the same plan and seed.
+
+    A simulated run is deterministic, so its replay must produce the same history.
+    """
     from weaklink.harness.cli.commands import run as commands
 
-    return commands.replay_run(run, results, debug, at)
+    return commands.replay_run(run, results_dir, debug, at)
 
 
-@app.command()
-def bugs(
-    system: Annotated[str, typer.Argument(metavar="SYSTEM", help="such as zookeeper or raft")],
-    only: Annotated[
-        list[str] | None, typer.Argument(metavar="[BUG]...", help="these alone; all otherwise")
-    ] = None,
-    seeds: Annotated[int, typer.Option(help="runs after which a bug counts as missed")] = 300,
-    correct: Annotated[
-        int, typer.Option(help="runs of correct variants and the plain system, in all")
-    ] = 0,
-    jobs: Annotated[int, typer.Option(help="processes at a time")] = 2,
-    table: Annotated[
-        Path | None, typer.Option(help="write the table as Markdown, such as docs/why/bugs-raft.md")
-    ] = None,
-    explore: Annotated[
-        bool, typer.Option("--explore", help="under plans that are drawn, not those made for it")
-    ] = False,
-    outside: Annotated[
-        bool,
-        typer.Option("--from-outside", help="without the invariants that look into the nodes"),
-    ] = False,
-    list_: Annotated[
-        bool, typer.Option("--list", help="say which there are, and run none")
-    ] = False,
-    results: ResultsDirOption = Path("results"),
-) -> int:
-    """Hunt a system's planted bugs in the simulator: which are caught, by what, how soon.
-
-    A hunt runs plans with one seed after another until a checker accuses the bug. One that is soon
-    over is made ten times, others three times; "seeds" is the median. What was done is kept, so
-    that a hunt that was stopped goes on. Takes a checkout of the project.
-    """
-    from weaklink.harness.base.plugins import import_dev_module
-
-    commands = import_dev_module("weaklink.bugs.cli")
-
-    if list_:
-        return int(commands.list_bugs(system))
-    exit_code = commands.run_bug_search(
-        system,
-        only or [],
-        seeds=seeds,
-        control_runs=correct,
-        jobs=jobs,
-        results=results,
-        table_path=table,
-        fuzz=explore,
-        black_box=outside,
-    )
-    return int(exit_code)
-
-
-@app.command()
-def claims(
-    names: Annotated[
-        list[str] | None, typer.Argument(metavar="[CLAIM]...", help="these alone; all otherwise")
-    ] = None,
-    live: Annotated[
-        bool, typer.Option("--live/--no-live", help="the rows that start real processes, too")
-    ] = True,
-    jobs: Annotated[int, typer.Option(help="processes at a time")] = 2,
-    table: Annotated[
-        Path | None,
-        typer.Option(help="write the page, such as docs/why/claims.md, and its plots beside it"),
-    ] = None,
-    list_: Annotated[
-        bool, typer.Option("--list", help="say which there are, and measure none")
-    ] = False,
-    results: ResultsDirOption = Path("results"),
-) -> int:
-    """Measure what the lectures and papers claim of the systems: the paper's figure beside ours.
-
-    Takes some five minutes. Rows are simulated or counted, but for those that are live: they start
-    real processes on this machine, unless --no-live is given. What a row found, and its plot, is
-    kept in results/claims/. 0 if every row holds, 1 if one does not, 255 if one broke.
-    Takes a checkout of the project.
-    """
-    from weaklink.harness.base.plugins import import_dev_module
-
-    commands = import_dev_module("weaklink.papers.cli")
-
-    if list_:
-        return int(commands.list_claims())
-    return int(
-        commands.measure_claims(
-            names or [], live=live, jobs=jobs, results=results, table_path=table
-        )
-    )
-
-
-@app.command(context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
-def new(
+@register_command(
+    "weaklink init ./kvd --port {client} --data {data} --peers {peers}",
+    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
+)
+def init(
     command: Annotated[
         list[str],
-        typer.Argument(
-            metavar="COMMAND [WORD]...", help="such as: ./kvd --port {client} --peers {peers}"
-        ),
+        typer.Argument(metavar="COMMAND [ARG]...", help="The command that starts one node."),
     ],
-    results: ResultsDirOption = Path("results"),
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
 ) -> int:
-    """Put a program of your own under test: write its plan, and try it.
+    """Generate a plan for your own program, and try it.
 
-    In the command {client} stands for the port where clients come, {address} for the address to
-    listen at, {data} for a folder that outlives a kill, {node} or {number} for the node's name (n1
-    or 1), and {peers} for the other nodes. A word of your own, such as {raft}, is one more port.
+    The command can contain these placeholders: {client} is the port for clients, {address} the
+    address to listen on, {data} a directory that survives restarts, {node} the node's name (n1),
+    {number} its number (1), and {peers} the other nodes. Any other placeholder, such as {raft},
+    allocates an additional port. Options for Weaklink must come before the command.
     """
     from weaklink.harness.drivers.live.hosts import unshare
 
-    unshare.enter_user_namespace()  # before there are threads
+    unshare.enter_user_namespace()  # This must happen before any thread starts.
     from weaklink.harness.cli.commands import init as commands
 
-    return commands.init_plan(command, results)
+    return commands.init_plan(command, results_dir)
 
 
-@app.command()
-def known(
+@register_command("weaklink demo", "weaklink demo redis-failover")
+def demo(
     name: Annotated[
-        str, typer.Argument(metavar="[NAME]", help="a finding, or a database; lists all otherwise")
+        str,
+        typer.Argument(
+            metavar="[NAME]", help="The name of a demo or a database. Omit it to list all demos."
+        ),
     ] = "",
-    results: ResultsDirOption = Path("results"),
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
 ) -> int:
-    """See for yourself what is known to go wrong in real databases.
+    """Reproduce a known anomaly in a real database.
 
-    Says what it installs before it does.
+    Missing dependencies are listed and then installed.
     """
     from weaklink.harness.cli.commands import demo as commands
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
-    return commands.run_demo(name, PlanOverrides(results_dir=results))
+    return commands.run_demo(name, PlanOverrides(results_dir=results_dir))
 
 
-@app.command()
+@register_command("weaklink shell raft --nodes 5")
 def shell(
     system: Annotated[
         str,
         typer.Argument(
             metavar="SYSTEM|PLAN",
-            help="craq, raft, zookeeper, etcd, redis ... (`weaklink list` names all), or a plan's "
-            "file: its system",
+            help="A system from `weaklink list`, such as raft or etcd, or a plan that defines one.",
         ),
     ],
-    nodes: Annotated[int | None, typer.Option(help="how many; 3, or as the plan has it")] = None,
-    set_: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--set", metavar="KEY=VALUE", help="the system's: --set system.session_timeout=5s"
-        ),
-    ] = None,
-    hosts: HostsOption = None,
-) -> int:
-    """Start a system and talk to it: read, write, kill nodes, cut links, and see what they answer.
-
-    Commands may also come from a pipe. All is gone at the end, whatever ends it.
-    """
-    from weaklink.harness.drivers.live.hosts import unshare
-
-    unshare.enter_user_namespace()  # before there are threads
-    from weaklink.harness.cli.commands import shell as commands
-
-    return commands.run_shell(system, node_count=nodes, set_options=set_ or [], hosts=hosts)
-
-
-@app.command()
-def doctor(
-    hosts: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[HOST]...", help="ssh://user@host:port; this machine otherwise"),
+    nodes: Annotated[
+        int | None,
+        typer.Option(metavar="INTEGER", help="Number of nodes. Default: from the plan, or 3."),
     ] = None,
     set_: Annotated[
         list[str] | None,
         typer.Option(
             "--set",
             metavar="KEY=VALUE",
-            help="how to log in: --set driver_options.identity=FILE",
+            help="Override a system option, such as system.session_timeout=5s. Repeatable.",
+        ),
+    ] = None,
+    hosts: HostsOption = None,
+) -> int:
+    """Start a cluster and control it interactively.
+
+    Read and write data, kill nodes, and partition the network. Commands can also be piped to
+    standard input. The cluster and its data are removed when the shell exits.
+    """
+    from weaklink.harness.drivers.live.hosts import unshare
+
+    unshare.enter_user_namespace()  # This must happen before any thread starts.
+    from weaklink.harness.cli.commands import shell as commands
+
+    return commands.run_shell(system, node_count=nodes, set_options=set_ or [], hosts=hosts)
+
+
+@register_command("weaklink doctor", "weaklink doctor ssh://admin@db1 ssh://admin@db2")
+def doctor(
+    hosts: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="[HOST]...",
+            help="Hosts to examine, as ssh://user@host:port. Default: this machine.",
+        ),
+    ] = None,
+    set_: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--set",
+            metavar="KEY=VALUE",
+            help="Set an SSH option, such as driver_options.identity=FILE. Repeatable.",
         ),
     ] = None,
     json: JsonOption = False,
 ) -> int:
-    """What this machine can do: hosts, faults, databases; and how to get what is missing."""
+    """Show which hosts, faults and databases a machine supports.
+
+    For each missing capability, explain how to install or enable it.
+    """
     from weaklink.harness.cli.commands import doctor as commands
 
     return commands.report_host_capabilities(hosts or [], set_options=set_ or [], as_json=json)
 
 
-maelstrom_app = typer.Typer(no_args_is_help=True, rich_markup_mode=None)
-app.add_typer(maelstrom_app, name="maelstrom", help="Test programs written for Maelstrom.")
-
-
-@maelstrom_app.command("test")
+@register_command(
+    "weaklink maelstrom test -w broadcast --bin ./node --time-limit 20 --nemesis partition",
+    parent=maelstrom_app,
+    name="test",
+)
 def maelstrom_test(
-    bin: Annotated[str, typer.Option(metavar="FILE", help="the program that is a node")],
+    bin: Annotated[str, typer.Option(metavar="FILE", help="The program that implements a node.")],
     args: Annotated[
-        list[str] | None, typer.Argument(metavar="[-- WORD...]", help="arguments of the program")
+        list[str] | None, typer.Argument(metavar="[-- ARG...]", help="Arguments for the program.")
     ] = None,
     workload: Annotated[
         str,
         typer.Option(
             "-w",
             "--workload",
-            help="broadcast, echo, g-counter, g-set, kafka, lin-kv, pn-counter, txn-list-append, "
-            "txn-rw-register or unique-ids",
+            metavar="NAME",
+            help="The workload: broadcast, echo, g-counter, g-set, kafka, lin-kv, pn-counter, "
+            "txn-list-append, txn-rw-register or unique-ids.",
         ),
     ] = "lin-kv",
-    node_count: Annotated[int, typer.Option(min=1, max=100)] = 5,
+    node_count: Annotated[
+        int, typer.Option(min=1, max=100, metavar="INTEGER", help="Number of nodes.")
+    ] = 5,
     time_limit: Annotated[
-        str, typer.Option(metavar="SECONDS", help="how long clients go on")
+        str, typer.Option(metavar="SECONDS", help="Workload duration of each run.")
     ] = "60",
     rate: Annotated[
-        float, typer.Option(min=0.01, help="operations a second, of all clients")
+        float,
+        typer.Option(min=0.01, metavar="NUMBER", help="Operations per second, over all clients."),
     ] = 5.0,
     concurrency: Annotated[
-        str, typer.Option(metavar="NUMBER", help="how many clients; 2n: two for each node")
+        str, typer.Option(metavar="NUMBER", help="Number of clients. 2n means two per node.")
     ] = "1n",
     latency: Annotated[
-        float, typer.Option(min=0, metavar="MS", help="of messages between nodes, on average")
+        float,
+        typer.Option(min=0, metavar="MS", help="Mean latency between nodes, in milliseconds."),
     ] = 0.0,
     latency_dist: Annotated[
-        str, typer.Option(metavar="NAME", help="constant, uniform or exponential")
+        str,
+        typer.Option(
+            metavar="NAME", help="Latency distribution: constant, uniform or exponential."
+        ),
     ] = "constant",
     nemesis: Annotated[
         str,
         typer.Option(
             metavar="FAULT,...",
-            help="partition, one-way, ring, kill, pause, slow, lossy, double",
+            help="Faults to inject: partition, one-way, ring, kill, pause, slow, lossy or double.",
         ),
     ] = "",
     nemesis_interval: Annotated[
-        str, typer.Option(metavar="SECONDS", help="between faults, on average")
+        str, typer.Option(metavar="SECONDS", help="Mean time between faults.")
     ] = "10",
     availability: Annotated[
         str | None,
         typer.Option(
-            metavar="total|SHARE", help="how many operations have to succeed, such as 0.9"
+            metavar="total|FRACTION", help="Fraction of operations that must succeed, such as 0.9."
         ),
     ] = None,
     consistency_models: Annotated[
-        str | None, typer.Option(metavar="MODEL,...", help="of transactions: read-committed, ...")
+        str | None,
+        typer.Option(
+            metavar="MODEL,...",
+            help="Consistency models that transactions must satisfy, such as read-committed.",
+        ),
     ] = None,
-    key_count: Annotated[int | None, typer.Option(help="keys in use at a time")] = None,
-    max_txn_length: Annotated[int | None, typer.Option(help="parts of a transaction")] = None,
+    key_count: Annotated[
+        int | None, typer.Option(metavar="INTEGER", help="Number of keys in use at a time.")
+    ] = None,
+    max_txn_length: Annotated[
+        int | None,
+        typer.Option(metavar="INTEGER", help="Maximum number of operations in a transaction."),
+    ] = None,
     max_writes_per_key: Annotated[
-        int | None, typer.Option(help="before a new key is taken")
+        int | None,
+        typer.Option(metavar="INTEGER", help="Number of writes after which a key is replaced."),
     ] = None,
     topology: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="of broadcast: grid, line, total, tree, tree3, tree4"),
+        typer.Option(
+            metavar="NAME", help="Broadcast topology: grid, line, total, tree, tree3 or tree4."
+        ),
     ] = None,
     log_stderr: Annotated[
-        bool, typer.Option("--log-stderr", help="no effect: always in NODE/node.log")
+        bool,
+        typer.Option("--log-stderr", help="Ignored. Standard error is saved in NODE/node.log."),
     ] = False,
     log_net_send: Annotated[
-        bool, typer.Option("--log-net-send", help="no effect: always in messages.jsonl.gz")
+        bool,
+        typer.Option("--log-net-send", help="Ignored. Messages are saved in messages.jsonl.gz."),
     ] = False,
-    log_net_recv: Annotated[bool, typer.Option("--log-net-recv", help="the same")] = False,
-    test_count: Annotated[int, typer.Option(min=1, help="how often")] = 1,
-    seed: Annotated[int, typer.Option(help="the first seed")] = 0,
-    results: ResultsDirOption = Path("results"),
+    log_net_recv: Annotated[
+        bool,
+        typer.Option("--log-net-recv", help="Ignored. Messages are saved in messages.jsonl.gz."),
+    ] = False,
+    test_count: Annotated[
+        int, typer.Option(min=1, metavar="INTEGER", help="Number of runs, with consecutive seeds.")
+    ] = 1,
+    seed: Annotated[int, typer.Option(metavar="INTEGER", help="First seed.")] = 0,
+    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
     json: JsonOption = False,
 ) -> int:
-    """Run a program's nodes under a workload and faults, and judge what clients saw.
+    """Run a Maelstrom workload against a program, and check the history.
 
-    The flags are Maelstrom's: docs/how-to/maelstrom.md.
+    The options are compatible with those of Maelstrom's `test` command.
     """
     flags = {name: value for name, value in locals().items() if name != "json"}
     from weaklink.harness.cli.commands import maelstrom as commands
@@ -712,31 +783,40 @@ def maelstrom_test(
     )
 
 
-@app.command("list")
+@register_command("weaklink list", name="list")
 def list_command(
     plans: Annotated[
-        Path | None, typer.Option(help="a folder of plans; ./plans and the bundled ones otherwise")
+        Path | None,
+        typer.Option(
+            metavar="DIRECTORY",
+            help="List the plans in this directory. Default: ./plans and the bundled plans.",
+        ),
     ] = None,
 ) -> int:
-    """Plans, systems, workloads, faults, checkers and models."""
+    """List the plans, systems, workloads, faults, checkers and models."""
     from weaklink.harness.cli.commands import list_plans
 
     list_plans.list_all(plans)
     return 0
 
 
-# ClickException, wherever this version of typer has it.
+# ClickException. Its module depends on the version of Typer.
 _UsageError: Any = typer.BadParameter.__mro__[2]
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command; its exit code. Every kind of failure ends here."""
+    """Run the `weaklink` command and return its exit code. `arguments` defaults to sys.argv."""
     command_name = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
-    if arguments is None and command_name in SIMULATING_COMMANDS:
+    if arguments is None and resolve_name(command_name, SIMULATING_COMMANDS) in SIMULATING_COMMANDS:
         hash_seed.reexec_with_fixed_hash_seed()
+    return run_app(app, "weaklink", arguments)
+
+
+def run_app(typer_app: typer.Typer, program_name: str, arguments: Sequence[str] | None) -> int:
+    """Run a Typer application, and convert any exception to a message and an exit code."""
     old_handlers, log_level = _install_signal_handlers(), LOGGER.level
     try:
-        return _invoke_command(arguments)
+        return _invoke_command(typer_app, program_name, arguments)
     finally:
         set_quiet(False)
         if LOGGER.level != log_level:
@@ -747,10 +827,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _install_signal_handlers() -> dict[signal.Signals, Any]:
-    """Let SIGINT, SIGTERM and a closed terminal stop the command; what was there before.
+    """Make SIGINT, SIGTERM and SIGHUP interrupt the command, and return the previous handlers.
 
-    A shell starts background jobs with SIGINT ignored, and `kill -INT` is to stop those too; what
-    runs under nohup is to go on.
+    SIGINT is handled even if it was ignored, as it is in a shell's background jobs, so that
+    `kill -INT` works. An ignored SIGHUP stays ignored, so that nohup works.
     """
     signals = [signal.SIGINT, signal.SIGTERM]
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
@@ -758,26 +838,31 @@ def _install_signal_handlers() -> dict[signal.Signals, Any]:
     return {signum: signal.signal(signum, _raise_interrupt) for signum in signals}
 
 
-def _invoke_command(arguments: Sequence[str] | None) -> int:
+def _invoke_command(
+    typer_app: typer.Typer, program_name: str, arguments: Sequence[str] | None
+) -> int:
     from typer.main import get_command
 
     from weaklink.harness.base.errors import UserError, WeaklinkError
 
     argv = list(sys.argv[1:] if arguments is None else arguments)
-    wants_json = "--json" in argv  # The parser consumes `words`.
+    wants_json = "--json" in argv  # The parser consumes `argv`.
     try:
         _check_stdio_and_cwd()
-        # Not `app(...)`, which turns Ctrl-C into a bare exit code and loses what was kept.
-        command = get_command(app)
+        # Calling the app directly would turn Ctrl-C into an exit code and discard its notes.
+        command = get_command(typer_app)
         add_verbosity_options(command)
         remove_completion_installer(command)
         if instruction := os.environ.get(COMPLETION_VARIABLE):
             from typer.completion import shell_complete
 
             return shell_complete(command, {}, "weaklink", COMPLETION_VARIABLE, instruction)
+        argv, warnings = translate_arguments(command, argv)
+        for warning in warnings:
+            print(warning, file=sys.stderr)
         try:
-            context = command.make_context("weaklink", argv)
-        except SystemExit as exit_request:  # --show-completion ends this way
+            context = command.make_context(program_name, argv)
+        except SystemExit as exit_request:  # Raised by --show-completion.
             return int(exit_request.code or 0)
         with context:
             from weaklink.checker.base.budget import set_compile_listener
@@ -806,9 +891,9 @@ def _invoke_command(arguments: Sequence[str] | None) -> int:
     except BrokenPipeError:  # `weaklink list | head`
         sys.stdout = None
         return EXIT_BROKEN_PIPE
-    except (Exception, SystemExit) as error:  # code of the user's own may want to exit
+    except (Exception, SystemExit) as error:  # The user's code may call sys.exit().
         if isinstance(error, OSError) and error.errno in RESOURCE_ERRNOS:
-            sys.stdout = None  # it may be where there is no room
+            sys.stdout = None  # It may be redirected to the full disk.
             prefix = f"{error.filename}: " if error.filename else ""
             return _print_error(f"{prefix}{error.strerror}", EXIT_ERROR)
         if wants_json:
@@ -829,10 +914,10 @@ def _print_json_error(error: BaseException, exit_code: int) -> None:
 
 
 def _check_stdio_and_cwd() -> None:
-    """Raises UserError where nobody hears what is said, or the folder that we are in is gone."""
+    """Raise UserError if standard output is closed or the working directory was deleted."""
     from weaklink.harness.base.errors import UserError
 
-    for fd in range(3):  # else the next file that is opened would be taken for one of these
+    for fd in range(3):  # Otherwise the next open file would become a standard stream.
         try:
             os.fstat(fd)
         except OSError:
@@ -840,18 +925,18 @@ def _check_stdio_and_cwd() -> None:
     if sys.stderr is None:
         sys.stderr = open(os.devnull, "w")
     if sys.stdout is None:
-        raise UserError("standard output is closed: add >/dev/null if nobody is to read it")
+        raise UserError("standard output is closed: to discard the output, use >/dev/null")
     try:
         os.getcwd()
     except FileNotFoundError:
-        raise UserError("the folder that you are in is gone: cd to another") from None
+        raise UserError("the working directory no longer exists: change to another one") from None
 
 
 @cache
 def _announce_compilation(is_compiling: bool) -> None:
-    """Compiling is no time of any check, but the user waits: up to half a minute, once."""
+    """Explain the one-time delay of up to 30 s while Numba compiles the kernels."""
     if is_compiling and sys.stderr.isatty() and not is_quiet():
-        _print_error("compiling the checker's kernels, once on this machine ...", 0)
+        _print_error("compiling the checker's kernels (first use only) ...", 0)
 
 
 def _print_error(message: str, exit_code: int) -> int:
@@ -862,12 +947,12 @@ def _print_error(message: str, exit_code: int) -> int:
 
 
 def _raise_interrupt(*_: object) -> NoReturn:
-    """Every way to be stopped is that of Ctrl-C, so that everything is healed and reaped."""
+    """Treat a signal like Ctrl-C, so that faults are healed and processes are reaped."""
     raise KeyboardInterrupt
 
 
 def _format_interrupt(error: BaseException) -> str:
-    """The message for an interrupted command: "stopped", then the notes on the exception."""
+    """Return "stopped", followed by the notes on the exception and its causes."""
     cause: BaseException | None = error
     notes: list[str] = []
     while cause is not None:
@@ -877,12 +962,12 @@ def _format_interrupt(error: BaseException) -> str:
 
 
 def _report_internal_error(error: BaseException) -> str:
-    """A bug of ours: one line here, everything in weaklink.log."""
+    """Write the traceback to weaklink.log, and return a one-line message."""
     from weaklink.harness.cli.terminal import format_exception_line, write_traceback
 
     log_path = write_traceback(Path("results"))
-    suffix = f" (all of it: {log_path})" if log_path else ""
-    return f"weaklink broke: {format_exception_line(error)}{suffix}"
+    suffix = f" (traceback: {log_path})" if log_path else ""
+    return f"internal error in Weaklink: {format_exception_line(error)}{suffix}"
 
 
 if __name__ == "__main__":

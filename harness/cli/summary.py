@@ -93,10 +93,7 @@ def format_run_summary(outcome: RunResult, plan: Plan) -> str:
     lines = [head, f"  {details}"]
     if outcome.headline:
         lines[:1] = [f"{outcome.plan}: {sanitize_line(outcome.headline)}", f"  {summary}"]
-    lines += [
-        f"  {text}"
-        for text in describe_seeded_bugs(plan, system, outcome.results, executable_name())
-    ]
+    lines += [f"  {text}" for text in describe_seeded_bugs(plan, system, outcome.results)]
     lines += [f"  {text}" for text in format_reasons(outcome.results)]
     lines += [f"  {label:<8} {path}" for label, path in _list_artifacts(outcome.folder)]
     if outcome.error:

@@ -221,7 +221,7 @@ class StateMachineSystem(System):
     @property
     def is_bundled(self) -> bool:
         """Whether this system is part of Weaklink, so that the simulator can trust its effects."""
-        return type(self).__module__.startswith("weaklink.")
+        return type(self).__module__.startswith(("weaklink.", "bench.bugs."))
 
 
 class DelegatingSystem(StateMachineSystem):

@@ -473,7 +473,7 @@ def _normalize_weights(weights: Sequence[float], expected_count: float) -> list[
 
 def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     """With one longer fault in place of several of its kind. Only for cores, and only as long as
-    `explore` might draw it: a program may promise less during a longer fault."""
+    `fuzz` might draw it: a program may promise less during a longer fault."""
     faults = run.plan.nemesis
     timed = [f for f in faults if f.name in MERGEABLE_FAULTS and "at" in f.options]
     kinds = Counter(fault.name for fault in timed)

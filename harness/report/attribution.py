@@ -169,7 +169,7 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
     if outcome.has_code(FindingCode.TIME_LIMIT, FindingCode.MEMORY_LIMIT):
         return FailureAttribution(
             MACHINE,
-            "The check ran out of time or memory. Give `weaklink check` a longer `--time-limit`, "
+            "The check ran out of time or memory. Give `weaklink check` a longer `--timeout`, "
             "or use fewer clients for each key.",
         )
     if check_name == "faults-applied":

@@ -29,7 +29,6 @@ def describe_seeded_bugs(
     plan: Plan,
     system: SystemInfo,
     outcomes: Mapping[str, CheckOutcome],
-    executable: str = "weaklink",
 ) -> tuple[str, ...]:
     """A line for each variant of the run, and one more for a bug that no checker has accused: how
     to hunt it. Nothing is said to be unseen where nothing was judged."""
@@ -40,7 +39,7 @@ def describe_seeded_bugs(
             continue
         lines.append(f"planted: {name} ({variant.description})")
         if outcomes and not _is_detected(variant, outcomes):
-            search_command = f"{executable} bugs {plan.system.name} {name}"
+            search_command = f"python -m bench.bugs {plan.system.name} {name}"
             liveness_note = "; it only slows" if variant.kind == LIVENESS else ""
             lines.append(
                 f"not seen with seed {plan.seed}{liveness_note}; hunt it with: {search_command}"

@@ -19,11 +19,11 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
     if overrides.fuzz_targets and plan.path is None:
         argv = [
             executable_name(),
-            "explore",
+            "fuzz",
             *overrides.fuzz_targets,
             "--driver",
             plan.driver,
-            "--budget",
+            "--max-time",
             "0s",
         ]
     argv += ["--seed", str(plan.seed)]
@@ -37,7 +37,7 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
         if not assignment.startswith("test_count="):
             argv += ["--set", assignment]
     if overrides.results_dir != Path("results"):
-        argv += ["--results", str(overrides.results_dir)]
+        argv += ["--results-dir", str(overrides.results_dir)]
     return shlex.join([*_env_placeholders(plan), *argv])
 
 

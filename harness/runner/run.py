@@ -358,7 +358,7 @@ def run_checkers(
             result = checker.check(history, default_budget(time_limit or DEFAULT_TIME_LIMIT))
             results[name] = with_limit_hint(
                 result,
-                "use `weaklink check RUN` with a longer --time-limit",
+                "use `weaklink check RUN` with a longer --timeout",
                 "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
             )
         except Exception as error:  # A checker's crash must not hide the other results.

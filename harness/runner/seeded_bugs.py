@@ -11,7 +11,7 @@ from typing import cast
 
 from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.base.options import OptionCode, OptionError
-from weaklink.harness.base.plugins import import_dev_module
+from weaklink.harness.base.plugins import import_seeded_bugs
 from weaklink.harness.contracts.workload import SeededVariant, Workload
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 
@@ -85,7 +85,7 @@ def _load_bugs(modules: Iterable[str]) -> dict[str, SeededVariant]:
         return {
             name: variant
             for module in modules
-            for name, variant in import_dev_module(module).VARIANTS.items()
+            for name, variant in import_seeded_bugs(module).VARIANTS.items()
         }
     except UserError as error:
         raise OptionError(("bug",), str(error), OptionCode.UNSUPPORTED) from error

@@ -37,7 +37,7 @@ RESOLVED_DISPLAY_SESSIONS = 7  # nights for which a cause that is gone is mentio
 RETENTION_PERIOD = timedelta(days=90)  # after it was last seen
 
 _WEAKLINK_COMMAND = re.compile(
-    r"((?:\w+=\.\.\. )*)\S*weaklink( (?:run|explore|replay|maelstrom) .*)"
+    r"((?:\w+=\.\.\. )*)\S*weaklink( (?:run|fuzz|explore|replay|maelstrom) .*)"
 )
 
 

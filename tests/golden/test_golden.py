@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from bench.bugs.craq import VARIANTS as CRAQ
+from bench.bugs.raft import VARIANTS as RAFT
+from bench.bugs.zookeeper import VARIANTS as ZOOKEEPER
 from tests import conftest
 from tests.golden.trace_files import diff_traces, list_traces, replay_trace, trace_path
-from weaklink.bugs.craq import VARIANTS as CRAQ
-from weaklink.bugs.raft import VARIANTS as RAFT
-from weaklink.bugs.zookeeper import VARIANTS as ZOOKEEPER
 
 TRACES_AND_BUGS = [  # a trace, and a core that is changed in what the trace is about
     ("election", "vote-not-persisted"),

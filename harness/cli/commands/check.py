@@ -59,7 +59,7 @@ JEPSEN_PREFIX = "jepsen:"  # Marks a workload that has the same name as a model.
 # Only this many anomalies get a timeline. The verdict line has the total.
 MAX_ANOMALIES_SHOWN = 3
 # Appended to the message of a check that reached its time or memory limit.
-LIMIT_HINTS = ("raise --time-limit", "raise --memory-limit")
+LIMIT_HINTS = ("raise --timeout", "raise --memory-limit")
 DEFAULT_MEMORY_LIMIT = "1GB"
 _EXIT_CODES = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_FAILED, Verdict.UNKNOWN: EXIT_UNKNOWN}
 
@@ -142,7 +142,7 @@ def parse_check_options(
         UserError: If a flag is invalid or does not apply to the model.
     """
     if consistency_models and model not in TRANSACTION_MODELS:
-        raise UserError(f"--level: requires --model {' or '.join(TRANSACTION_MODELS)}")
+        raise UserError(f"--consistency-models: requires --model {' or '.join(TRANSACTION_MODELS)}")
     model, checker_options = _resolve_model_options(
         f"{model}:{consistency_models}" if consistency_models else model,
         initial_value,
@@ -151,30 +151,32 @@ def parse_check_options(
     _find_model(model, checker_options)
     column_mapping = ColumnMapping(columns) if columns else None
     if model == ZOOKEEPER_MODEL and partition_by:
-        raise UserError("--split: zookeeper checks all znodes as one object")
+        raise UserError("--partition-by: zookeeper checks all znodes as one object")
     base_name = model.removeprefix(JEPSEN_PREFIX).partition(":")[0]
     if base_name in TRANSACTION_MODELS and partition_by:
         raise UserError(
-            f"--split: {base_name} checks all keys together, because transactions span keys"
+            f"--partition-by: {base_name} checks all keys together, because transactions span keys"
         )
     if partition_by not in ("", "key", "none"):
-        raise UserError(f"--split: expected key or none, got {partition_by!r}")
+        raise UserError(f"--partition-by: expected key or none, got {partition_by!r}")
     workload = _build_workload_checker(model)
     if (model == STALENESS_MODEL or workload) and partition_by == "none":
-        raise UserError(f"--split: {model} always checks each key separately")
+        raise UserError(f"--partition-by: {model} always checks each key separately")
     if model != STALENESS_MODEL and (max_staleness or max_staleness_versions is not None):
-        raise UserError(f"--bound: requires --model {STALENESS_MODEL}")
+        raise UserError(f"--max-staleness: requires --model {STALENESS_MODEL}")
     if cas_mismatch and (workload or model in (ZOOKEEPER_MODEL, STALENESS_MODEL)):
-        raise UserError(f"--cas-mismatch: cannot be used with --model {model}")
+        raise UserError(f"--failed-cas-means-mismatch: cannot be used with --model {model}")
     if max_staleness_versions is not None and max_staleness_versions < 0:
         raise UserError(
-            f"--bound-versions: expected an integer of at least 0, got {max_staleness_versions}"
+            f"--max-staleness-versions: expected an integer of at least 0, got {max_staleness_versions}"
         )
     if jobs is not None and jobs < 1:
         raise UserError(f"--jobs: expected an integer of at least 1, got {jobs}")
-    staleness_ns = parse_duration_option("--bound", max_staleness) if max_staleness else None
+    staleness_ns = (
+        parse_duration_option("--max-staleness", max_staleness) if max_staleness else None
+    )
     time_limit_ns, memory_bytes = (
-        parse_duration_option("--time-limit", time_limit),
+        parse_duration_option("--timeout", time_limit),
         _parse_memory_limit(memory_limit),
     )
     options = CheckOptions(
@@ -206,7 +208,7 @@ def _resolve_model_options(
 
     name = model.removeprefix(JEPSEN_PREFIX).partition(":")[0]
     if allowed_anomalies and name not in TRANSACTION_MODELS:
-        raise UserError(f"--allow: requires --model {' or '.join(TRANSACTION_MODELS)}")
+        raise UserError(f"--allow-anomalies: requires --model {' or '.join(TRANSACTION_MODELS)}")
     options: dict[str, Any] = {"allow": allowed_anomalies} if allowed_anomalies else {}
     if initial_value is None:
         return model, options
@@ -214,7 +216,7 @@ def _resolve_model_options(
         return model, options | {"initial": initial_value}
     if model not in MODELS_WITH_INITIAL_VALUE:
         raise UserError(
-            f"--initial: requires --model {', '.join(MODELS_WITH_INITIAL_VALUE)} or rw-register"
+            f"--initial-value: requires --model {', '.join(MODELS_WITH_INITIAL_VALUE)} or rw-register"
         )
     return f"{model}:{initial_value}", options
 
@@ -297,7 +299,7 @@ def check_files(
     anomalies of each history are plotted in a subdirectory of it.
     """
     if plot_dir is not None and plot_dir.exists() and not plot_dir.is_dir():
-        raise UserError(f"--pictures: {plot_dir} is not a directory")
+        raise UserError(f"--plot-dir: {plot_dir} is not a directory")
     exit_codes = []
     for file in files:
         checked = _check_file(file, options)
@@ -360,7 +362,7 @@ def check_directories(
         if not _is_etcd_report(Path(name)):
             reject_without_model({"--memory-limit": memory_limit})
     time_limit_ns, memory_bytes = (
-        parse_duration_option("--time-limit", time_limit),
+        parse_duration_option("--timeout", time_limit),
         _parse_memory_limit(memory_limit),
     )
     return combine_run_exit_codes(
@@ -756,7 +758,7 @@ def plot_anomalies(
                 directory, history, {checker_name: result}, faults, notes
             )
     except OSError as error:
-        raise UserError(f"--pictures: {directory}: {error.strerror or error}") from error
+        raise UserError(f"--plot-dir: {directory}: {error.strerror or error}") from error
     files = [
         file for plot in plots for file in (plot.plot_path, plot.page_path) if file is not None
     ]

@@ -206,7 +206,7 @@ class _Campaign:
         description: str,
         first_seed: int,
     ) -> None:
-        max_time_ns = plan_loader.parse_duration_option("--budget", max_time)
+        max_time_ns = plan_loader.parse_duration_option("--max-time", max_time)
         seeds = (
             f"seeds from {first_seed}, for {format_duration(max_time_ns)}"
             if max_time_ns

@@ -123,7 +123,7 @@ class _GitHubClient:
     def __init__(self) -> None:
         for name in ("GITHUB_REPOSITORY", "GITHUB_TOKEN"):
             if not os.environ.get(name):
-                message = f"--pictures and --issues need the environment variable {name}"
+                message = f"--upload-images and --issues need the environment variable {name}"
                 raise UserError(f"{message}: see docs/how-to/github.md")
         api_url = os.environ.get("GITHUB_API_URL", "https://api.github.com")
         self._http = httpx.Client(

@@ -137,7 +137,7 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
     for path in (system_path, plan_path):
         if path.is_symlink() and not path.exists():
             raise UserError(f"{path}: this is a broken symbolic link. Remove it and try again")
-    retry_command = _format_command([executable_name(), "new", *command])
+    retry_command = _format_command([executable_name(), "init", *command])
     profile: ProgramProfile | None = None
     if system_path.exists():
         echo(f"{system_path} already exists, and is left unchanged")
@@ -189,7 +189,7 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
         mutate.run_quick_mutation_test(
             str(plan_path), plan_loader.PlanOverrides(results_dir=results_dir)
         )
-        echo(f"(with more runs: {executable_name()} doubt {plan_path})")
+        echo(f"(with more runs: {executable_name()} mutate {plan_path})")
         echo(f"Now with faults: {executable_name()} run {plan_path} --test-count 5")
         echo(
             "(five runs, because some bugs need a rare interleaving). To experiment "
@@ -225,7 +225,7 @@ def _validate_command(command: Sequence[str], node_count: int) -> System:
         help_text = read_help_text(command)
         lines = [str(error)]
         if option := guess_port_option(help_text):
-            suggestion = _format_command([executable_name(), "new", *command, *option.split(" ")])
+            suggestion = _format_command([executable_name(), "init", *command, *option.split(" ")])
             lines += [f"based on its help text, try: {suggestion}"]
         elif relevant := find_matching_lines(help_text, "port", "listen", "addr", "bind"):
             lines += ["relevant lines of its help text:", *relevant]
@@ -431,7 +431,7 @@ def _adapter_hints(executable: str) -> Iterator[str]:
     """Yield a hint if Weaklink has a bundled adapter for this program."""
     for system, requirements in DATABASE_PROGRAMS.items():
         if executable in {requirement.name for requirement in requirements} - {"java"}:
-            yield f"Weaklink has bundled tests for {executable}: {executable_name()} known {system}"
+            yield f"Weaklink has bundled tests for {executable}: {executable_name()} demo {system}"
             return
 
 

@@ -75,7 +75,7 @@ class MaelstromFlags(Struct, frozen=True, kw_only=True):
     log_net_recv: bool = False
     test_count: int = 1
     seed: int = 0
-    results: Path = Path("results")
+    results_dir: Path = Path("results")
     args: tuple[str, ...] = ()
 
 
@@ -84,19 +84,19 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
     plan = plan_from_flags(flags)
     # Matplotlib is slow to import, so load it while the nodes start.
     Thread(target=import_module, args=["matplotlib.figure"], daemon=True).start()
-    convert_signatures(flags.results, partial(has_same_components, others=[plan]))
+    convert_signatures(flags.results_dir, partial(has_same_components, others=[plan]))
     outcomes = []
     try:
         for seed in range(flags.seed, flags.seed + flags.test_count):
             repro_command = format_maelstrom_command(replace(flags, seed=seed, test_count=1))
-            overrides = plan_loader.PlanOverrides(results_dir=flags.results)
+            overrides = plan_loader.PlanOverrides(results_dir=flags.results_dir)
             outcomes.append(
                 run.run_and_print(
                     replace(plan, seed=seed), overrides, as_json=as_json, command=repro_command
                 )
             )
     finally:
-        run.write_reports(outcomes, flags.results, None)
+        run.write_reports(outcomes, flags.results_dir, None)
     return combine_run_exit_codes([outcome.exit for outcome in outcomes])
 
 

@@ -192,7 +192,11 @@ class _MutationTester:
             skipped = pluralize(runs_per_mutation - len(passing), "seed")
             echo(f"  (skipped {skipped} that failed without a mutation: {self._baseline_failure})")
         if (estimate_s := (time.monotonic() - start) * len(MUTATIONS)) > SLOW_WARNING_S:
-            hint = f"; --seeds {TRIAL_RUNS} is quicker" if runs_per_mutation > TRIAL_RUNS else ""
+            hint = (
+                f"; --runs-per-mutation {TRIAL_RUNS} is quicker"
+                if runs_per_mutation > TRIAL_RUNS
+                else ""
+            )
             echo_progress(f"this will take about {estimate_s / 60:.0f} minutes{hint}", err=True)
         return combine_run_exit_codes(
             [self._test_mutation(mutation, passing) for mutation in MUTATIONS]

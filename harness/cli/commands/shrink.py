@@ -126,7 +126,7 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     Raises:
         UserError: If no check of the run is invalid.
     """
-    time_limit = plan_loader.parse_duration_option("--budget", max_time)
+    time_limit = plan_loader.parse_duration_option("--max-time", max_time)
     run_dir = plan_loader.find_run_directory(name, results_dir)
     echo_progress(f"{run_dir}: shrinking the plan for up to {format_duration(time_limit)}")
     result = shrink_saved_run(run_dir, time_limit, results_dir)

@@ -104,7 +104,7 @@ def imap_unordered(
                 client.unregister_worker_plugin(plugin_name)
         except (OSError, CancelledError) as error:  # the scheduler was lost, or a disk is full
             raise InfrastructureError(
-                f"--cluster {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
+                f"--dask-scheduler {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
             ) from error
 
 

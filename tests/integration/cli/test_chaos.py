@@ -52,7 +52,7 @@ def load_known_failures() -> Any:
 
 
 def test_failure_is_saved_once_and_shrunk(capsys: Output) -> None:
-    assert main(["chaos", "split.yaml", "--budget", "4s"]) == 1
+    assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 1
     out = capsys.readouterr().out
     ((name, failure),) = load_known_failures().items()
     assert out.count("NOT as the plan expects") == 1
@@ -65,17 +65,17 @@ def test_failure_is_saved_once_and_shrunk(capsys: Output) -> None:
 
 
 def test_fixed_failure_is_reported_as_resolved(capsys: Output) -> None:
-    assert main(["chaos", "split.yaml", "--budget", "1s"]) == 1
+    assert main(["chaos", "split.yaml", "--max-time", "1s"]) == 1
     (failure,) = load_known_failures().values()
     for path in (Path("split.yaml"), Path("results") / failure["examples"][0]["plan"]):
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
-    assert main(["chaos", "split.yaml", "--budget", "4s"]) == 0
+    assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 0
     out = capsys.readouterr().out
     assert "\ngone: " in out and "The plan that showed it passes now." in out
 
 
 def test_passing_runs_are_counted_but_leave_no_directory(capsys: Output) -> None:
-    assert main(["chaos", "good.yaml", "split.yaml", "--budget", "2s"]) == 1
+    assert main(["chaos", "good.yaml", "split.yaml", "--max-time", "2s"]) == 1
     (session,) = load_triage(Path("results")).sessions
     message = f"{session.runs} runs: {session.passed} as expected, {session.failed} not as expected"
     assert message in capsys.readouterr().out
@@ -86,7 +86,7 @@ def test_every_plan_runs_before_shrinking_starts(capsys: Output) -> None:
     for name in "abc":
         Path(f"{name}.yaml").write_text(PLAN.replace("8s", "1s"))
     plans = ["split.yaml", "a.yaml", "b.yaml", "c.yaml"]
-    assert main(["chaos", *plans, "--budget", "1.5s", "--junit", "c.xml"]) == 1
+    assert main(["chaos", *plans, "--max-time", "1.5s", "--junit-xml", "c.xml"]) == 1
     assert len(xml.parse("c.xml").getroot().findall("testsuite")) == 4
 
 
@@ -109,32 +109,32 @@ def test_shrinking_uses_at_most_a_quarter_of_campaign_time(monkeypatch: pytest.M
 
     monkeypatch.setattr(fuzz, "time", SimpleNamespace(monotonic=lambda: now[0]))
     monkeypatch.setattr(fuzz, "_execute_task", fake_execute)
-    assert main(["chaos", "split.yaml", "--budget", "90s", "--jobs", "1"]) == 1
+    assert main(["chaos", "split.yaml", "--max-time", "90s", "--jobs", "1"]) == 1
     assert len(shrink_times_s) > 1 and shrink_times_s[0] > 10 and sum(shrink_times_s) <= 90 / 4 + 1
 
 
 def test_fixed_example_with_unknown_verdict_is_not_a_new_failure() -> None:
-    assert main(["chaos", "split.yaml", "--budget", "1s"]) == 1
+    assert main(["chaos", "split.yaml", "--max-time", "1s"]) == 1
     (failure,) = load_known_failures().values()
     Path("split.yaml").write_text(PLAN.replace("8s", "1s"))
     (Path("results") / failure["examples"][0]["plan"]).write_text(PLAN + "ops: []")
-    assert main(["chaos", "split.yaml", "--budget", "2s"]) == 0
+    assert main(["chaos", "split.yaml", "--max-time", "2s"]) == 0
 
 
 def test_passing_campaign_writes_index_page() -> None:
-    assert main(["chaos", "good.yaml", "--budget", "0s"]) == 0
+    assert main(["chaos", "good.yaml", "--max-time", "0s"]) == 0
     assert "<h1>Nothing failed</h1>" in Path("results/index.html").read_text()
 
 
 def test_reproducing_a_single_run_does_not_start_a_new_session() -> None:
     for budget in ("1ms", "0s"):
-        assert main(["chaos", "split.yaml", "--seed", "0", "--budget", budget]) == 1
+        assert main(["chaos", "split.yaml", "--seed", "0", "--max-time", budget]) == 1
         assert "<h1>1 new</h1>" in Path("results/index.html").read_text()
 
 
 def test_failure_is_reported_when_results_cannot_be_saved(capsys: Output) -> None:
     Path("results").touch()
-    assert main(["chaos", "split.yaml", "--budget", "0s"]) == 1
+    assert main(["chaos", "split.yaml", "--max-time", "0s"]) == 1
     captured = capsys.readouterr()
     assert "\nnew: " in captured.out and "  again    weaklink run split.yaml" in captured.out
     assert "these runs are not counted" in captured.err
@@ -142,7 +142,7 @@ def test_failure_is_reported_when_results_cannot_be_saved(capsys: Output) -> Non
 
 def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
     Path("slow.yaml").write_text(PLAN + "driver_options: {latency: 2s}\n")
-    command = ["explore", "slow.yaml", "--budget", "0s", "--seed", "0", "--junit", "c.xml"]
+    command = ["fuzz", "slow.yaml", "--max-time", "0s", "--seed", "0", "--junit-xml", "c.xml"]
     assert main(command) == 2
     assert "unknown in 1 run: stats: no operation was answered ok" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("errors") == "1"
@@ -156,7 +156,7 @@ def test_run_finished_out_of_order_is_reported_after_interrupt(
         raise KeyboardInterrupt
 
     monkeypatch.setattr("weaklink.harness.cli.execution.imap_unordered", interrupt)
-    assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit", "c.xml"]) == 130
+    assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit-xml", "c.xml"]) == 130
     assert "toy: not linearizable" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
 
@@ -168,7 +168,7 @@ def test_failure_is_reported_when_rendering_is_interrupted(
         raise KeyboardInterrupt
 
     monkeypatch.setattr("weaklink.harness.report.write_report", interrupt)
-    assert main(["chaos", "split.yaml", "--budget", "4s"]) == 130
+    assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 130
     ((name, failure),) = load_known_failures().items()
     assert f"{name}\n  so far   Seen in 1 run, first on " in capsys.readouterr().out
     assert failure["count"] == 1
@@ -179,7 +179,7 @@ def test_plan_of_repeatedly_erroring_run_is_saved_once(monkeypatch: pytest.Monke
         raise RuntimeError("no luck today")
 
     monkeypatch.setattr("weaklink.harness.cli.execution.run_plan", raise_error)
-    assert main(["chaos", "good.yaml", "--budget", "1s"]) == 255
+    assert main(["chaos", "good.yaml", "--max-time", "1s"]) == 255
     (failure,) = load_known_failures().values()
     assert failure["count"] > 1
     (example,) = failure["examples"]
@@ -233,5 +233,5 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
 
     monkeypatch.setattr(fuzz, "_execute_task", fake_execute)
     Path("picky.yaml").write_text(PLAN_WITH_BATCH_FLAG)
-    assert main(["explore", "picky.yaml", "--budget", "5s", "--seed", "0", "--jobs", "1"]) == code
+    assert main(["fuzz", "picky.yaml", "--max-time", "5s", "--seed", "0", "--jobs", "1"]) == code
     assert capsys.readouterr().out.count(message) == 1

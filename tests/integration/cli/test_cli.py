@@ -17,6 +17,7 @@ from xml.etree import ElementTree as xml
 
 import pytest
 
+from bench.bugs.__main__ import main as bugs_main
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import ErrorInfo, PlanError
 from weaklink.harness.base.exit_codes import combine_check_exit_codes, combine_run_exit_codes
@@ -175,29 +176,35 @@ USAGE_ERRORS = {
     "bad override": (["run", "toy", "--set", "rate=fast"], "--set rate=fast: rate: expected a num"),
     "bad option": (["run", "toy", "--set", "system.bgu=x"], "--set system.bgu=x: system.bgu: "),
     "JUnit file": (
-        ["run", "toy", "--junit", "plans/toy.yaml/x"],
+        ["run", "toy", "--junit-xml", "plans/toy.yaml/x"],
         "plans/toy.yaml/x: cannot be",
     ),
-    "JUnit file at night": (["chaos", "toy", "--junit", "/proc/x/y"], "/proc/x/y: cannot be writt"),
-    "bad budget": (["chaos", "toy", "--budget", "5 parsecs"], "--budget: not a duration"),
+    "JUnit file at night": (
+        ["chaos", "toy", "--junit-xml", "/proc/x/y"],
+        "/proc/x/y: cannot be writt",
+    ),
+    "bad budget": (["chaos", "toy", "--max-time", "5 parsecs"], "--max-time: not a duration"),
     "no model": (["check", "plans/toy.yaml"], "a history needs --model, one of register"),
     "unknown model": (["check", "x", "--model", "registr"], "did you mean 'register'?"),
     "bad size": (
         ["check", "x", "--model", "register", "--memory-limit", "1 parsec"],
         "--memory-limit: expected a size such as 1GB, got '1 parsec'",
     ),
-    "bad split": (["check", "x", "--model", "register", "--split", "kee"], "--split: expected key"),
+    "bad split": (
+        ["check", "x", "--model", "register", "--partition-by", "kee"],
+        "--partition-by: expected key",
+    ),
     "bound of another model": (
-        ["check", "x", "--model", "kv", "--bound", "1s"],
-        "--bound: requires --model bounded-staleness",
+        ["check", "x", "--model", "kv", "--max-staleness", "1s"],
+        "--max-staleness: requires --model bounded-staleness",
     ),
     "bad bound": (
-        ["check", "x", "--model", "bounded-staleness", "--bound", "1 parsec"],
-        "--bound: not a duration",
+        ["check", "x", "--model", "bounded-staleness", "--max-staleness", "1 parsec"],
+        "--max-staleness: not a duration",
     ),
     "bad number of versions": (
-        ["check", "x", "--model", "bounded-staleness", "--bound-versions", "-1"],
-        "--bound-versions: expected an integer of at least 0",
+        ["check", "x", "--model", "bounded-staleness", "--max-staleness-versions", "-1"],
+        "--max-staleness-versions: expected an integer of at least 0",
     ),
     "missing history": (["check", "x.jsonl", "--model", "register"], "x.jsonl: No such file"),
     "no run": (["report", "nope"], "nope: no such run in the current directory or in results/"),
@@ -407,8 +414,8 @@ def test_internal_error_prints_one_line_and_saves_traceback(
     monkeypatch.setattr("weaklink.harness.cli.commands.list_plans.list_all", lambda _: 1 / 0)
     assert main(["list"]) == 255
     stderr = capsys.readouterr().err
-    assert stderr.startswith("weaklink broke: ZeroDivisionError: division by zero (")
-    assert stderr.endswith(" (all of it: results/weaklink.log)\n")
+    assert stderr.startswith("internal error in Weaklink: ZeroDivisionError: division by zero (")
+    assert stderr.endswith(" (traceback: results/weaklink.log)\n")
     assert "Traceback" in Path("results/weaklink.log").read_text()
 
 
@@ -447,7 +454,7 @@ def test_unwritable_results_directory_exits_254(capsys: Output) -> None:
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may look into every folder")
 def test_results_directory_without_permission_exits_254(capsys: Output) -> None:
     Path("closed").mkdir(mode=0)
-    assert main(["run", "toy", "--results", "closed/results"]) == 254
+    assert main(["run", "toy", "--results-dir", "closed/results"]) == 254
     assert capsys.readouterr().err.endswith(": results cannot be kept: Permission denied\n")
 
 
@@ -488,7 +495,7 @@ def test_junit_distinguishes_failure_from_unknown_verdict(
     capsys: Output, skip_rendering: list[Path]
 ) -> None:
     Path("plans/unknown.yaml").write_text(PLAN + "thresholds: {min_ok_ops: 100000}\n")
-    assert main(["run", "toy", "split", "unknown", "--seed", "1", "--junit", "out/ci.xml"]) == 2
+    assert main(["run", "toy", "split", "unknown", "--seed", "1", "--junit-xml", "out/ci.xml"]) == 2
     root = xml.parse("out/ci.xml").getroot()
     problems = [
         [problem.tag + ": " + problem.get("type", "") for problem in case]
@@ -502,7 +509,7 @@ def test_junit_distinguishes_failure_from_unknown_verdict(
 def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     def campaign(seed: int) -> tuple[int, str]:
         code = main(
-            ["chaos", "split", "--budget", "0.01s", "--seed", str(seed), "--junit", "c.xml"]
+            ["chaos", "split", "--max-time", "0.01s", "--seed", str(seed), "--junit-xml", "c.xml"]
         )
         return code, capsys.readouterr().out
 
@@ -517,7 +524,7 @@ def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
 
 
 def test_chaos_discards_passing_runs(capsys: Output) -> None:
-    assert main(["chaos", "toy", "--budget", "2s", "--seed", "3", "--junit", "c.xml"]) == 0
+    assert main(["chaos", "toy", "--max-time", "2s", "--seed", "3", "--junit-xml", "c.xml"]) == 0
     runs = [case.get("name") for case in xml.parse("c.xml").getroot().iter("testcase")]
     assert runs[0] == "seed 3 (sim)"
     assert runs == [f"seed {3 + i} (sim)" for i in range(len(runs))]
@@ -549,7 +556,7 @@ def test_latest_resolves_in_the_given_results_directory(
 ) -> None:
     passing_run.parent.parent.rename("others")
     assert main(["replay", "latest"]) == 254
-    assert main(["replay", "latest", "--results", "others"]) == 0
+    assert main(["replay", "latest", "--results-dir", "others"]) == 0
     assert not Path("results").exists()
 
 
@@ -599,7 +606,7 @@ def test_run_is_found_by_plan_name_with_or_without_model(
         assert main(["report", name]) == 0
         assert capsys.readouterr().out == f"{passing_run}/report.html\n"
     for name in ("latest", "toy/latest", "toy"):
-        assert main(["check", name, "--model", "register", "--split", "key"]) == 0
+        assert main(["check", name, "--model", "register", "--partition-by", "key"]) == 0
         assert capsys.readouterr().out.startswith(f"{name}: linearizable (register, ")
     assert main(["check", "lates", "--model", "register"]) == 254
     assert capsys.readouterr().err == "lates: No such file or directory\n"
@@ -623,7 +630,7 @@ def test_invalid_workload_causes_no_spurious_expect_error(capsys: Output) -> Non
 
 
 def test_duration_flag_without_unit_means_seconds(capsys: Output) -> None:
-    assert main(["chaos", "toy", "--budget", "0.5", "--seed", "3"]) == 0
+    assert main(["chaos", "toy", "--max-time", "0.5", "--seed", "3"]) == 0
     assert "for 500 ms\n" in capsys.readouterr().out
 
 
@@ -703,7 +710,7 @@ def test_check_continues_after_an_unreadable_file(capsys: Output) -> None:
 
 def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
-    assert main(["check", "stale.jsonl", "--model", "register", "--pictures", "pics"]) == 1
+    assert main(["check", "stale.jsonl", "--model", "register", "--plot-dir", "pics"]) == 1
     out = capsys.readouterr().out
     assert "that no order allows (judged by themselves):" in out and "cannot be placed" in out
     assert Path("pics/stale/anomalies/1.svg").read_text().startswith("<?xml")
@@ -714,11 +721,11 @@ def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
 
 def test_check_rejects_plot_path_that_is_not_a_directory(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
-    command = ["check", "stale.jsonl", "--model", "register", "--pictures"]
+    command = ["check", "stale.jsonl", "--model", "register", "--plot-dir"]
     assert main([*command, "stale.jsonl"]) == 254
-    assert capsys.readouterr() == ("", "--pictures: stale.jsonl is not a directory\n")
+    assert capsys.readouterr() == ("", "--plot-dir: stale.jsonl is not a directory\n")
     assert main([*command, "stale.jsonl/pics"]) == 254
-    assert "--pictures: stale.jsonl/pics/stale: Not a directory" in capsys.readouterr().err
+    assert "--plot-dir: stale.jsonl/pics/stale: Not a directory" in capsys.readouterr().err
 
 
 def test_check_reports_read_staleness(capsys: Output) -> None:
@@ -727,9 +734,9 @@ def test_check_reports_read_staleness(capsys: Output) -> None:
     command = ["check", "stale.jsonl", "--model", "bounded-staleness"]
     assert main(command) == 0
     assert "1 of 1 reads were stale, by 1 versions and 0.0 ms at most" in capsys.readouterr().out
-    assert main([*command, "--bound-versions", "1", "--bound", "1ms"]) == 0
-    assert main([*command, "--bound-versions", "0"]) == 1
-    assert main([*command, "--bound", "0ms"]) == 1
+    assert main([*command, "--max-staleness-versions", "1", "--max-staleness", "1ms"]) == 0
+    assert main([*command, "--max-staleness-versions", "0"]) == 1
+    assert main([*command, "--max-staleness", "0ms"]) == 1
 
 
 def test_check_reads_the_standard_input() -> None:
@@ -756,7 +763,7 @@ def test_check_partitions_keyed_values_on_request(capsys: Output) -> None:
         "{:process 0 :type :invoke :f :read :value [2 nil]}\n"
         "{:process 0 :type :ok :f :read :value [2 nil]}\n"
     )
-    assert main(["check", "h.edn", "--model", "register", "--split", "key"]) == 0
+    assert main(["check", "h.edn", "--model", "register", "--partition-by", "key"]) == 0
 
 
 ZNODE_HISTORY = (
@@ -811,19 +818,25 @@ def test_list_append_check_reports_line_of_malformed_transaction(capsys: Output)
     Path("h.edn").write_text(TXN_HISTORY % "7")
     assert main(["check", "h.edn", "--model", "list-append"]) == 2
     assert "line 4: a read must return a list, not 7" in capsys.readouterr().out
-    assert main(["check", "h.edn", "--model", "list-append", "--split", "key"]) == 254
-    assert "--split: list-append checks all keys together" in capsys.readouterr().err
+    assert main(["check", "h.edn", "--model", "list-append", "--partition-by", "key"]) == 254
+    assert "--partition-by: list-append checks all keys together" in capsys.readouterr().err
 
 
 def test_check_uses_the_requested_consistency_model(capsys: Output) -> None:
     Path("h.edn").write_text(TXN_HISTORY % "nil")  # a stale read
-    level = ["--level", "Strong-Session-Serializable"]
+    level = ["--consistency-models", "Strong-Session-Serializable"]
     assert main(["check", "h.edn", "--model", "list-append", *level]) == 0
     assert capsys.readouterr().out.startswith("h.edn: strong session serializable (list-append:")
-    assert main(["check", "h.edn", "--model", "list-append", "--level", "snapshots"]) == 254
+    assert (
+        main(["check", "h.edn", "--model", "list-append", "--consistency-models", "snapshots"])
+        == 254
+    )
     assert "unknown level 'snapshots': did you mean" in capsys.readouterr().err
     assert main(["check", "h.edn", "--model", "register", *level]) == 254
-    assert "--level: requires --model list-append or rw-register" in capsys.readouterr().err
+    assert (
+        "--consistency-models: requires --model list-append or rw-register"
+        in capsys.readouterr().err
+    )
 
 
 def test_list_shows_plans_and_components(capsys: Output) -> None:
@@ -877,6 +890,7 @@ def test_exit_code_across_runs_ranks_error_then_unknown_then_fail() -> None:
 def test_help_imports_nothing_heavy() -> None:
     script = """
 import sys
+from bench.bugs.__main__ import main as bugs_main
 from weaklink.harness.cli.main import main
 assert main(["--help"]) == 0
 heavy = {"rich", "yaml", "msgspec", "numpy", "numba", "networkx", "matplotlib", "asyncio"}
@@ -934,7 +948,7 @@ def test_check_of_history_without_ok_operations_is_unknown(tmp_path: Path, capsy
 
 
 def test_bugs_are_listed_by_kind(capsys: Output) -> None:
-    assert main(["bugs", "zookeeper", "--list"]) == 0
+    assert bugs_main(["zookeeper", "--list"]) == 0
     out = capsys.readouterr().out
     assert "  sync-local " in out.split("bugs that only slow:")[0]
     assert "  asks-twice " in out.split("harmless differences:")[1]
@@ -951,7 +965,7 @@ def test_bugs_are_listed_by_kind(capsys: Output) -> None:
 def test_bugs_command_rejects_invalid_counts(
     flags: list[str], message: str, capsys: Output
 ) -> None:
-    assert main(["bugs", "zookeeper", *flags]) == 254
+    assert bugs_main(["zookeeper", *flags]) == 254
     assert message in capsys.readouterr().err
 
 
@@ -965,6 +979,6 @@ def test_json_output_reports_a_usage_error(arguments: list[str], capsys: Output)
 def test_dangling_link_in_the_results_directory_is_refused(name: str, capsys: Output) -> None:
     Path("out").mkdir()
     Path("out", name).symlink_to("missing")
-    assert main(["run", "toy", "--results", "out", "--json"]) == 254
+    assert main(["run", "toy", "--results-dir", "out", "--json"]) == 254
     assert json.loads(capsys.readouterr().out)["error"]["code"] == "foreign-file"
     assert not Path("out/toy").exists()

@@ -66,7 +66,7 @@ def test_corrupted_history_gives_verdict_or_usage_error(
         original = rng.choice(HISTORIES)
         file = tmp_path / original.name
         file.write_bytes(corrupt_bytes(original.read_bytes(), rng))
-        args = ["check", str(file), "--model", rng.choice(models), "--time-limit", "5s"]
+        args = ["check", str(file), "--model", rng.choice(models), "--timeout", "5s"]
         assert main(args) in HANDLED_EXIT_CODES, args
 
 

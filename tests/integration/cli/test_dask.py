@@ -218,7 +218,12 @@ def test_remote_runs_are_saved_like_local_runs(dask: LocalDaskCluster) -> None:
     Path("own.yaml").write_text(PLAN)
     args = ["run", "own.yaml", "--test-count", "3"]
     assert main([*args, "--jobs", "1"]) == 0
-    assert main([*args, "--results", str(Path("far").absolute()), "--cluster", dask.address]) == 0
+    assert (
+        main(
+            [*args, "--results-dir", str(Path("far").absolute()), "--dask-scheduler", dask.address]
+        )
+        == 0
+    )
     local_runs, remote_runs = (
         sorted(Path(results_dir, "own").glob("2*")) for results_dir in ("results", "far")
     )
@@ -251,7 +256,7 @@ def test_task_directory_is_copied_to_worker_and_back(
 
 def test_unreachable_scheduler_is_reported_as_error(capsys: pytest.CaptureFixture[str]) -> None:
     Path("own.yaml").write_text(PLAN)
-    assert main(["run", "own.yaml", "--cluster", "tcp://127.0.0.1:9"]) == 255
+    assert main(["run", "own.yaml", "--dask-scheduler", "tcp://127.0.0.1:9"]) == 255
     assert "cannot connect to a Dask scheduler at tcp://127.0.0.1:9" in capsys.readouterr().err
 
 
@@ -283,7 +288,7 @@ def test_worker_simulates_a_program_from_the_project(
         *short_run_args,
         "--test-count",
         "2",
-        "--cluster",
+        "--dask-scheduler",
         dask.address,
     ]
     assert main(["run", *args]) == 0

@@ -1,4 +1,4 @@
-"""`weaklink known` says what a finding takes, gets it, and shows it."""
+"""`weaklink demo` says what a finding takes, gets it, and shows it."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ def executed_commands(
 def test_demos_are_listed_with_their_requirements(
     probe_results: dict[str, tuple[str, str]], capsys: Output
 ) -> None:
-    assert main(["known"]) == 0
+    assert main(["demo"]) == 0
     output = capsys.readouterr().out
     assert "no   redis-failover " in output and "needs: apt-get install redis-server" in output
     probe_results.update(dict.fromkeys(("redis-server", "redis"), ("yes", "")))
     probe_results.update(dict.fromkeys(("ip", "nft", "networks-as-local"), ("yes", "")))
-    assert main(["known"]) == 0
+    assert main(["demo"]) == 0
     assert "yes  redis-failover " in capsys.readouterr().out
 
 
@@ -65,7 +65,7 @@ def test_installation_is_announced_before_the_demo_runs(
 ) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
     probe_results.update(dict.fromkeys(("ip", "nft", "networks-as-local"), ("yes", "")))
-    assert main(["known", "redis"]) == 0
+    assert main(["demo", "redis"]) == 0
     output = capsys.readouterr().out
     assert output.index("installing: apt-get install") < output.index("Redis with Sentinel loses")
     assert [command[0] for command in executed_commands[:-1]] != []
@@ -77,7 +77,7 @@ def test_installation_is_announced_before_the_demo_runs(
 def test_packages_that_need_root_are_left_to_the_user(
     executed_commands: list[tuple[str, ...]], capsys: Output
 ) -> None:
-    assert main(["known", "redis-failover"]) == 255
+    assert main(["demo", "redis-failover"]) == 255
     output = capsys.readouterr().err
     assert (
         "redis-failover needs dependencies that this machine lacks: apt-get install redis-server"
@@ -87,5 +87,5 @@ def test_packages_that_need_root_are_left_to_the_user(
 
 
 def test_unknown_demo_name_suggests_closest_match(capsys: Output) -> None:
-    assert main(["known", "redsi"]) == 254
+    assert main(["demo", "redsi"]) == 254
     assert "there is no demo named 'redsi': did you mean 'redis'?" in capsys.readouterr().err

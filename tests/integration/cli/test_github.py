@@ -148,7 +148,7 @@ def test_summary_lists_all_failures_but_annotates_only_new_ones(
 ) -> None:
     record_session(1, {LOST: 10, "kv: mended": 50, PASS: 40})
     record_session(0, {LOST: 10, STALE: 1, PASS: 89})
-    summary = run_github_command("--pictures")
+    summary = run_github_command("--upload-images")
     assert summary.startswith("## 1 new, 1 still there, 1 gone\n")
     assert re.findall("^### (New|Still there): (.*)", summary, re.MULTILINE) == [
         ("New", STALE),
@@ -215,7 +215,7 @@ def test_permission_error_is_reported_and_summary_is_still_written(
 ) -> None:
     record_session(0, FAILS_OFTEN)
     github.permissions = {"issues"}
-    summary = run_github_command("--pictures", "--issues", code=255)
+    summary = run_github_command("--upload-images", "--issues", code=255)
     assert "contents: write" in summary and "### New" in summary and len(github.issues) == 1
     assert "403" in capsys.readouterr().err
 
@@ -234,7 +234,7 @@ def test_results_cannot_inject_commands_or_upload_linked_files(
     Path("private.png").write_bytes(PNG)
     (run_dir / "anomalies").mkdir()
     (run_dir / "anomalies/1.png").symlink_to(Path("private.png").resolve())
-    page = MarkdownIt().render(run_github_command("--pictures"))
+    page = MarkdownIt().render(run_github_command("--upload-images"))
     assert not re.search("<img|@everyone", page) and not github.objects
     assert len(capsys.readouterr().out.splitlines()) == 1
 
@@ -335,8 +335,8 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
     workflow = (ROOT / "docs/examples/weaklink.yml").read_text()
     for old, new in {
         "git+https://github.com/OWNER/weaklink": f"git+file://{ROOT}",
-        "--budget 30m": "--driver sim --seed 0 --budget 1ms",  # one run, on any machine
-        "--pictures  #": "--pictures --issues  #",
+        "--max-time 30m": "--driver sim --seed 0 --max-time 1ms",  # one run, on any machine
+        "--upload-images  #": "--upload-images --issues  #",
         "env.HUNT }}\n": 'env.HUNT }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n',
     }.items():
         assert old in workflow

@@ -76,9 +76,18 @@ def read_history(results: str) -> bytes:
 @pytest.mark.real
 @pytest.mark.ci
 def test_cli_workers_replay_and_library_give_the_same_history():
-    run_command("1", WEAKLINK, "run", "sets.yaml", "--results", "one")
+    run_command("1", WEAKLINK, "run", "sets.yaml", "--results-dir", "one")
     run_command(
-        "2", WEAKLINK, "run", "sets.yaml", "--results", "jobs", "--jobs", "2", "--test-count", "2"
+        "2",
+        WEAKLINK,
+        "run",
+        "sets.yaml",
+        "--results-dir",
+        "jobs",
+        "--jobs",
+        "2",
+        "--test-count",
+        "2",
     )
     assert RANDOM_HASH_SEED_WARNING not in run_via_library("2", "sets.yaml", "file")
     assert read_history("one") == read_history("file")
@@ -93,12 +102,12 @@ def test_cli_workers_replay_and_library_give_the_same_history():
 
 @pytest.mark.real
 @pytest.mark.ci
-@pytest.mark.parametrize("campaign", ["explore", "chaos"])
+@pytest.mark.parametrize("campaign", ["fuzz", "chaos"])
 def test_campaign_history_is_independent_of_hash_seed_and_jobs(campaign: str):
     kill = {"fault": "kill", "targets": "n1", "at": "300ms", "duration": "50ms", "every": "300ms"}
     Path("lossy.yaml").write_text(repr({**PLAN, "nemesis": [kill]}))  # only failures are kept
     for path in "12":
-        options = "--seed", "0", "--budget", "0s", "--jobs", path, "--results", path
+        options = "--seed", "0", "--max-time", "0s", "--jobs", path, "--results-dir", path
         run_command(path, WEAKLINK, campaign, "lossy.yaml", *options, exit_code=1)
     assert read_history("1") in {path.read_bytes() for path in Path("2").glob("*/2*/history.jsonl")}
 

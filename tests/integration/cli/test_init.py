@@ -1,4 +1,4 @@
-"""`weaklink new` finds out how nodes want to be started."""
+"""`weaklink init` finds out how nodes want to be started."""
 
 from __future__ import annotations
 

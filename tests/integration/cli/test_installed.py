@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
-from weaklink.harness.base.plugins import DEV_PACKAGES
 from weaklink.harness.cli.main import main
 from weaklink.harness.history.history import History
 from weaklink.harness.runner import build, plan_loader, seeded_bugs
@@ -64,28 +63,16 @@ def test_test_suite_refuses_to_run_against_an_installed_copy(tmp_path: Path) -> 
     )
 
 
-class CheckoutModuleBlocker:
-    """Finds none of what only a checkout has."""
-
-    def find_spec(self, name: str, *_: object) -> None:
-        if name in DEV_PACKAGES:
-            raise ModuleNotFoundError(f"No module named {name!r}", name=name)
-
-
 @pytest.fixture
-def without_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As if weaklink came from a wheel, which has nothing of bench/."""
-    for name in [name for name in sys.modules if name.startswith(DEV_PACKAGES)]:
-        monkeypatch.delitem(sys.modules, name)
-    monkeypatch.setattr(sys, "meta_path", [CheckoutModuleBlocker(), *sys.meta_path])
+def without_checkout(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Simulate an installation from a wheel, which does not include bench/."""
+    monkeypatch.setattr("weaklink.harness.base.plugins.SEEDED_BUGS_DIR", tmp_path / "missing")
 
 
 @pytest.mark.usefixtures("without_checkout")
 @pytest.mark.parametrize(
     "args",
     [
-        ["bugs", "zookeeper"],
-        ["claims"],
         ["validate", "demo-craq", "--set", "system.bug=any"],
         ["validate", "lock-simple", "--set", "workload.bug=any"],
     ],

@@ -1,4 +1,4 @@
-"""`weaklink doubt` says which lies a plan missed, and what helps."""
+"""`weaklink mutate` says which lies a plan missed, and what helps."""
 
 from __future__ import annotations
 
@@ -22,7 +22,18 @@ rate: 60
 def run_mutate(directory: Path, **fields: object) -> int:
     plan = directory / "some.yaml"
     plan.write_text(PLAN.format(**fields))
-    return main(["doubt", str(plan), "--seeds", "2", "--jobs", "1", "--results", str(directory)])
+    return main(
+        [
+            "mutate",
+            str(plan),
+            "--runs-per-mutation",
+            "2",
+            "--jobs",
+            "1",
+            "--results-dir",
+            str(directory),
+        ]
+    )
 
 
 def test_thorough_plan_detects_every_mutation(
@@ -51,5 +62,5 @@ def test_plan_that_expects_a_violation_is_rejected(
 ) -> None:
     plan = tmp_path / "wrong.yaml"
     plan.write_text("system: toy\nworkload: register\nexpect: {linearizable: invalid}\n")
-    assert main(["doubt", str(plan)]) == EXIT_USAGE
+    assert main(["mutate", str(plan)]) == EXIT_USAGE
     assert "this one expects linearizable to be invalid" in capsys.readouterr().err

@@ -39,7 +39,14 @@ def test_report_replaces_its_own_files_in_a_copy_of_a_failed_run(
 
 
 @pytest.mark.parametrize(
-    "option", ["--pictures=out", "--unique", "--bound-versions=0", "--jobs=1", "--memory-limit=1GB"]
+    "option",
+    [
+        "--plot-dir=out",
+        "--require-unique-values",
+        "--max-staleness-versions=0",
+        "--jobs=1",
+        "--memory-limit=1GB",
+    ],
 )
 def test_check_of_a_run_rejects_options_that_need_a_model(saved_run: Path, option: str) -> None:
     assert main(["check", str(saved_run), option]) == EXIT_USAGE

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.real, pytest.mark.ci]
 
 SYSTEM_TEMPLATE = """
 from weaklink import plugin
-from weaklink.bugs.craq import VARIANTS
+from bench.bugs.craq import VARIANTS
 from weaklink.harness.base.options import convert_options
 from weaklink.systems.craq.system import Craq, CraqOptions
 
@@ -97,7 +97,7 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     for bugs in BUGS_PER_SESSION:
         write_project(tmp_path, bugs)
         try:
-            assert main(["chaos", "plans", "--budget", "2s"]) == 1
+            assert main(["chaos", "plans", "--max-time", "2s"]) == 1
         finally:
             sys.modules.pop("shop", None)
 

@@ -265,12 +265,12 @@ def test_index_runs_and_plots_are_not_written_through_symlinks(
 
     Path("theirs").mkdir()
     Path("theirs/own").symlink_to(project_dir / "plans")
-    assert main(["run", "own", "--results", "theirs"]) == 254
+    assert main(["run", "own", "--results-dir", "theirs"]) == 254
     Path("theirs/h").symlink_to(project_dir / "plans")
     lines = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", 2), ("ok", "read", 2)]
     ops = [{"process": 0, "type": type_, "f": f, "value": value} for type_, f, value in lines]
     Path("h.jsonl").write_text("\n".join(map(json.dumps, ops)))
-    assert main(["check", "h.jsonl", "--model", "register", "--pictures", "theirs"]) == 254
+    assert main(["check", "h.jsonl", "--model", "register", "--plot-dir", "theirs"]) == 254
     assert capsys.readouterr().err.count("a link leads out of theirs, to ") == 2
     assert [path.name for path in (project_dir / "plans").iterdir()] == ["own.yaml"]
 

@@ -1,5 +1,5 @@
-# Programs of others, each with the command that somebody gives to `weaklink new` who has read its
-# help and the program's, what installs it, and what `weaklink new` says then. The commands are kept
+# Programs of others, each with the command that somebody gives to `weaklink init` who has read its
+# help and the program's, what installs it, and what `weaklink init` says then. The commands are kept
 # as they were written down before it could do any of this: it had a verdict for two of them.
 
 - {install: apt-get install etcd-server, command: "etcd --name {node} --data-dir {data}

@@ -51,7 +51,7 @@ def test_unprivileged_user_gets_network_namespaces(tmp_path: Path) -> None:
         "weaklink.harness.cli.main",
         "run",
         PLAN,
-        "--results",
+        "--results-dir",
         tmp_path,
     ]
     no_fault_args = ["--time-limit", "1s", "--set", "nemesis=[]", "--set", "recovery_time=0s"]
@@ -164,7 +164,7 @@ def test_init_creates_plan_from_command_alone(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     shutil.copy(PLAN.with_suffix(".py"), tmp_path)
-    start = ["new", "python3", "kvd.py", "--id={node}", "--data={data}"]
+    start = ["init", "python3", "kvd.py", "--id={node}", "--data={data}"]
     assert main(start) == 254
     assert "write {client} where it takes its port" in capsys.readouterr().err
     assert main([*start, "--listen={address}:{client}", "--peers={peers}"]) == 0

@@ -1,4 +1,4 @@
-"""`weaklink new` on programs of others, with nothing but the command that starts them."""
+"""`weaklink init` on programs of others, with nothing but the command that starts them."""
 
 from __future__ import annotations
 
@@ -27,6 +27,6 @@ def test_init_from_command_gives_verdict_or_next_step(
     if shutil.which(program) is None:
         pytest.skip(case["install"])
     monkeypatch.chdir(tmp_path)
-    main(["new", program, *args])
+    main(["init", program, *args])
     output = capsys.readouterr()
     assert re.search(case["says"], output.out + output.err), output

@@ -7,10 +7,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from weaklink.harness.cli.main import main
-from weaklink.harness.runner.build import load_plan
-from weaklink.papers import cli as commands, experiment, report
-from weaklink.papers.experiment import (
+from bench.papers import cli as commands, experiment, report
+from bench.papers.__main__ import main
+from bench.papers.experiment import (
     EXACT_COUNT,
     FIGURE,
     LECTURE,
@@ -20,7 +19,8 @@ from weaklink.papers.experiment import (
     PaperClaim,
     make_claim_row,
 )
-from weaklink.papers.registry import CLAIMS
+from bench.papers.registry import CLAIMS
+from weaklink.harness.runner.build import load_plan
 
 PLANS = sorted({plan for claim in CLAIMS for plan in claim.plans})
 
@@ -71,7 +71,7 @@ def test_latency_claim_fails_with_different_service_times(tmp_path: Path) -> Non
 def test_command_measures_claims_in_worker_processes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main(["claims", "slow-replica", "cr-latency", "--results", str(tmp_path)]) == 0
+    assert main(["slow-replica", "cr-latency", "--results-dir", str(tmp_path)]) == 0
     captured = capsys.readouterr()
     assert "2 of 2 rows hold." in captured.out
     assert "slow-replica: holds" in captured.err
@@ -96,7 +96,7 @@ def test_exception_in_a_claim_is_reported_as_not_measured(
 
 
 def test_unknown_claim_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["claims", "herds"]) == 254
+    assert main(["herds"]) == 254
     assert "unknown claim 'herds'" in capsys.readouterr().err
 
 

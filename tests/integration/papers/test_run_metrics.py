@@ -7,12 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op, fail, invoke, ok
-from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.papers.craq_figures import split_clean_and_dirty_reads
-from weaklink.papers.experiment import (
+from bench.papers.craq_figures import split_clean_and_dirty_reads
+from bench.papers.experiment import (
     ExperimentRun,
     ExperimentRunner,
     MeasurementWindow,
@@ -22,8 +18,12 @@ from weaklink.papers.experiment import (
     ops_per_second,
     select_ok_calls,
 )
-from weaklink.papers.message_trace import MessageTrace
-from weaklink.papers.zookeeper_figures import READ_RATIOS, find_crossover
+from bench.papers.message_trace import MessageTrace
+from bench.papers.zookeeper_figures import READ_RATIOS, find_crossover
+from weaklink.harness.base.durations import MS, SECOND
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op, fail, invoke, ok
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 PLAN = Plan("x", ComponentSpec("toy"), ComponentSpec("load"))
 

@@ -7,17 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op, invoke, ok
-from weaklink.harness.plan.schema import ComponentSpec, Plan
-from weaklink.papers.experiment import (
+from bench.papers.experiment import (
     ExperimentRun,
     ExperimentRunner,
     count_reads_by_node,
     find_stale_reads,
 )
-from weaklink.papers.message_counts import count_messages
-from weaklink.papers.message_trace import MessageTrace
+from bench.papers.message_counts import count_messages
+from bench.papers.message_trace import MessageTrace
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import Op, invoke, ok
+from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 
 @pytest.fixture

@@ -1,7 +1,7 @@
 """Rare bugs of the Raft store are real: each has a short plan, aimed by hand, under which it shows
 without a look into the nodes, and under which the correct store passes.
 
-`weaklink explore` does not know these plans: it has to find the bugs by itself.
+`weaklink fuzz` does not know these plans: it has to find the bugs by itself.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from textwrap import dedent
 
 import pytest
 
+from bench.bugs.search import inject_bug, run_trial
 from tests.conftest import SLOW_MARKS
-from weaklink.bugs.search import inject_bug, run_trial
 from weaklink.harness.contracts.system import NullInvariantChecker
 from weaklink.harness.runner.build import load_plan
 from weaklink.systems.raft.kv_store import RaftStore

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from weaklink.bugs.search import run_trial
+from bench.bugs.search import run_trial
 from weaklink.harness.contracts.system import NullInvariantChecker
 from weaklink.harness.runner.build import load_plan
 from weaklink.systems.craq.system import Craq

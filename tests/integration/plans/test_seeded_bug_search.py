@@ -10,9 +10,9 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from weaklink.bugs import cli, search
-from weaklink.bugs.cli import _list_plan_names, _load_variants
-from weaklink.bugs.search import (
+from bench.bugs import cli, search
+from bench.bugs.cli import _list_plan_names, _load_variants
+from bench.bugs.search import (
     SEARCHES_IF_QUICK,
     SEARCHES_IF_SLOW,
     BugTrial,
@@ -64,7 +64,7 @@ def test_node_crash_is_a_violation_unless_raised_by_seeded_bug_code(
     assert trial.accused_by == "invariants"
     assert "n1 ended by itself with KeyError in " in trial.cause
     assert "Broken.start, line " in trial.cause and ": 'a node broke'" in trial.cause
-    exec("def start(self, *_): raise KeyError", namespace := {"__name__": "weaklink.bugs.toy"})
+    exec("def start(self, *_): raise KeyError", namespace := {"__name__": "bench.bugs.toy"})
     monkeypatch.setattr(Broken, "start", namespace["start"])
     with pytest.raises(AssertionError, match="a mistake in what is planted"):
         search.run_trial(replace(plan, system=system), 1, 0, 0)

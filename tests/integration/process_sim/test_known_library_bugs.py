@@ -26,7 +26,7 @@ def test_fuzz_finds_rq_orphaned_job_bug_only_in_unfixed_version(tmp_path: Path) 
         pytest.skip(f"needs Python {bug.python}, and rq from PyPI: {error}")
 
     def run_fuzz(bin_dir: Path, seed: int) -> subprocess.CompletedProcess[str]:
-        args = f"explore {bug.plan} --driver sim --budget 0s --jobs 1 --seed {seed} --results"
+        args = f"fuzz {bug.plan} --driver sim --max-time 0s --jobs 1 --seed {seed} --results-dir"
         return subprocess.run(
             [sys.executable, "-m", "weaklink.harness.cli.main", *args.split(), tmp_path],
             cwd=fixed_upstream.ROOT,

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from weaklink.bugs.craq import VARIANTS as CRAQ
-from weaklink.bugs.raft import VARIANTS as RAFT
-from weaklink.bugs.zookeeper import VARIANTS as ZOOKEEPER
+from bench.bugs.craq import VARIANTS as CRAQ
+from bench.bugs.raft import VARIANTS as RAFT
+from bench.bugs.zookeeper import VARIANTS as ZOOKEEPER
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.options import convert_options, options_type
 from weaklink.harness.contracts.state_machine import Effect, NodeStateMachine, Persist

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from weaklink.bugs.inject import SystemPatch, patch_node
-from weaklink.bugs.raft import patch_raft
+from bench.bugs.inject import SystemPatch, patch_node
+from bench.bugs.raft import patch_raft
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.system import StateMachineSystem, all_node_ids

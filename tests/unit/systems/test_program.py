@@ -268,7 +268,7 @@ def test_program_name_ignores_shell_wrapper() -> None:
 def detect_rest_client(
     path: str, method: str, wrap: Callable[[Any], str], *, by_query: bool = False
 ) -> Any:
-    """What `weaklink new` finds out of a store that is read and written so."""
+    """What `weaklink init` finds out of a store that is read and written so."""
     store: dict[str, int] = {}
     handlers: list[Any] = []
 

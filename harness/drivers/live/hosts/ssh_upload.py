@@ -30,12 +30,13 @@ from msgspec import Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError, truncate_middle
 from weaklink.harness.base.log import log_command
+from weaklink.harness.base.plugins import SEEDED_BUGS_DIR
 from weaklink.harness.drivers.live.hosts import ssh_bootstrap
 from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S
 
 PROJECT_PACKAGE = "weaklink"
 # rooms of it that no node or agent imports
-EXCLUDED_DIRECTORIES = ("checker", "workloads", "plans", "papers", "harness/report/templates")
+EXCLUDED_DIRECTORIES = ("checker", "workloads", "plans", "harness/report/templates")
 # compiled for one version of Python on one kind of machine
 COMPILED_PACKAGES = ("msgspec", "uvloop")
 EXCLUDED_SUFFIXES = (".pyc", ".pyi", ".pyx", ".pxd", ".pxi")  # files that none needs
@@ -65,7 +66,7 @@ def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
     is made of. Raises UserError where such a module cannot be found."""
     packages = [file for name in COMPILED_PACKAGES for file in _module_files(name)]
     excluded = tuple(f"{PROJECT_PACKAGE}/{directory}/" for directory in EXCLUDED_DIRECTORIES)
-    project = [file for file in _module_files(PROJECT_PACKAGE) if not file[0].startswith(excluded)]
+    project = [file for file in _project_files() if not file[0].startswith(excluded)]
     if ":" in system:
         project += _user_module_files(system.partition(":")[0])
     return _make_archive("packages", packages), _make_archive("project", project)
@@ -78,7 +79,7 @@ def build_full_archive() -> CodeArchive:
     return _make_archive(
         "run",
         [
-            *_module_files(PROJECT_PACKAGE),
+            *_project_files(),
             *(file for name in top_level for file in _user_module_files(name)),
         ],
     )
@@ -96,6 +97,14 @@ def _make_archive(prefix: str, files: Iterable[tuple[str, Path]]) -> CodeArchive
         body = path.read_bytes()
         digest.update(b"%s\0%d\0" % (arcname.encode(), len(body)) + body)
     return CodeArchive(f"{prefix}-{digest.hexdigest()[:24]}", ordered)
+
+
+def _project_files() -> list[tuple[str, Path]]:
+    """Return the archive name and path of Weaklink's files, including a checkout's seeded bugs."""
+    seeded_bugs = [
+        (f"{PROJECT_PACKAGE}/bench/bugs/{path.name}", path) for path in SEEDED_BUGS_DIR.glob("*.py")
+    ]
+    return [*_module_files(PROJECT_PACKAGE), *seeded_bugs]
 
 
 def _module_files(name: str) -> list[tuple[str, Path]]:

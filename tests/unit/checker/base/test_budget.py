@@ -79,10 +79,10 @@ def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFi
         or ""
     )
     assert cause.endswith(". To allow more memory, raise memory_limit")
-    assert main.main(["check", str(file), "--model", "stack", "--time-limit", "1ns"]) == 2
-    assert "To allow more time, raise --time-limit" in " ".join(capsys.readouterr().out.split())
+    assert main.main(["check", str(file), "--model", "stack", "--timeout", "1ns"]) == 2
+    assert "To allow more time, raise --timeout" in " ".join(capsys.readouterr().out.split())
     (result,) = run_checkers({"it": LinearizabilityChecker(StackModel())}, load(file), 1).values()
-    assert (result.cause or "").endswith("`weaklink check RUN` with a longer --time-limit")
+    assert (result.cause or "").endswith("`weaklink check RUN` with a longer --timeout")
 
 
 def test_exceeding_memory_limit_expires_budget() -> None:

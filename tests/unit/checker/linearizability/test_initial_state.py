@@ -45,10 +45,10 @@ def test_hint_suggests_initial_value(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, right: str, wrong: str, ops: Any
 ) -> None:
     assert run_check(tmp_path, ops, "--model", model) == 1
-    assert " with --initial" in capsys.readouterr().out
-    assert run_check(tmp_path, ops, "--model", model, "--initial", right) == 0
-    assert run_check(tmp_path, ops, "--model", model, "--initial", wrong) == 1
-    assert "--initial" not in capsys.readouterr().out
+    assert " with --initial-value" in capsys.readouterr().out
+    assert run_check(tmp_path, ops, "--model", model, "--initial-value", right) == 0
+    assert run_check(tmp_path, ops, "--model", model, "--initial-value", wrong) == 1
+    assert "--initial-value" not in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("model", ["counter:9", "kv:9"])
@@ -63,7 +63,7 @@ def test_no_hint_if_initial_value_was_overwritten(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_check(tmp_path, [("write", 5, 5), ("read", None, 4)], "--model", "register") == 1
-    assert "--initial" not in capsys.readouterr().out
+    assert "--initial-value" not in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
@@ -83,14 +83,22 @@ def test_no_hint_if_initial_value_would_not_help(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str, ops: Any
 ) -> None:
     assert run_check(tmp_path, ops, "--model", model) == 1
-    assert "--initial" not in capsys.readouterr().out
+    assert "--initial-value" not in capsys.readouterr().out
 
 
 def test_map_of_initial_values_needs_multi_key_model(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "h").write_text("op,key,value,start,end\nread,1,5,1,2\nread,b,6,3,4\n")
-    args = ["check", str(tmp_path / "h"), "--jobs", "1", "--initial", '{"1": 5, "b": 6}', "--model"]
+    args = [
+        "check",
+        str(tmp_path / "h"),
+        "--jobs",
+        "1",
+        "--initial-value",
+        '{"1": 5, "b": 6}',
+        "--model",
+    ]
     assert main([*args, "register"]) == 1
     assert "use --model multi-kv" in capsys.readouterr().out
     assert main([*args, "multi-kv"]) == 0
@@ -98,22 +106,25 @@ def test_map_of_initial_values_needs_multi_key_model(
 
 @pytest.mark.parametrize(("model", "initial"), [("stack", "9"), ("counter", "a"), ("mutex", "1")])
 def test_invalid_initial_value_is_rejected(tmp_path: Path, model: str, initial: str) -> None:
-    assert run_check(tmp_path, [("read", None, 1)], "--model", model, "--initial", initial) == 254
+    assert (
+        run_check(tmp_path, [("read", None, 1)], "--model", model, "--initial-value", initial)
+        == 254
+    )
 
 
 @pytest.mark.parametrize(
     ("row", "options"),
     [
-        ("read,0.0", "register --initial 0.0"),
+        ("read,0.0", "register --initial-value 0.0"),
         ("read,0", "register:0.0"),
-        ("read,1e5", "register --initial 1e5"),
-        ("read,True", "kv --initial True"),
-        ("dequeue,1.0", "fifo-queue --initial [1.0]"),
-        ('txn,"[[""r"", ""x"", 0.0]]"', 'rw-register --initial {"x":0.0}'),
-        ("read,1.50", "register --initial 1.50 --columns values=text"),
-        ("read,true", "register --initial true --columns values=text"),
-        ("read,9", 'register --initial "9" --columns values=text'),
-        ("get,1.0", "kv-append --initial 1.0 --columns values=text"),
+        ("read,1e5", "register --initial-value 1e5"),
+        ("read,True", "kv --initial-value True"),
+        ("dequeue,1.0", "fifo-queue --initial-value [1.0]"),
+        ('txn,"[[""r"", ""x"", 0.0]]"', 'rw-register --initial-value {"x":0.0}'),
+        ("read,1.50", "register --initial-value 1.50 --columns values=text"),
+        ("read,true", "register --initial-value true --columns values=text"),
+        ("read,9", 'register --initial-value "9" --columns values=text'),
+        ("get,1.0", "kv-append --initial-value 1.0 --columns values=text"),
     ],
 )
 def test_initial_value_is_parsed_like_csv_cells(tmp_path: Path, row: str, options: str) -> None:

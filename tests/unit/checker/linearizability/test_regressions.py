@@ -40,7 +40,9 @@ def test_correct_histories_are_accepted(
 def test_failed_cas_implies_mismatch_only_with_flag(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    code, text = run_check(capsys, "refused-cas.edn", "--model", "cas-register", "--cas-mismatch")
+    code, text = run_check(
+        capsys, "refused-cas.edn", "--model", "cas-register", "--failed-cas-means-mismatch"
+    )
     assert code == 1 and "note: a compare-and-set failed without a reason" in text
 
 
@@ -93,7 +95,7 @@ def test_compile_time_does_not_count_towards_time_limit(
         "check",
         str(HISTORIES_DIR / "cold-two-keys.edn"),
     ]
-    flags = ["--model", "kv-append", "--time-limit", "10s"]
+    flags = ["--model", "kv-append", "--timeout", "10s"]
     completed = subprocess.run(
         [*command, *flags], env={**os.environ, "NUMBA_CACHE_DIR": str(tmp_path)}
     )
@@ -102,7 +104,7 @@ def test_compile_time_does_not_count_towards_time_limit(
 
 def test_the_anomaly_that_rules_a_level_out_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     """Snapshot isolation allows a G2."""
-    flags = "--model", "list-append", "--level", "snapshot-isolation"
+    flags = "--model", "list-append", "--consistency-models", "snapshot-isolation"
     code, text = run_check(capsys, "g-single-called-g2.jsonl", *flags)
     assert code == 1 and ": not snapshot isolation, but strong prefix (" in text
     assert "G-single" in text and "G2" not in text

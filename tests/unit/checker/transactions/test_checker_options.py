@@ -35,7 +35,7 @@ HISTORIES_DIR = DATA / "histories"
 SEEDS = range(60)
 STRICT_SERIALIZABLE = parse_level("strict-serializable")
 HIDDEN_LOST_UPDATE_ARGS = "lost-update-behind-internal.edn --model list-append:snapshot-isolation"
-TWO_LEVELS_ARGS = "serializable-and-linearizable.edn --model list-append --level "
+TWO_LEVELS_ARGS = "serializable-and-linearizable.edn --model list-append --consistency-models "
 INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
 
 
@@ -48,20 +48,20 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
             ["): internal (", "\n  lost-update (", "pass --allow-anomalies internal"],
         ),
         (
-            HIDDEN_LOST_UPDATE_ARGS + " --allow internal",
+            HIDDEN_LOST_UPDATE_ARGS + " --allow-anomalies internal",
             1,
             ["(allowed: 1 internal)", "): lost-update ("],
         ),
         (
-            HIDDEN_LOST_UPDATE_ARGS + " --allow lost-update",
+            HIDDEN_LOST_UPDATE_ARGS + " --allow-anomalies lost-update",
             254,
             ["check a weaker level, such as prefix"],
         ),
-        (HIDDEN_LOST_UPDATE_ARGS + " --allow intern", 254, ["did you mean 'internal'?"]),
+        (HIDDEN_LOST_UPDATE_ARGS + " --allow-anomalies intern", 254, ["did you mean 'internal'?"]),
         (
-            HIDDEN_LOST_UPDATE_ARGS + " --initial 9",
+            HIDDEN_LOST_UPDATE_ARGS + " --initial-value 9",
             254,
-            ["--initial: requires --model register, "],
+            ["--initial-value: requires --model register, "],
         ),
         (
             TWO_LEVELS_ARGS + "serializable,linearizable-keys",
@@ -70,13 +70,13 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
         ),
         (TWO_LEVELS_ARGS + "strict-serializable", 1, ["not strict serializable"]),
         (INITIAL_NINE_ARGS, 1, ["if registers start at 9, pass that value with --initial-value"]),
-        (INITIAL_NINE_ARGS + " --initial 9", 0, [": strict serializable"]),
+        (INITIAL_NINE_ARGS + " --initial-value 9", 0, [": strict serializable"]),
         (
-            INITIAL_NINE_ARGS + ' --initial {"k":9} --level serializable',
+            INITIAL_NINE_ARGS + ' --initial-value {"k":9} --consistency-models serializable',
             0,
             [": strict serializable"],
         ),
-        (INITIAL_NINE_ARGS + " --initial 8", 1, ["future-read"]),
+        (INITIAL_NINE_ARGS + " --initial-value 8", 1, ["future-read"]),
     ],
 )
 def test_check_command_applies_level_allow_and_initial_flags(

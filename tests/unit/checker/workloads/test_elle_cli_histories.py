@@ -74,7 +74,7 @@ def test_plot_title_states_the_violation(tmp_path: Path) -> None:
             str(tmp_path / "history"),
             "--model",
             "bank",
-            "--pictures",
+            "--plot-dir",
             str(tmp_path / "drawn"),
         ]
     )

@@ -29,7 +29,7 @@ class UnlimitedBudget:
 
 
 def check_ops(directory: Path, model: str, *ops: str, split_key: bool = False) -> CheckResult:
-    """Judge ops such as "0 invoke read nil", a line each; `split_key` as --split key."""
+    """Judge ops such as "0 invoke read nil", a line each; `split_key` as --partition-by key."""
     lines = []
     for time, op in enumerate(ops):
         process, type_, f, value = op.split(" ", 3)

@@ -58,7 +58,7 @@ def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "split.yaml").write_text("{system: toy, nodes: 2, workload: register, rate: 60}")
-    argv = ["explore", "split.yaml", "--driver", "sim", "--budget", "0s", "--seed"]
+    argv = ["fuzz", "split.yaml", "--driver", "sim", "--max-time", "0s", "--seed"]
     seed = next(str(seed) for seed in range(8, 100) if main([*argv, str(seed)]) == 1)
     output = capsys.readouterr().out
     assert f"generated from 1 plan, seed {seed}\n" in output

@@ -12,7 +12,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from weaklink.bugs.search import run_trial
+from bench.bugs.search import run_trial
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.commands import shrink
@@ -246,7 +246,7 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
             replace(plan, ops=None, time_limit=15 * SECOND), **kwargs
         ),
     )
-    assert main(["shrink", "latest", "--budget", "1ms"]) == 0
+    assert main(["shrink", "latest", "--max-time", "1ms"]) == 0
     assert "the plan is unchanged" in capsys.readouterr().out
     (directory,) = tmp_path.glob("results/toy-split-brain/2*")
     assert (
@@ -259,7 +259,7 @@ def test_shrunk_plan_reproduces_the_failure(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0  # which expects it
-    assert main(["shrink", "latest", "--budget", "2s"]) == 0
+    assert main(["shrink", "latest", "--max-time", "2s"]) == 0
     output = capsys.readouterr().out
     assert ": shrinking the plan for up to 2 s" in output and "DOES NOT fail" not in output
     (path,) = tmp_path.glob("results/toy-split-brain/*/shrunk.yaml")

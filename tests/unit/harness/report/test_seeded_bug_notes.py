@@ -31,7 +31,7 @@ def test_undetected_bug_is_named_with_a_search_command() -> None:
         make_plan("spare-keeps-log"), make_results(Verdict.VALID)
     )
     assert bug_note.startswith("planted: spare-keeps-log (a spare takes the log of")
-    search_command = "weaklink bugs craq spare-keeps-log"
+    search_command = "python -m bench.bugs craq spare-keeps-log"
     assert undetected_note == f"not seen with seed 3; hunt it with: {search_command}"
 
 
@@ -40,7 +40,7 @@ def test_workload_bug_is_named() -> None:
         make_plan(workload_bug="no-fencing-token"), make_results(Verdict.VALID)
     )
     assert bug_note.startswith("planted: no-fencing-token (")
-    assert undetected_note.endswith("weaklink bugs zookeeper no-fencing-token")
+    assert undetected_note.endswith("python -m bench.bugs zookeeper no-fencing-token")
 
 
 def test_detected_bug_has_no_search_command() -> None:

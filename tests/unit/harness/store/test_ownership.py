@@ -95,7 +95,7 @@ def check_with_plots(directory: Path) -> int:
         '{"process": 0, "type": "invoke", "f": "read", "value": null}\n'
         '{"process": 0, "type": "ok", "f": "read", "value": 7}\n'
     )
-    return main(["check", str(history), "--model", "register", "--pictures", str(directory)])
+    return main(["check", str(history), "--model", "register", "--plot-dir", str(directory)])
 
 
 def test_check_replaces_only_its_own_plots(tmp_path: Path) -> None:

@@ -140,7 +140,10 @@ def test_plan_with_other_settings_does_not_count_as_a_retest(tmp_path: Path) -> 
     write_campaign(tmp_path, 0, {"a": FAILS_OFTEN}, flags=" --seed 1 --set 'system.sync=not ever'")
     write_campaign(tmp_path, 24, {"a": NEVER_FAILS}, flags=" --seed 2 --set 'system.sync=not now'")
     write_campaign(
-        tmp_path, 48, {"a": NEVER_FAILS}, flags=" --seed 3 --set 'system.sync=not ever' --results r"
+        tmp_path,
+        48,
+        {"a": NEVER_FAILS},
+        flags=" --seed 3 --set 'system.sync=not ever' --results-dir r",
     )
     assert [mark.state for mark in find_group(tmp_path).statuses] == ["new", "not tried", "gone"]
 

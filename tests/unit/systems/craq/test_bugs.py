@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from bench.bugs.craq import GAP_MARKER, VARIANTS, AcceptsGaps
 from tests.support.builders.craq_chains import ManualChain, make_chain_entry
-from weaklink.bugs.craq import GAP_MARKER, VARIANTS, AcceptsGaps
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.rng import random_stream

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from bench.bugs.craq import VARIANTS as BUGS
 from tests.support.random_faults import (
     RandomNemesis,
     StressInterpreter,
@@ -18,7 +19,6 @@ from tests.support.random_faults import (
 )
 from tests.support.seeds import Seeds
 from weaklink import CasRegisterModel, check
-from weaklink.bugs.craq import VARIANTS as BUGS
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.driver import DriverConfig, SystemSpec

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from bench.bugs.craq import VARIANTS
 from tests.support.builders.craq_chains import ManualChain, single_chain_layout
-from weaklink.bugs.craq import VARIANTS
 from weaklink.harness.base.durations import MS
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.base.rng import random_stream

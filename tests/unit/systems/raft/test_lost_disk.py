@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from bench.bugs.raft import VARIANTS
 from tests.support.builders.raft_network import RaftTestCluster, state_digests
 from tests.support.seeds import Seeds
-from weaklink.bugs.raft import VARIANTS
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InvariantViolationError
 from weaklink.systems.raft.kv_state_machine import KvGet, KvResult, Put

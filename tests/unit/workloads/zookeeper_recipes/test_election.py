@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from bench.bugs.zookeeper_recipes import VARIANTS
 from tests.support.fakes.recipe_runner import drop_randomly, run_recipe
 from tests.support.fakes.zookeeper_server import FakeZkSimulation
 from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
-from weaklink.bugs.zookeeper_recipes import VARIANTS
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.workload import Workload

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
+from bench.bugs.zookeeper_recipes import VARIANTS
 from tests.support.fakes.recipe_runner import run_recipe
 from tests.support.options import build_workload, invalid_paths
-from weaklink.bugs.zookeeper_recipes import VARIANTS
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
 from weaklink.harness.base.durations import parse_duration

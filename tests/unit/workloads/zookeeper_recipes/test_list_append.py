@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from bench.bugs.zookeeper_recipes import VARIANTS
 from tests.support.fakes.recipe_runner import drop_randomly, run_recipe
 from tests.support.options import build_workload, invalid_paths
 from tests.support.seeds import Seeds
-from weaklink.bugs.zookeeper_recipes import VARIANTS
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.workload import CORRECT, SAFETY, Workload
