@@ -1,1 +1,1 @@
-"""The live driver: every node a process, over real sockets, files and signals."""
+"""The live driver, which runs each node as a process with real sockets, files and signals."""

@@ -1,4 +1,4 @@
-"""Report mistakes in an adapter's methods: wrong return types and persistent exceptions."""
+"""Report bugs in an adapter's methods: wrong return types and persistent exceptions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 def check_return_type(value: T, adapter: object, method: str, *allowed: type) -> T:
-    """Return the result of an adapter's or client's method.
+    """Check the type of a value that an adapter's or client's method returned, and return it.
 
     Raises:
         InfrastructureError: If `value` has none of the `allowed` types.

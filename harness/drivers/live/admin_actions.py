@@ -1,5 +1,4 @@
-"""What operators do to databases and programs: another version or setting, a backup, and the way
-back from it."""
+"""Administrative actions on external systems: reconfiguration, backup, restore and commands."""
 
 from __future__ import annotations
 
@@ -30,16 +29,16 @@ from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.hosts.host import CommandResult, Host
 from weaklink.harness.history.node_state import NodeId
 
-VERSION_TIMEOUT_S = 1.0  # seconds for a node to say its version
+VERSION_TIMEOUT_S = 1.0
 
-# where a node is, where it sees all, and its folder
+# A node's own address, the addresses of all nodes as it sees them, and its directory.
 NodeLayout = tuple[NodeAddress, NodeAddresses, str]
-# the last is the backup's file
+# Takes the elements of a NodeLayout, followed by the path of the backup file.
 BackupCommandBuilder = Callable[[NodeAddress, NodeAddresses, str, str], Sequence[str]]
 
 
 class ClusterOperator:
-    """The operator of one run. `laid` says where nodes are."""
+    """Performs the administrative actions of one run, and tracks reconfigured nodes."""
 
     def __init__(
         self,
@@ -52,18 +51,21 @@ class ClusterOperator:
         self._adapter_failures = adapter_failures
         self._reconfigured: dict[NodeId, ExternalSystem] = {}
         self._backup = b""
-        # by tag
+        # Keyed by the fault's tag.
         self._running_commands: dict[str, tuple[list[str], asyncio.Task[CommandResult]]] = {}
 
     def get_system(self, node: NodeId) -> ExternalSystem:
-        """By what a node is started: the plan's own database, or that which it was changed to."""
+        """Return the system that launches a node: the plan's, unless the node was reconfigured."""
         return self._reconfigured.get(node, self._system)
 
     def build_reconfigured_system(
         self, member: ClusterMember, overrides: Mapping[str, Any]
     ) -> ExternalSystem:
-        """The database whose service has these options, too. Raises InfrastructureError where it
-        would start the node as before."""
+        """Return the system that results from applying `overrides` to the node's service.
+
+        Raises:
+            InfrastructureError: If the new system would launch the node in the same way as now.
+        """
         new_system = self._config.reconfigure(member.name, overrides) if overrides else self._system
         assert isinstance(new_system, ExternalSystem)
         old_service, new_service = (
@@ -78,20 +80,19 @@ class ClusterOperator:
             *self._get_layout(member)
         ):
             raise InfrastructureError(
-                f"{member.name} would be started as before",
+                f"the new options do not change how {member.name} is started",
                 code=ErrorCode.UPGRADE_UNAVAILABLE,
                 node=member.name,
             )
         return new_system
 
     async def reconfigure(self, member: ClusterMember, system: ExternalSystem) -> dict[str, str]:
-        """Have a node be started by this from now on; the proof is its version until then."""
+        """Launch the node with `system` from now on, and return its old version as evidence."""
         self._reconfigured[member.name] = system
         return await self.fetch_version(member, "was")
 
     async def fetch_version(self, member: ClusterMember, evidence_key: str) -> dict[str, str]:
-        """What a node that was changed says of its version, under this name; nothing where it does
-        not."""
+        """Return `{evidence_key: version}` for a reconfigured node, or {} if it reports none."""
         version, name = "", member.name
         service = self._system.service_of(name)
         is_running = member.process is not None and not member.paused
@@ -104,8 +105,14 @@ class ClusterOperator:
     async def back_up_or_restore(
         self, action: Backup | RestoreBackup, member: ClusterMember
     ) -> dict[str, int]:
-        """Have a node take a backup, which is kept for all; or make its data of that. It keeps its
-        own data where that fails. Raises InfrastructureError."""
+        """Take a backup on a node, or restore the latest one to it, and return the evidence.
+
+        The controller stores the backup, so any node can restore it. If a restore fails, the node
+        keeps its previous data.
+
+        Raises:
+            InfrastructureError: If the tool fails or the backup is empty.
+        """
         call, service = member.host.call, self._system.service_of(member.name)
         assert isinstance(service, SupportsBackup)  # Checked with the plan.
         backup_dir, old_data_dir = f"{member.directory}/backup", f"{member.data_dir}.old"
@@ -117,7 +124,7 @@ class ClusterOperator:
             self._backup = await call(host_files.read_file, backup_path)
             if not self._backup:
                 raise InfrastructureError(
-                    f"{member.name}: there is nothing in its backup",
+                    f"{member.name}: the backup is empty",
                     code=ErrorCode.BACKUP_EMPTY,
                     node=member.name,
                 )
@@ -140,7 +147,10 @@ class ClusterOperator:
         placeholders: Mapping[str, str],
         on_exit: Callable[[], None],
     ) -> None:
-        """Have a command with these words run on a host; `on_exit` is called when it has ended."""
+        """Start a command on `host` in the background, and call `on_exit` when it exits.
+
+        Each `{name}` in its arguments is replaced with the value from `placeholders`.
+        """
         command = [
             re.sub(r"\{(\w+)\}", lambda match: placeholders.get(match[1], match[0]), arg)
             for arg in action.command
@@ -151,12 +161,12 @@ class ClusterOperator:
         self._running_commands[action.tag] = command, task
 
     async def wait_for_command(self, tag: str) -> dict[str, int]:
-        """Wait for the end of a command. Raises InfrastructureError where that is not 0."""
+        """Wait for the command with this tag, and raise InfrastructureError if it fails."""
         command, task = self._running_commands.pop(tag)
         result = await task
         if result.exit_code:
             raise InfrastructureError(
-                f"`{shlex.join(command)}` ended with code {result.exit_code}: {result.text}",
+                f"`{shlex.join(command)}` exited with code {result.exit_code}: {result.text}",
                 code=ErrorCode.COMMAND_FAILED,
                 program=command[0],
                 exit_status=result.exit_code,
@@ -171,7 +181,7 @@ class ClusterOperator:
         build_command: BackupCommandBuilder,
         backup_path: str,
     ) -> None:
-        """Run a command on a node's host. Raises InfrastructureError where it fails."""
+        """Run a backup or restore command on a node's host, or raise InfrastructureError."""
         address, addresses, directory = self._get_layout(member)
         service_addresses = {name: addresses[name] for name in all_node_ids(service)}
         command = check_return_type(

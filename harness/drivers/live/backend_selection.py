@@ -119,9 +119,9 @@ async def select_fabric(
             )
         if options.network_backend == NetworkBackend.NFT or is_external:
             if isinstance(hosts, LocalHosts) and hosts.fallback_reason:
-                reason = f"nodes cannot have networks of their own: {hosts.fallback_reason}"
+                reason = f"cannot create network namespaces for the nodes: {hosts.fallback_reason}"
             raise InfrastructureError(
-                f"hosts: {hosts.kind}: links cannot be disturbed here: {reason}",
+                f"hosts: {hosts.kind}: cannot inject network faults: {reason}",
                 code=ErrorCode.NETWORK_FAULTS_UNAVAILABLE,
             )
     return ProxyFabric(names, hosts, options.base_port, str(config.seed), secret, failed)

@@ -1,4 +1,4 @@
-"""A live cluster for somebody who asks one thing after another: it runs in a thread of its own."""
+"""A synchronous interface to a live cluster whose event loop runs in a background thread."""
 
 from __future__ import annotations
 
@@ -28,18 +28,24 @@ from weaklink.harness.history.op import Op, invoke
 
 T = TypeVar("T")
 
-# so that a client goes on after an info; its second thread is for what nobody awaits
+# Two logical threads let a client continue after an info. The second one runs the operations of
+# `invoke_nowait`.
 THREADS_PER_CLIENT = 2
-DUMP_TIMEOUT_S = 1.0  # seconds for a node to say what it holds
-LEADER_TIMEOUT_S = 10.0  # seconds for a cluster to agree on a leader
+DUMP_TIMEOUT_S = 1.0  # For a node to report its state.
+LEADER_TIMEOUT_S = 10.0  # For the cluster to elect a leader.
 
 
 class BlockingCluster:
-    """A context manager: all processes are up inside it, and none is left after it. Its methods
-    may be called from the thread that made it, and wait. `setup.pipeline` must be PIPELINE.
+    """A context manager that starts a live cluster on entry and stops all its processes on exit.
 
-    Client k sits before the node number k. `observed` is told, in the other thread, of lines that
-    complete nothing, and of nodes that have ended by themselves.
+    Call its methods from the thread that created it. They block until they are done. Client k
+    connects to node k first.
+
+    Args:
+        config: Its `pipeline` must equal THREADS_PER_CLIENT.
+        on_observation: Called in the background thread for each history entry that is not a
+            completion.
+        on_error: Called in the background thread for each node failure or infrastructure error.
     """
 
     def __init__(
@@ -57,7 +63,7 @@ class BlockingCluster:
         self._thread = threading.Thread(target=self._run_loop_thread, name="console")
 
     def __enter__(self) -> BlockingCluster:
-        """Start everything; raises InfrastructureError where a node does not become ready."""
+        """Start the cluster, or raise InfrastructureError if a node does not become ready."""
         self._thread.start()
         try:
             self._ready.result()
@@ -74,7 +80,7 @@ class BlockingCluster:
     ) -> None:
         self._stop_thread()
 
-    # --- what one may ask
+    # Called from the owner's thread
 
     def invoke(
         self,
@@ -84,51 +90,58 @@ class BlockingCluster:
         key: Any = UNSET,
         node: NodeId | UnsetType = UNSET,
     ) -> tuple[Op, Op]:
-        """Have a client do this, at `node` if it is given: the invocation and its completion."""
+        """Run an operation on a client, and return its invocation and its completion.
+
+        If `node` is given, the operation is sent to that node.
+        """
         op = invoke(
             f, value, process=THREADS_PER_CLIENT * client_index, key=key, node=node, time=self.now()
         )
         return op, self.run_coroutine(self._invoke(op, THREADS_PER_CLIENT * client_index))
 
     def invoke_nowait(self, client_index: int, f: str, value: Any) -> None:
-        """Have a client begin an operation, without waiting for its end."""
+        """Start an operation on a client without waiting for its completion."""
         thread = THREADS_PER_CLIENT * client_index + 1
         op = invoke(f, value, process=thread, time=self.now())
         self._loop.call_soon_threadsafe(self._environment.clients.invoke, InvokeCommand(thread, op))
 
     def apply_actions(self, *actions: Action) -> list[ActionResult]:
-        """Carry out actions on the cluster at the same time; returns their outcomes."""
+        """Apply actions to the cluster concurrently, and return their results."""
         return self.run_coroutine(self._environment.apply_actions(*actions))
 
     def get_address(self, node: NodeId) -> NodeAddress:
-        """Where clients reach a node of a database."""
+        """Return the address at which clients reach a node of an external system."""
         assert isinstance(self._environment.cluster, ExternalCluster)
         return self._environment.cluster.network.routes[CLIENTS][node]
 
     def view(self) -> ClusterView:
-        """The cluster now."""
+        """Return a snapshot of the cluster's state."""
         return self.run_coroutine(self._get_view())
 
     def fetch_node_states(self) -> dict[NodeId, NodeState]:
-        """The dump of each running node that answers within LOOK_LIMIT."""
+        """Return the state of each running node that responds within DUMP_TIMEOUT_S."""
         return self.run_coroutine(self._fetch_node_states())
 
     def now(self) -> Nanos:
-        """Nanoseconds since the cluster's start."""
+        """Return the time since the cluster started, in nanoseconds."""
         return self._environment.clock.now()
 
     def wait_until(self, predicate: Callable[[ClusterView], bool]) -> None:
-        """Wait until the cluster is so; raises InfrastructureError when LEADER_LIMIT is over."""
+        """Wait until the cluster's view satisfies `predicate`.
+
+        Raises:
+            InfrastructureError: With the code NO_LEADER, after LEADER_TIMEOUT_S.
+        """
         deadline = time.monotonic() + LEADER_TIMEOUT_S
         while not predicate(self.view()):
             if time.monotonic() > deadline:
                 raise InfrastructureError(
-                    f"the nodes are up, but nobody leads after {LEADER_TIMEOUT_S:.0f} s",
+                    f"the nodes are up, but no leader was elected within {LEADER_TIMEOUT_S:.0f} s",
                     code=ErrorCode.NO_LEADER,
                 )
             time.sleep(0.01)
 
-    # --- the other thread
+    # The event loop's thread
 
     def _run_loop_thread(self) -> None:
         try:
@@ -147,7 +160,7 @@ class BlockingCluster:
             self._ready.set_exception(error)
 
     async def _run_cluster(self, directory: Any) -> None:
-        """Run the cluster from the first process to the last."""
+        """Start the cluster, report its errors until cancelled, and then stop it."""
         loop = asyncio.get_running_loop()
         self._loop_error: asyncio.Future[None] = loop.create_future()
         loop.set_exception_handler(self._on_loop_exception)
@@ -170,18 +183,21 @@ class BlockingCluster:
             await environment.close()
 
     def _stop_thread(self) -> None:
-        """Once: what is being cleaned up is not to be interrupted."""
+        """Cancel the cluster's task and wait for the thread, ignoring Ctrl-C during cleanup."""
         while self._thread.is_alive():
             try:
-                with contextlib.suppress(AttributeError, RuntimeError):  # not begun, or over
+                with contextlib.suppress(AttributeError, RuntimeError):  # No loop yet, or closed.
                     self._loop.call_soon_threadsafe(self._task.cancel)
                 self._thread.join(0.1)
             except KeyboardInterrupt:
                 continue
 
     def run_coroutine(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """The result of something that is done in the loop, where the nodes can be reached; raises
-        what has broken there instead."""
+        """Run a coroutine in the cluster's event loop, and return its result.
+
+        Only that loop's thread can reach the nodes. If the loop or the cluster fails first, its
+        exception is raised instead.
+        """
         return asyncio.run_coroutine_threadsafe(self._await_or_fail(coroutine), self._loop).result()
 
     async def _await_or_fail(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -199,7 +215,7 @@ class BlockingCluster:
         return await task
 
     def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """A client's core has raised: a bug of ours."""
+        """Record an unhandled exception, which indicates a bug in a client's state machine."""
         error = context.get("exception") or RuntimeError(context["message"])
         if not self._loop_error.done():
             self._loop_error.set_exception(error)

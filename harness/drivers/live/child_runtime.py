@@ -1,5 +1,8 @@
-"""What every process of a run does alike: serve the control pipe, end with it, fail loudly;
-and the event loop and folder of a run."""
+"""Runtime support for the processes of a live run.
+
+A child process serves its control pipe, exits when the pipe closes, and crashes on any unhandled
+exception. This module also provides the controller's event loop and run directory.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from typing import Any
 
 try:
     from uvloop import new_event_loop
-except ImportError:  # in a simulated world, where asyncio itself has to do
+except ImportError:  # The simulator supports only the standard asyncio loop.
     from asyncio import new_event_loop  # type: ignore[assignment]
 
 from weaklink.harness.base.errors import InfrastructureError
@@ -26,8 +29,13 @@ from weaklink.harness.drivers.live.control_channel import ControlChannel
 def run_child_process(
     create_server: Callable[[], tuple[ControlChannel, Awaitable[None] | None]], control_fd: int
 ) -> None:
-    """Run until killed or until the control pipe `control_fd` closes. `create_server`, called inside the loop,
-    gives this end's channel, and what to do besides answering it."""
+    """Run a child process's event loop until the control pipe closes or the process is killed.
+
+    Args:
+        create_server: Called inside the loop. Returns the process's control channel, and its main
+            task or None.
+        control_fd: The file descriptor of the control pipe.
+    """
     gc.set_threshold(20_000, 20, 20)
     loop = new_event_loop()
     loop.set_exception_handler(_on_loop_exception)
@@ -45,18 +53,18 @@ async def _serve_control_channel(
 
 
 def exit_process() -> None:
-    """The controller is gone, or has let this process go."""
+    """Exit immediately, because the controller has closed the control pipe."""
     os._exit(0)
 
 
 def exit_if_task_failed(task: asyncio.Task[None]) -> None:
-    """Ends the process where a task of it has failed."""
+    """Exit the process with an error if `task` raised an exception."""
     if not task.cancelled() and task.exception() is not None:
-        exit_with_error("a task has failed", task.exception())
+        exit_with_error("a task failed", task.exception())
 
 
 def exit_with_error(message: str, error: BaseException | None) -> None:
-    """A core or this process has a bug: say so and end, rather than limp on."""
+    """Print a message and an exception to stderr, and exit immediately with status 1."""
     sys.stderr.write(f"{message}\n")
     if isinstance(error, InfrastructureError):
         sys.stderr.write(f"{error}\n")
@@ -72,7 +80,7 @@ def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any])
 
 @contextlib.contextmanager
 def temporary_event_loop() -> Iterator[asyncio.AbstractEventLoop]:
-    """An event loop that is closed afterwards, with what tasks and connections are left in it."""
+    """Yield a new event loop, then cancel its remaining tasks and close it."""
     loop: asyncio.AbstractEventLoop = new_event_loop()
     try:
         yield loop
@@ -82,7 +90,7 @@ def temporary_event_loop() -> Iterator[asyncio.AbstractEventLoop]:
 
 
 async def await_shielded(coroutine: Coroutine[Any, Any, None]) -> None:
-    """Wait for this work to end, even when the caller is cancelled meanwhile."""
+    """Run a coroutine to completion, deferring the caller's cancellation until it is done."""
     task = asyncio.ensure_future(coroutine)
     cancelled = False
     while not task.done():
@@ -96,7 +104,7 @@ async def await_shielded(coroutine: Coroutine[Any, Any, None]) -> None:
 
 
 async def _cancel_remaining_tasks() -> None:
-    """End what tasks are left, and let closed connections go."""
+    """Cancel all other tasks, and give closed connections time to release their sockets."""
     tasks = asyncio.all_tasks() - {asyncio.current_task()}
     for task in tasks:
         task.cancel()
@@ -106,7 +114,7 @@ async def _cancel_remaining_tasks() -> None:
 
 @contextlib.contextmanager
 def ensure_run_directory(directory: Path | None) -> Iterator[Path]:
-    """The run's folder, or one that is gone afterwards."""
+    """Yield `directory`, creating it if necessary, or a temporary directory if it is None."""
     if directory is not None:
         directory.mkdir(parents=True, exist_ok=True)
         yield directory

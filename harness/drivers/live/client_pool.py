@@ -1,6 +1,7 @@
-"""The clients of a run: their cores, their timers, and one connection to each node.
+"""The clients of a live run: their state machines, timers and one connection to each node.
 
-To a node of a foreign database that is a `ExternalClientGateway`, where messages become calls of its library.
+For an external system, the connection is an `ExternalClientGateway`, which turns messages into
+calls to the system's client library.
 """
 
 from __future__ import annotations
@@ -49,12 +50,12 @@ from weaklink.harness.drivers.live.stdio_cluster import StdioCluster, StdioConne
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, Op, fail
 
-RECONNECT_TIMEOUT_S = 0.3  # seconds
-CLOSE_TIMEOUT_S = 2.0  # seconds for a client of the library to let go
+RECONNECT_TIMEOUT_S = 0.3
+CLOSE_TIMEOUT_S = 2.0  # For a library client to close.
 
 
 class LiveClient:
-    """One process, or several that share it: core and timers."""
+    """A client's state machine and timers. With pipelining, several processes share one."""
 
     __slots__ = ("name", "state_machine", "timers")
 
@@ -67,8 +68,12 @@ class LiveClient:
 
 
 class LiveClientPool:
-    """All client processes. `completed` takes every completed operation, `observed` the lines that
-    complete nothing."""
+    """Runs all clients of a live run.
+
+    Args:
+        on_completion: Called with each completed operation.
+        on_observation: Called with each history entry that is not a completion.
+    """
 
     def __init__(
         self,
@@ -84,7 +89,7 @@ class LiveClientPool:
         self._loop = asyncio.get_running_loop()
         self._codec = FrameCodec(config.system.message)
         self._clients: dict[NodeId, LiveClient] = {}
-        self._client_id_by_group: dict[int, NodeId] = {}  # names, by the first thread of a group
+        self._client_id_by_group: dict[int, NodeId] = {}  # Keyed by the group's first thread.
         self._connections: dict[
             NodeId, ReconnectingStream | ExternalClientGateway | StdioConnection
         ] = {}
@@ -93,8 +98,13 @@ class LiveClientPool:
         self._admin_completion: asyncio.Future[Op] = self._loop.create_future()
 
     async def connect_external(self, system: ExternalSystem, addresses: NodeAddresses) -> None:
-        """A foreign database: its nodes are asked through gateways. Returns once the clients have
-        begun that take long for it. Raises InfrastructureError."""
+        """Create a gateway to each node of an external system.
+
+        If the system's clients are slow to start, also open them in advance and wait for them.
+
+        Raises:
+            InfrastructureError: If such a client cannot be started.
+        """
         gateways = {
             node: ExternalClientGateway(system, node, addresses, partial(self._on_message, node))
             for node in addresses
@@ -108,12 +118,12 @@ class LiveClientPool:
             )
 
     def connect_stdio(self, cluster: StdioCluster) -> None:
-        """Programs that speak by lines are asked through the cluster."""
+        """Connect to the nodes of a stdio system through the cluster, which routes messages."""
         for node in self._config.system.nodes:
             self._connections[node] = cluster.connect(node, self._on_message)
 
     async def wait_closed(self) -> None:
-        """After `close`: what gateways had opened is gone."""
+        """Wait, after `close`, until the gateways have closed their library clients."""
         gateways = [
             connection
             for connection in self._connections.values()
@@ -124,7 +134,7 @@ class LiveClientPool:
     async def connect_state_machines(
         self, addresses: Mapping[NodeId, SocketAddress], secret: bytes
     ) -> None:
-        """Connect to every node, or to the proxy that stands before it; `secret` is the run's."""
+        """Connect to each node or its proxy, authenticating with the run's `secret`."""
         connections = {
             node: ReconnectingStream(secret, address, self._codec, partial(self._on_message, node))
             for node, address in addresses.items()
@@ -135,15 +145,16 @@ class LiveClientPool:
         )
 
     async def wait_for_reconnect(self, node: NodeId) -> None:
-        """Wait a moment until a node that has started again is connected, as a proxy would be; it
-        may be cut off."""
+        """Wait briefly for the connection to a restarted node, which may still be partitioned."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(RECONNECT_TIMEOUT_S):
                 await self._connections[node].wait_connected()
 
     def invoke(self, command: InvokeCommand) -> None:
-        """Give an operation to the client of its process, which is made when first needed, or to
-        that of its group of threads."""
+        """Pass an operation to the client of its process, creating the client on first use.
+
+        With pipelining, a group of threads shares one client.
+        """
         op, pipeline = command.op, self._config.pipeline
         group = command.thread - command.thread % pipeline
         client_id = self._client_id_by_group.get(group, f"c{op.process}")
@@ -155,8 +166,11 @@ class LiveClientPool:
         self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()))
 
     async def invoke_admin_op(self, op: Op, home_node: NodeId) -> Op:
-        """Let an administrator's client do this, who turns to `home_node` first if it is new; the
-        completion. It is no client of the test: nothing of it is recorded."""
+        """Run an operation on the admin client, and return its completion.
+
+        The operation is not recorded in the history. If a new admin client is needed, it contacts
+        `home_node` first.
+        """
         client = self._admin_client
         if client is None:
             self._admin_client_count += 1
@@ -189,7 +203,7 @@ class LiveClientPool:
 
     def _on_message(self, node: NodeId, client_id: NodeId, message: Message) -> None:
         client = self._clients.get(client_id)
-        if client is not None:  # else it has retired
+        if client is not None:  # Otherwise the client has been retired.
             self._apply_effects(
                 client, client.state_machine.receive(node, message, self._clock.now())
             )
@@ -199,7 +213,7 @@ class LiveClientPool:
         self._apply_effects(client, client.state_machine.on_timer(timer, now))
 
     def _apply_effects(self, client: LiveClient, effects: Iterable[Effect]) -> None:
-        outputs: list[CompleteOp | RecordObservation] = []  # in the core's order
+        outputs: list[CompleteOp | RecordObservation] = []  # In the order of the effects.
         for effect in effects:
             if isinstance(effect, Send):
                 connection = self._connections.get(effect.to)
@@ -234,7 +248,7 @@ class LiveClientPool:
             self._admin_completion.set_result(effect.op)
 
     def _retire_client(self, client: LiveClient) -> None:
-        """Nobody knows what came of its operation: this client is never used again."""
+        """Discard a client permanently, because its last operation is indeterminate."""
         client.timers.close()
         del self._clients[client.name]
         for connection in self._connections.values():
@@ -243,24 +257,25 @@ class LiveClientPool:
 
 
 class _GatewaySession:
-    """A client of the library, or its being opened; and its operations that are open."""
+    """A library client, which may still be opening, and its pending operations."""
 
     def __init__(self, open_task: asyncio.Task[ExternalClient]) -> None:
         self.open_task = open_task
         self.op_tasks: set[asyncio.Task[None]] = set()
-        self.lock = asyncio.Lock()  # of clients that are slow to start, which several may share
+        self.lock = asyncio.Lock()  # Serializes the operations of a shared slow-start client.
 
 
 class ExternalClientGateway:
-    """All clients' way to one node of a foreign database; `received(name, message)` takes answers.
+    """Connects all clients to one node of an external system through its client library.
 
-    To `LiveClientPool` it is a connection like that to a node of ours: what is sent comes back as an
-    answer, later, or never. Each client has a client of the library, opened when it first asks;
-    operations that name the node have another, so that what one session has seen does not hold back
-    the other. Operations of one client are begun in the order in which they were sent.
+    `LiveClientPool` treats it like a connection to a state machine: a request is answered later
+    through `on_message(client_id, message)`, or never. Each client gets a library client (a
+    session) on its first request. Operations that are pinned to the node use a second session, so
+    that what one session has seen does not constrain the other. A client's operations start in the
+    order in which they were sent.
 
-    Clients that are slow to start are few: operations that name the node take turns at those that
-    are there, and who retires leaves theirs to the next.
+    Library clients that are slow to start are reused: pinned operations take turns on the existing
+    sessions, and a retired client leaves its session to the next client.
     """
 
     def __init__(
@@ -273,12 +288,13 @@ class ExternalClientGateway:
         self._system, self._node, self._addresses = system, node, addresses
         self._on_message = on_message
         self._sessions: dict[tuple[NodeId, bool], _GatewaySession] = {}
-        self._spare_sessions: list[_GatewaySession] = []  # of clients that are slow to start
-        self._op_tasks: dict[tuple[NodeId, int], asyncio.Task[None]] = {}  # by name and token
+        self._spare_sessions: list[_GatewaySession] = []  # Only for slow-start clients.
+        # By client and request ID.
+        self._op_tasks: dict[tuple[NodeId, int], asyncio.Task[None]] = {}
         self._close_tasks: set[asyncio.Task[None]] = set()
 
     def send(self, client_id: NodeId, message: Message) -> None:
-        """Begin an operation, or stop one that nobody waits for."""
+        """Start the operation of a GatewayRequest, or cancel the one that a GatewayCancel names."""
         if isinstance(message, GatewayCancel):
             if task := self._op_tasks.pop((client_id, message.request_id), None):
                 task.cancel()
@@ -296,23 +312,23 @@ class ExternalClientGateway:
         )
 
     async def wait_connected(self) -> None:
-        """Nothing to wait for: clients connect when they ask."""
+        """Return immediately, because sessions connect on their first request."""
 
     async def open_spare_session(self) -> None:
-        """Open a client for whoever asks first. Raises InfrastructureError."""
+        """Open a session for the next client that needs one, or raise InfrastructureError."""
         session = _GatewaySession(asyncio.create_task(self._open_client("", pinned=False)))
         self._spare_sessions.append(session)
         try:
             await session.open_task
         except OSError as error:
             raise InfrastructureError(
-                f"no client can be started: {format_client_error(error)}",
+                f"cannot start a client: {format_client_error(error)}",
                 code=ErrorCode.CLIENT_START_FAILED,
                 output=format_client_error(error),
             ) from error
 
     def release_client(self, client_id: NodeId) -> None:
-        """Close a client that has retired; one that is slow to start goes on with another name."""
+        """Close a retired client's sessions, or keep them as spares if they are slow to start."""
         for pinned in (False, True):
             session = self._sessions.pop((client_id, pinned), None)
             if session is not None and self._system.client_settings.slow_start:
@@ -321,7 +337,7 @@ class ExternalClientGateway:
                 self._start_closing(session)
 
     def close(self) -> None:
-        """Begin to close all clients."""
+        """Start closing all sessions."""
         for session in (*self._sessions.values(), *self._spare_sessions):
             self._start_closing(session)
         self._sessions.clear()
@@ -333,11 +349,11 @@ class ExternalClientGateway:
         task.add_done_callback(self._close_tasks.discard)
 
     async def wait_closed(self) -> None:
-        """Wait until all clients are closed, or their time is up."""
+        """Wait until all sessions have closed or timed out."""
         await asyncio.gather(*self._close_tasks, return_exceptions=True)
 
     def _get_session(self, client_id: NodeId, *, pinned: bool) -> _GatewaySession:
-        """The client of the library; another one, where opening the last came to nothing."""
+        """Return a client's session, opening a new one if it has none or the last open failed."""
         session = self._sessions.get((client_id, pinned))
         if session is None and self._spare_sessions:
             session = self._spare_sessions.pop()
@@ -349,7 +365,7 @@ class ExternalClientGateway:
         return session
 
     def _get_least_busy_session(self) -> _GatewaySession:
-        """Any client that is there, or is being opened."""
+        """Return the usable session with the fewest pending operations, opening one if needed."""
         sessions = [
             session
             for session in (*self._spare_sessions, *self._sessions.values())
@@ -373,7 +389,7 @@ class ExternalClientGateway:
     ) -> None:
         try:
             client = await asyncio.shield(session.open_task)
-        except Exception as error:  # whatever a library raises: nothing was sent
+        except Exception as error:  # Nothing was sent, so the operation definitely failed.
             completion = fail(request.op, ["unavailable", format_client_error(error)])
         else:
             if self._system.client_settings.slow_start:
@@ -387,18 +403,21 @@ class ExternalClientGateway:
     async def _invoke(self, client: ExternalClient, op: Op) -> Op:
         try:
             completion = await client.invoke(op)
-        except Exception as error:  # an answer that the client did not expect
+        except Exception as error:  # For example, an unexpected response.
             return complete_from_exception(op, error, self._system.client_settings.read_operations)
         return check_return_type(completion, client, "invoke", Op)
 
     def _on_op_task_done(
         self, session: _GatewaySession, key: tuple[NodeId, int], task: asyncio.Task[None]
     ) -> None:
-        """A bug of ours ends the run: an operation must have an outcome."""
+        """Forget a finished operation. If its task raised, end the run, since it has no outcome."""
         session.op_tasks.discard(task)
         self._op_tasks.pop(key, None)
         if not task.cancelled() and task.exception() is not None:
-            context = {"message": f"a client of {self._node} broke", "exception": task.exception()}
+            context = {
+                "message": f"a client of {self._node} crashed",
+                "exception": task.exception(),
+            }
             asyncio.get_running_loop().call_exception_handler(context)
 
 
@@ -407,11 +426,11 @@ def _has_failed(open_task: asyncio.Task[ExternalClient]) -> bool:
 
 
 async def _close_session(session: _GatewaySession) -> None:
-    """Stop what is open, then let go; what cannot let go in time is left."""
+    """Cancel a session's operations and close its client, giving up after a timeout."""
     for task in list(session.op_tasks):
         task.cancel()
     session.open_task.cancel()
-    if session.op_tasks:  # a library may go on though it was cancelled, and connect once more
+    if session.op_tasks:  # A library may ignore the cancellation and reconnect.
         await asyncio.wait(session.op_tasks, timeout=CLOSE_TIMEOUT_S / 4)
     with contextlib.suppress(Exception, asyncio.CancelledError):
         async with asyncio.timeout(CLOSE_TIMEOUT_S):

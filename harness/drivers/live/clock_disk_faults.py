@@ -1,6 +1,7 @@
-"""Faults of a live node's clock and disk: what is written into its control files, and the proof.
+"""Inject clock and disk faults through a live node's control files, and collect evidence.
 
-`HostCall` calls a function on the node's host (Host.call); `ClockReader` asks the node what its clock shows.
+A `HostCall` runs a function on the node's host (`Host.call`). A `ClockReader` returns a reading of
+the node's clock.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ from weaklink.harness.drivers.live.disks import wal
 HostCall = Callable[..., Awaitable[Any]]
 ClockReader = Callable[[], Awaitable[ClockReading]]
 
-MAX_STROBE_SAMPLES = 12  # times that a strobing clock is read, to see it here and there
-RESET_TOLERANCE = 20 * MS  # a clock that was reset is no further off than this
+MAX_STROBE_SAMPLES = 12  # Readings of a strobing clock, to catch it in its shifted phase.
+RESET_TOLERANCE = 20 * MS  # The largest offset that a clock may have after a reset.
 
 
 async def reset_faults(call: HostCall, wal_path: Path) -> None:
-    """Reset a node's clock and disk, whatever faults an older run left in its folder."""
+    """Clear any clock and disk faults that an earlier run left in a node's directory."""
     await call(
         clocks.write_clock_fault, str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE)), 0, 0, 0
     )
@@ -48,8 +49,12 @@ async def reset_faults(call: HostCall, wal_path: Path) -> None:
 async def apply_clock_fault(
     action: ClockAction, call: HostCall, wal_path: Path, read_clock: ClockReader | None
 ) -> ActionResult:
-    """Move a node's clock. The proof is what it says itself, before and after; that of a node which
-    is down or paused (`read_clock` is None) can only be reset, and what it showed is not known."""
+    """Bump, strobe or reset a node's clock.
+
+    The evidence comes from the node's own readings before and after the change. `read_clock` is
+    None for a node that is down or paused. Such a clock can only be reset, and there is no
+    evidence.
+    """
     before = await read_clock() if read_clock else None
     path = str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE))
     offset = action.delta if isinstance(action, BumpClock) else 0
@@ -69,7 +74,7 @@ async def apply_clock_fault(
         )
     if abs(shift) < MS:
         await call(clocks.write_clock_fault, path, 0, 0, 0)
-        return ActionResult(False, "its clock shows no difference")
+        return ActionResult(False, "its clock did not change")
     return ActionResult(True, "", _make_offset_evidence("moved_ms", shift))
 
 
@@ -82,7 +87,7 @@ def _make_offset_evidence(key: str, offset: Nanos) -> dict[str, int]:
 
 
 async def _sample_max_offset(read_clock: ClockReader, period: Nanos) -> Nanos:
-    """The largest offset of a strobing clock, from several readings during two periods."""
+    """Sample a strobing clock over about two periods, and return the largest offset seen."""
     offsets = []
     for _ in range(MAX_STROBE_SAMPLES):
         offsets.append(_compute_offset(await read_clock()))
@@ -93,7 +98,7 @@ async def _sample_max_offset(read_clock: ClockReader, period: Nanos) -> Nanos:
 
 
 async def apply_disk_fault(action: DiskAction, call: HostCall, wal_path: Path) -> ActionResult:
-    """Do this to a node's disk; the proof is what its disk layer counted."""
+    """Apply or heal a disk fault. The evidence is the counters of the node's disk layer."""
     if isinstance(action, SlowDisk):
         await call(wal.set_sync_delay, str(wal_path), action.delay)
     elif isinstance(action, FillDisk):
@@ -117,7 +122,7 @@ async def apply_disk_fault(action: DiskAction, call: HostCall, wal_path: Path) -
 async def discard_unsynced_records(
     call: HostCall, wal_path: Path, rng: Random, *, torn: bool
 ) -> dict[str, int]:
-    """Take from a killed node all that it had not synced, or a part of that."""
+    """Discard a killed node's unsynced records, or a random suffix of them if `torn`."""
     fraction = rng.random() if torn else 0.0
     lost: dict[str, int] = await call(wal.discard_unsynced, str(wal_path), torn, fraction)
     return lost

@@ -1,9 +1,9 @@
-"""Clocks and timers of a process: monotonic nanoseconds since an origin that a run's processes
-share, and timers by name.
+"""Clocks and named timers for the processes of a live run.
 
-A node's clock can be made to jump, as wall clocks do, by its control file: 24 bytes, of which it
-reads an offset, the delta and the period of a strobe. Programs of others read the same words
-(program_clocks.py).
+Times are monotonic nanoseconds since an origin that all processes of the run share.
+
+A node's clock can be made to jump like a wall clock. Its 24-byte control file holds an offset, and
+the delta and period of a strobe. External programs read the same slots (see faketime.py).
 """
 
 from __future__ import annotations
@@ -16,39 +16,42 @@ from pathlib import Path
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.drivers.live.control_file import map_slots, write_slots
 
-CLOCK_CONTROL_FILE = "clock"  # its name, in a node's folder
-OFFSET_SLOT, STROBE_DELTA_SLOT, STROBE_PERIOD_SLOT = 0, 1, 2  # places of its words
-STALL_THRESHOLD = 2 * SECOND  # without a look at its clock, and a controller has stood still
+CLOCK_CONTROL_FILE = "clock"  # In the node's directory.
+OFFSET_SLOT, STROBE_DELTA_SLOT, STROBE_PERIOD_SLOT = 0, 1, 2
+STALL_THRESHOLD = 2 * SECOND  # A longer gap between readings means that the controller stalled.
 
 
 class MonotonicClock:
-    """Nanoseconds since `origin`, a reading of the machine's monotonic clock."""
+    """A clock that counts nanoseconds since `origin`, a reading of the system's monotonic clock."""
 
     def __init__(self, origin: Nanos = 0) -> None:
         self.origin = origin
 
     def now(self) -> Nanos:
-        """What this clock shows."""
+        """Return the time that this clock shows, including any injected skew."""
         return time.monotonic_ns() - self.origin
 
     def true_time(self) -> Nanos:
-        """Nanoseconds since the origin."""
+        """Return the time since the origin, without skew."""
         return time.monotonic_ns() - self.origin
 
 
 class ControllerClock(MonotonicClock):
-    """A run's time, for a controller that reads it several times a second from `start` on. While
-    the controller stands still (SIGSTOP, a machine that has no time for it) this clock does, too:
-    answers that wait for it meanwhile are not late, and no time limit is over."""
+    """The run's clock, which stops while the controller is stalled.
+
+    The controller must read it several times a second after `start`. A longer gap, for example from
+    SIGSTOP or an overloaded machine, is not counted. Responses that arrived during the gap are
+    therefore not late, and no time limit expires in it.
+    """
 
     def __init__(self) -> None:
         super().__init__()
-        self.stalled_time: Nanos = 0  # for how long it has stood still
+        self.stalled_time: Nanos = 0  # The total of the gaps that were not counted.
         self._last_reading: Nanos | None = None
         self._suspended_at_start: Nanos = 0
 
     def start(self, origin: Nanos) -> None:
-        """Count from this reading of the monotonic clock on."""
+        """Start counting from `origin`, a reading of the monotonic clock, and detect stalls."""
         self.origin, self._last_reading, self._suspended_at_start = (
             origin,
             time.monotonic_ns(),
@@ -68,19 +71,19 @@ class ControllerClock(MonotonicClock):
         return self.now()
 
     def missed_time(self) -> Nanos:
-        """For how long the controller stood still, or the whole machine was asleep."""
+        """Return how long the controller was stalled or the machine suspended since `start`."""
         return self.stalled_time + _read_suspended_time() - self._suspended_at_start
 
 
 def _read_suspended_time() -> Nanos:
-    """For how long the machine has been suspended, which the monotonic clock does not count."""
+    """Return how long the machine has been suspended, which the monotonic clock omits."""
     if not hasattr(time, "CLOCK_BOOTTIME"):
         return 0
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) - time.monotonic_ns()
 
 
 class SkewedNodeClock(MonotonicClock):
-    """A clock that shows `base_offset` ns more than true time, and what its control file says on top."""
+    """A node's clock: true time plus `base_offset` plus the skew in its control file."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -88,11 +91,11 @@ class SkewedNodeClock(MonotonicClock):
         self._slots = memoryview(bytes(24)).cast("q")
 
     def attach_control_file(self, path: Path) -> None:
-        """Read this control file from now on."""
+        """Take the clock's skew from this control file from now on."""
         self._slots = map_slots(path, 3)
 
     def unskewed_time(self) -> Nanos:
-        """The time that the clock would show if nobody had touched it."""
+        """Return the time that the clock would show without clock faults."""
         return self.true_time() + self.base_offset
 
     def now(self) -> Nanos:
@@ -104,7 +107,7 @@ class SkewedNodeClock(MonotonicClock):
 
 
 def write_clock_fault(path: str, offset: Nanos, delta: Nanos, period: Nanos) -> None:
-    """Write a clock's control file."""
+    """Set the offset and strobe in a clock's control file. A `period` of 0 disables the strobe."""
     write_slots(
         path,
         [
@@ -117,7 +120,12 @@ def write_clock_fault(path: str, offset: Nanos, delta: Nanos, period: Nanos) -> 
 
 
 class _TimerState:
-    """`deadline` is -1 when it is not set; `armed_deadline` is when the loop will look at it, or -1."""
+    """The state of one named timer.
+
+    Attributes:
+        deadline: When the timer is due, or -1 if it is not set.
+        armed_deadline: When the event loop will next check the timer, or -1 if it will not.
+    """
 
     __slots__ = ("armed_deadline", "deadline", "handle")
 
@@ -127,11 +135,12 @@ class _TimerState:
 
 
 class NamedTimers:
-    """The timers of one core, in true time. None fires early, nor after it was replaced, cancelled
-    or closed.
+    """The timers of one state machine. They run in true time, unaffected by clock faults.
 
-    A timer that is cancelled or put off leaves the loop's own where it is: a time limit set and
-    cancelled for each of thousands of operations a second costs next to nothing.
+    A timer never fires early, or after it was replaced, cancelled or closed.
+
+    Cancelling or postponing a timer leaves the event loop's timer in place. Setting and cancelling
+    a timeout for each of thousands of operations per second is therefore cheap.
     """
 
     def __init__(
@@ -143,7 +152,7 @@ class NamedTimers:
         self._timers: dict[str, _TimerState] = {}
 
     def set(self, name: str, delay: Nanos) -> None:
-        """Fire `name` after `delay` ns, in place of an earlier timer of that name."""
+        """Fire `name` after `delay` nanoseconds, replacing any timer with that name."""
         timer = self._timers.get(name)
         if timer is None:
             timer = self._timers[name] = _TimerState()
@@ -158,7 +167,7 @@ class NamedTimers:
             timer.deadline = -1
 
     def close(self) -> None:
-        """Cancel all timers, and set no more."""
+        """Cancel all timers. The caller must not set new ones."""
         for timer in self._timers.values():
             if timer.handle is not None:
                 timer.handle.cancel()
@@ -176,7 +185,7 @@ class NamedTimers:
             del self._timers[name]
             return
         now = self._clock.true_time()
-        # put off; or the loop, which counts in whole milliseconds, is early
+        # The timer was postponed, or the loop woke early because it has millisecond resolution.
         if now < timer.deadline:
             self._arm(name, timer, max(timer.deadline - now, MS))
             return

@@ -101,7 +101,8 @@ class LiveCluster(ABC):
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
         """Restart a node from its directory, or raise InfrastructureError.
 
-        With `wait_until_ready`, also wait until the node serves requests, if the cluster can detect that.
+        With `wait_until_ready`, also wait until the node serves requests, if the cluster can detect
+        that.
         """
 
     @abstractmethod
@@ -285,7 +286,7 @@ class LiveCluster(ABC):
 
     async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Perform an administrative action. Only external programs support these."""
-        raise AssertionError(f"{action!r} is for programs")
+        raise AssertionError(f"{action!r} applies only to external programs")
 
     # Attribution
 

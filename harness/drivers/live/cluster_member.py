@@ -75,7 +75,7 @@ class ClusterMember:
             TimeoutError: If the node does not respond in time.
         """
         if self.process is None:
-            raise await self.make_error(ErrorCode.NODE_CRASHED, "ended by itself")
+            raise await self.make_error(ErrorCode.NODE_CRASHED, "exited unexpectedly")
         response = self._response = asyncio.get_running_loop().create_future()
         send()
         try:

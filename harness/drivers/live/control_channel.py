@@ -1,7 +1,7 @@
-"""The control pipe: what the controller and its processes tell one another.
+"""The control pipe between the controller and its child processes, and its messages.
 
-Values go as length-prefixed msgpack over a socket pair. When the controller's end closes, a process
-ends itself.
+Messages are length-prefixed msgpack, sent over a socket pair. A child process exits when the
+controller's end closes.
 """
 
 from __future__ import annotations
@@ -20,9 +20,15 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 
 
 class ConfigureNode(Struct, frozen=True, tag=True):
-    """To a node: who it is. `peers` are the addresses and ports to reach the others by; it listens
-    at `address`, on `ports` (for nodes, for clients; 0: any). By `secret` the run's processes know
-    one another. It tells of the `triggers` that faults wait for."""
+    """To a node: its identity and configuration.
+
+    Attributes:
+        peers: The address and port at which to reach each other node.
+        address: The address to listen on.
+        ports: The ports to listen on, for peers and for clients. 0 selects a free port.
+        secret: Authenticates the run's connections.
+        triggers: The fault triggers that the node must report.
+    """
 
     node_id: NodeId
     spec: SystemSpec
@@ -37,47 +43,51 @@ class ConfigureNode(Struct, frozen=True, tag=True):
 
 
 class ActivateNode(Struct, frozen=True, tag=True):
-    """To a node: it can be reached, start the core; the run's time counts from `origin` (ns,
-    monotonic), and its clock shows `base_offset` ns more."""
+    """To a node: it is reachable, and should start its state machine.
+
+    Attributes:
+        origin: The monotonic clock at the start of the run, in nanoseconds.
+        base_offset: How far the node's clock runs ahead of the run's time, in nanoseconds.
+    """
 
     origin: int
     base_offset: int = 0
 
 
 class NodeStateRequest(Struct, frozen=True, tag=True):
-    """To a node: say what you hold."""
+    """To a node: report your state."""
 
 
 class ClockRequest(Struct, frozen=True, tag=True):
-    """To a node: say what your clock shows."""
+    """To a node: report your clock."""
 
 
 class ClockReading(Struct, frozen=True, tag=True):
-    """From a node: what its clock shows, and what it would show if nobody had touched it."""
+    """From a node: its clock's time with and without clock faults, in nanoseconds."""
 
     observed: int
     unskewed: int
 
 
 class NodeListening(Struct, frozen=True, tag=True):
-    """From a node: the ports on which it takes other nodes and clients."""
+    """From a node: the ports on which it accepts peers and clients."""
 
     peer_port: int
     client_port: int
 
 
 class NodeReady(Struct, frozen=True, tag=True):
-    """From a node: its core has started."""
+    """From a node: its state machine has started."""
 
 
 class ProcessFailed(Struct, frozen=True, tag=True):
-    """From any process: it cannot do what it was asked to do, and exits."""
+    """From any process: it could not execute a request, and will exit."""
 
     error: ErrorInfo
 
 
 class RoleReport(Struct, frozen=True, tag=True):
-    """From a node: its core has said which role it has."""
+    """From a node: the role that its state machine reported."""
 
     role: str
     epoch: int
@@ -85,33 +95,38 @@ class RoleReport(Struct, frozen=True, tag=True):
 
 
 class TriggerReport(Struct, frozen=True, tag=True):
-    """From a node: its core has said what it begins; or another moment has come, in `description`."""
+    """From a node: its state machine entered `state`, or the event in `description` occurred."""
 
     state: str
     description: str = ""
 
 
 class MembershipReport(Struct, frozen=True, tag=True):
-    """From a node: its core has said who votes."""
+    """From a node: the voting members that its state machine reported."""
 
     members: list[NodeId]
     epoch: int
 
 
 class ConnectionRejected(Struct, frozen=True, tag=True):
-    """From a node: somebody who is not of this run has connected, and was refused."""
+    """From a node: it rejected a connection from outside this run."""
 
 
 class NodeStateResponse(Struct, frozen=True, tag=True):
-    """From a node: what it holds, and how often it has synced its file."""
+    """From a node: its state, and how many times it has synced its WAL."""
 
     state: NodeState | None
     sync_count: int
 
 
 class OpenLinks(Struct, frozen=True, tag=True):
-    """To the proxy: listen at `address` for these links (source, target, port or 0 for any). By
-    `secret` the run's processes know one another."""
+    """To the proxy: listen for these links.
+
+    Attributes:
+        links: `(source, target, port)` for each link. Port 0 selects a free port.
+        address: The address to listen on.
+        secret: Authenticates the run's connections.
+    """
 
     links: list[tuple[NodeId, NodeId, int]]
     seed: str
@@ -120,13 +135,13 @@ class OpenLinks(Struct, frozen=True, tag=True):
 
 
 class LinksOpened(Struct, frozen=True, tag=True):
-    """From the proxy: the ports of the links, in the order they were given."""
+    """From the proxy: the port of each link, in the order of the request."""
 
     ports: list[int]
 
 
 class AttachNode(Struct, frozen=True, tag=True):
-    """To the proxy: a node listens here; answered by Done when every link reaches it."""
+    """To the proxy: a node listens here. Acknowledged once every link to it is connected."""
 
     node: NodeId
     address: str
@@ -135,23 +150,23 @@ class AttachNode(Struct, frozen=True, tag=True):
 
 
 class DetachNode(Struct, frozen=True, tag=True):
-    """To the proxy: a node is gone; what is sent to it is dropped."""
+    """To the proxy: a node is down, so drop the frames that are sent to it."""
 
     node: NodeId
 
 
 class UpdateLinkFault(Struct, frozen=True, tag=True):
-    """To the proxy: carry out this action; answered by Done with the counts of a Mend."""
+    """To the proxy: apply or heal a link fault. A heal is acknowledged with the fault's counts."""
 
     action: DropLinks | ShapeLinks | HealLinks
 
 
 class TrafficRequest(Struct, frozen=True, tag=True):
-    """To the proxy: what went through; answered by Done with counts."""
+    """To the proxy: report the traffic counts in the acknowledgment."""
 
 
 class ProxyAck(Struct, frozen=True, tag=True):
-    """From the proxy: the oldest request that is not answered has been carried out."""
+    """From the proxy: the oldest unacknowledged request has been executed."""
 
     counts: dict[str, int] = {}
 
@@ -186,7 +201,7 @@ class ControlChannel(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
 
     def send(self, message: Any) -> None:
-        """Send a value; it is lost where the other end is gone."""
+        """Send a message, or drop it if the pipe is closed."""
         if self._transport is not None:
             body = self._encode(message)
             self._transport.write(len(body).to_bytes(4, "big") + body)

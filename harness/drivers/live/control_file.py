@@ -1,8 +1,10 @@
-"""A control file: a few 64-bit numbers that a process maps into its memory, so that it reads them
-at no cost while others write them, and that outlive it however it ends.
+"""Control files: small arrays of integers that are shared through the file system.
 
-The words are little-endian, 8 bytes each. Whoever reads or writes them from outside needs no more
-than the file's path (`read_slots`, `write_slots`): that is done on the host where the file is.
+A process maps the file into its memory, so it can cheaply read values that other processes write.
+The values survive a crash of the process.
+
+Each slot is a little-endian signed 64-bit integer. `read_slots` and `write_slots` need only the
+file's path, so the controller can call them on the file's host.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ SLOT = struct.Struct("<q")
 
 
 def read_slots(path: str, count: int) -> list[int]:
-    """The first `count` words of a control file; nothing but zeros where there is none."""
+    """Return the first `count` slots of a control file. Missing slots or files read as zeros."""
     try:
         data = Path(path).read_bytes()
     except FileNotFoundError:
@@ -27,8 +29,7 @@ def read_slots(path: str, count: int) -> list[int]:
 
 
 def write_slots(path: str, updates: Sequence[tuple[int, int]]) -> None:
-    """Write these (place, value) pairs one after another, each atomically; the file is created if
-    it is missing."""
+    """Write `(index, value)` pairs in order, each atomically, creating the file if necessary."""
     Path(path).parent.mkdir(parents=True, exist_ok=True)
     fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
     try:
@@ -39,8 +40,7 @@ def write_slots(path: str, updates: Sequence[tuple[int, int]]) -> None:
 
 
 def map_slots(path: Path, count: int) -> memoryview:
-    """The words of a control file in this process's memory, to be read and written by place; the
-    file is made, of zeros, where there is none."""
+    """Map `count` slots of a control file into memory, creating it with zeros if necessary."""
     size = count * SLOT.size
     fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
     try:

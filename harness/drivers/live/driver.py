@@ -43,15 +43,15 @@ from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.faults.injection import run_nemesis_op
 from weaklink.harness.history.op import Op
 
-_SIGNAL_POLL_INTERVAL_S = 0.2  # seconds
-_STATUS_INTERVAL_S = 0.25  # seconds
-BASE_OPEN_FILES, OPEN_FILES_PER_NODE = 30, 2  # that the controller has open at least
+_SIGNAL_POLL_INTERVAL_S = 0.2
+_STATUS_INTERVAL_S = 0.25
+BASE_OPEN_FILES, OPEN_FILES_PER_NODE = 30, 2  # The controller needs at least this many.
 
 
 class LiveDriver:
-    """Nodes are processes, links are TCP through a proxy, faults are signals and dropped frames.
+    """Runs nodes as real processes, and injects faults with signals, proxies and packet filters.
 
-    What a plan may say to it: harness.drivers.live.options.
+    Its options are described by `LiveOptions`.
     """
 
     kind = DriverKind.LIVE
@@ -63,20 +63,25 @@ class LiveDriver:
         interpreter: InterpreterPort,
         on_status: Callable[[DriverStatus], None],
     ) -> DriverResult:
-        """Run one test. A stop signal ends it with KeyboardInterrupt, once all is reaped;
-        what `interpreter` has recorded stays. Raises InfrastructureError where the cluster cannot be
-        started, UserError for an option that is not right."""
+        """Run one test, and return its result.
+
+        Raises:
+            KeyboardInterrupt: After a stop signal, once all processes are reaped. The history that
+                `interpreter` has recorded so far remains available.
+            InfrastructureError: If the cluster cannot be started.
+            UserError: If a driver option is invalid.
+        """
         ensure_open_file_limit(
             len(all_node_ids(config.system)) * OPEN_FILES_PER_NODE + BASE_OPEN_FILES
         )
         with ensure_run_directory(config.directory) as directory, temporary_event_loop() as loop:
-            is_simulated = config.hosts == SimulatedHosts.kind  # the simulator has isolated it
+            is_simulated = config.hosts == SimulatedHosts.kind  # The simulator isolates the run.
             run = _LiveRun(config, interpreter, on_status, directory)
             return _run_in_thread(loop, run, None if is_simulated else directory)
 
 
 class _LiveRun:
-    """One run, inside the loop."""
+    """The state of one run. It is used only from the event loop."""
 
     def __init__(
         self,
@@ -95,7 +100,7 @@ class _LiveRun:
         self._injections: set[asyncio.Task[None]] = set()
 
     async def execute(self) -> DriverResult:
-        """Run from the first process to the last."""
+        """Start the cluster, run the test, collect the final states, and stop all processes."""
         self._loop = loop = asyncio.get_running_loop()
         started = time.monotonic()
         self._finished: asyncio.Future[None] = loop.create_future()
@@ -135,18 +140,18 @@ class _LiveRun:
             await self._close(earlier_error=sys.exception())
 
     async def _close(self, earlier_error: BaseException | None) -> None:
-        """End every process. Where that takes too long, what went wrong before is what is told."""
+        """Stop all processes. A timeout is reported only if there is no earlier error."""
         try:
             await self._environment.close()
         except TimeoutError:
             if earlier_error is None:
                 raise InfrastructureError(
-                    "some processes have not ended, though they were killed",
+                    "some processes did not exit after they were killed",
                     code=ErrorCode.CLEANUP_TIMEOUT,
                 ) from None
 
     async def _run_with_properties(self) -> None:
-        """Run to the end, and ask meanwhile and then for what is promised."""
+        """Run the test while polling `always` properties, then poll `eventually` properties."""
         poller = self._environment.property_poller
         if poller is None:
             await self._run_until_stop()
@@ -159,7 +164,7 @@ class _LiveRun:
         await poller.poll_eventually()
 
     async def _run_until_stop(self) -> None:
-        """Perform commands until Stop, reporting the status now and then."""
+        """Execute the interpreter's commands until it stops, and report the status periodically."""
         self._cluster.roles.start_reporting(self._on_observation)
         self._cluster.poll_triggers()
         self._execute_commands(self._interpreter.start(self._clock.now()))
@@ -176,7 +181,7 @@ class _LiveRun:
         self._finished.result()
 
     def _execute_commands(self, commands: Sequence[DriverCommand]) -> None:
-        """Carry out commands, and then those that follow from them."""
+        """Execute commands in order. Commands from reentrant calls are queued behind them."""
         self._commands.extend(commands)
         if self._is_executing:
             return
@@ -209,7 +214,7 @@ class _LiveRun:
         self._execute_commands(self._interpreter.on_wake(now))
 
     async def _inject(self, op: Op) -> None:
-        """Plan a nemesis op, carry out its actions in order, report it done."""
+        """Apply the actions of a nemesis operation in order, and report its completion."""
         coroutine = run_nemesis_op(op, self._config.nemesis, self._cluster.view(), self._rng)
         results: Sequence[ActionResult] | None = None
         try:
@@ -227,7 +232,7 @@ class _LiveRun:
             self._finished.set_exception(error)
 
     def _on_loop_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """A core, generator or checker of invariants has raised: the run is over."""
+        """End the run with an unhandled exception from a client, generator or invariant check."""
         error = context.get("exception") or RuntimeError(context["message"])
         if not self._finished.done():
             self._finished.set_exception(error)
@@ -236,15 +241,18 @@ class _LiveRun:
 def _run_in_thread(
     loop: asyncio.AbstractEventLoop, run: _LiveRun, isolated_dir: Path | None
 ) -> DriverResult:
-    """Run until the end, or until a signal comes. The loop has a thread of its own, which may leave
-    this machine's network for good (hosts/unshare.py). If `isolated_dir` is the run's directory,
-    the thread also gets private shared memory and mounts."""
+    """Execute a run in a new thread, until it finishes or a stop signal arrives.
+
+    A separate thread is needed because it may permanently enter another network namespace (see
+    hosts/unshare.py). If `isolated_dir` is the run's directory, the thread also gets private shared
+    memory and mounts.
+    """
     task = loop.create_task(run.execute())
     signalled = False
 
     def interrupt(*_: object) -> None:
         nonlocal signalled
-        if not signalled:  # once: what is being cleaned up is not to be interrupted
+        if not signalled:  # A second signal must not interrupt the cleanup.
             signalled = True
             loop.call_soon_threadsafe(task.cancel)
 
@@ -270,7 +278,7 @@ def _run_in_thread(
         except (asyncio.CancelledError, CancelledError):
             raise KeyboardInterrupt from None
         except BaseException:
-            if not future.done():  # raised in this thread, by the handler of another signal
+            if not future.done():  # The handler of another signal raised in this thread.
                 interrupt()
             raise
         finally:
@@ -287,7 +295,7 @@ def _handle_stop_signals(interrupt: Callable[..., None]) -> Iterator[None]:
         yield
         return
     signums = [signal.SIGINT, signal.SIGTERM]
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Respect nohup.
         signums.append(signal.SIGHUP)
     previous_handlers = [signal.signal(signum, interrupt) for signum in signums]
     try:

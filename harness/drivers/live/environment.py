@@ -1,4 +1,4 @@
-"""The stage of a live run: its cluster and its clients, opened together, disturbed, and closed."""
+"""The cluster and the clients of a live run, with a common lifecycle."""
 
 from __future__ import annotations
 
@@ -54,8 +54,14 @@ def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions)
 
 
 class LiveEnvironment:
-    """Whoever creates one, inside the loop, must `close` it. `completed` and `observed` take what
-    clients answer and observe."""
+    """Owns the cluster and the clients of a live run, and applies nemesis actions to them.
+
+    It must be created inside the event loop, and the creator must call `close`.
+
+    Args:
+        on_completion: Called with each operation that a client completes.
+        on_observation: Called with each history entry that is not a completion.
+    """
 
     def __init__(
         self,
@@ -74,19 +80,18 @@ class LiveEnvironment:
         self._supports = config.system.supports
 
     async def open(self) -> None:
-        """Start everything; returns when every core has started and can be reached. Raises
-        InfrastructureError."""
+        """Start the cluster and connect the clients, or raise InfrastructureError."""
         try:
             await self.cluster.open()
         except InfrastructureError:
-            if self.cluster.failed.done():  # what went wrong is a consequence of that
+            if self.cluster.failed.done():  # Report the root cause instead.
                 self.cluster.failed.result()
             raise
         if isinstance(self.cluster, ExternalCluster):
             await self.clients.connect_external(
                 self.cluster.system, self.cluster.network.routes[CLIENTS]
             )
-            self.cluster.origin = time.monotonic_ns()  # clients may have taken long to begin
+            self.cluster.origin = time.monotonic_ns()  # Starting the clients may have been slow.
             if self._properties:
                 system, direct_addresses = (
                     self.cluster.system,
@@ -104,14 +109,13 @@ class LiveEnvironment:
             )
 
     async def close(self) -> None:
-        """End every process, in whatever state it is; cancelling does not interrupt this."""
+        """Close the clients and stop all processes. Cancellation does not interrupt this."""
         self.clients.close()
         await await_shielded(self.clients.wait_closed())
         await await_shielded(self.cluster.close())
 
     async def apply_actions(self, *actions: Action) -> list[ActionResult]:
-        """Carry out actions at the same time; one that makes no sense now is skipped. Returns their
-        outcomes."""
+        """Apply actions concurrently, skipping inapplicable ones, and return their results."""
         return await asyncio.gather(*map(self._try_action, actions))
 
     async def _try_action(self, action: Action) -> ActionResult:
@@ -128,17 +132,17 @@ class LiveEnvironment:
         try:
             result = await self._apply_action(action)
         except TimeoutError:
-            return ActionResult(False, "the machine did not say that it was done")
+            return ActionResult(False, "the host did not confirm the action in time")
         except InfrastructureError as error:
             if isinstance(action, StartNode) and cluster.has_disabling_disk_fault(action.node):
                 return ActionResult(False, str(error), {"refused": 1})
             if isinstance(action, StartNode):
                 await cluster.record_node_failure(action.node, error)
-            elif isinstance(action, ClockAction):  # the node was asked, and did not answer
+            elif isinstance(action, ClockAction):  # The node did not report its clock.
                 cluster.node_failures.append(error.info)
             else:
                 cluster.infrastructure_errors.append(
-                    error.info.with_context("a fault could not be carried out")
+                    error.info.with_context("a fault could not be applied")
                 )
             return ActionResult(False, str(error))
         if result.applied:
@@ -146,10 +150,10 @@ class LiveEnvironment:
         return result
 
     async def _apply_action(self, action: Action) -> ActionResult:
-        """Carry out an action that makes sense. Clients connect to a node that has started."""
+        """Apply an applicable action. After starting a node, wait for the clients to reconnect."""
         result = await apply_action(action, self.cluster)
         if isinstance(action, StartNode):
             await self.clients.wait_for_reconnect(action.node)
             if action.wait_until_ready and action.node not in self.cluster.view().up:
-                return ActionResult(False, f"{action.node} has ended again", result.evidence)
+                return ActionResult(False, f"{action.node} exited again", result.evidence)
         return result

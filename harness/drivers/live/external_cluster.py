@@ -64,9 +64,10 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5
 
-RESTART_HINT = "Where something starts it again in that case, say so: `restart: always`"
+RESTART_HINT = "If a service manager restarts it in production, set `restart: always`"
 RELAY_WARNING = (
-    "Relays cut links instead, which programs bypass if they learn each other's real addresses"
+    "Partitions use TCP relays instead, which programs bypass if they learn each other's real "
+    "addresses"
 )
 
 
@@ -145,10 +146,11 @@ class ExternalCluster(LiveCluster):
             self.network.release_ports()
 
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
-        """Restart a node, and wait until it accepts connections or, with `wait_until_ready`, serves requests.
+        """Restart a node, and wait until it accepts connections.
 
-        Does not wait while other nodes are down or partitioned, because the node may itself wait
-        for them. The evidence is the node's version, if a fault has changed it.
+        With `wait_until_ready`, also wait until it serves requests. Does not wait while other nodes
+        are down or partitioned, because the node may itself wait for them. The evidence is the
+        node's version, if a fault has changed it.
         """
         member = self._nodes[node]
         try:
@@ -211,7 +213,7 @@ class ExternalCluster(LiveCluster):
         elif error.code == ErrorCode.PORT_IN_USE or not self._lacks_peers(member):
             await super().record_node_failure(node, error)
         else:
-            context = "others were down or cut off meanwhile"
+            context = "other nodes were down or partitioned at the time"
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
 
     # Faults
@@ -240,7 +242,10 @@ class ExternalCluster(LiveCluster):
 
     async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
         if isinstance(action, CorruptRecord):
-            return ActionResult(False, f"nobody but {self.system.name!r} knows its records")
+            return ActionResult(
+                False,
+                f"cannot corrupt a record: the file format of {self.system.name!r} is unknown",
+            )
         return await super().apply_disk_fault(action)
 
     async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
@@ -272,7 +277,7 @@ class ExternalCluster(LiveCluster):
         try:
             return await self._query_node_state(node, timeout_s)
         except Exception as error:
-            event = f"did not say what it holds ({describe_exception(error).message})"
+            event = f"did not report its state ({describe_exception(error).message})"
             raise await self._nodes[node].make_error(ErrorCode.DUMP_FAILED, event) from error
 
     async def _query_node_state(self, node: NodeId, timeout_s: float) -> NodeState | None:
@@ -301,7 +306,10 @@ class ExternalCluster(LiveCluster):
         """Return notes on the adapter, namespaces, restarted nodes and unreachable services."""
         failures = self._adapter_failures.notes()
         if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
-            message = f"nodes have no networks of their own: {self.hosts.fallback_reason}. {RELAY_WARNING}"
+            message = (
+                f"nodes run without network namespaces: {self.hosts.fallback_reason}. "
+                f"{RELAY_WARNING}"
+            )
             return (*failures, RunNote(NoteCode.NO_NETWORK_ISOLATION, message))
         restarts = self._restarter.notes()
         hints = await self.network.unreachable_service_hints(

@@ -249,7 +249,7 @@ class ExternalNetwork:
         )
         if not services:
             return ()
-        problem = f"{services} cannot be reached from the run's own network"
+        problem = f"{services} cannot be reached from the run's isolated network"
         return (f"{problem}; if it is needed, add `host_services: [{services}]` to `system`",)
 
     async def _install_loopback_nat(self) -> None:

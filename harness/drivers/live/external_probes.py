@@ -65,7 +65,7 @@ class ReadinessProbe:
                 log = await member.host.call(host_files.read_file, member.log_path)
                 if ready_text.encode() not in log:
                     raise InfrastructureError(
-                        f"its log does not say {ready_text!r}",
+                        f"its log does not contain {ready_text!r}",
                         code=ErrorCode.NODE_NOT_READY,
                         node=member.name,
                     )
@@ -105,7 +105,7 @@ class ReadinessProbe:
             # If the node has exited, any response came from another program.
             if member.process is None or member.process.exited.is_set():
                 raise await self._startup_error(
-                    member, ErrorCode.NODE_START_FAILED, f"ended before it was {state}"
+                    member, ErrorCode.NODE_START_FAILED, f"exited before it was {state}"
                 )
             if not reason:
                 self._network.open_relays(member.name, for_clients=True)
@@ -173,7 +173,7 @@ async def _failure_reason(check: Awaitable[bool]) -> str:
     """Return why a check failed (a timeout, an exception or a negative result), or ""."""
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            return "" if await check else "it says so itself"
+            return "" if await check else "its health check failed"
     except InfrastructureError as error:
         return str(error)
     except Exception as error:

@@ -83,7 +83,9 @@ class StartupSequence:
         status = await running.reap()
         if timed_out or status:
             event = (
-                f"has not ended in {timeout_s:g} s" if timed_out else f"ended with code {status}"
+                f"did not finish within {timeout_s:g} s"
+                if timed_out
+                else f"exited with code {status}"
             )
             lines, fatal_error, _ = await job.host.call(host_files.inspect_log, job.log_path)
             raise InfrastructureError(
@@ -106,6 +108,6 @@ class StartupSequence:
                 return
             except InfrastructureError as error:
                 if time.monotonic() > deadline:
-                    message = f"{name} could not be done in {timeout_s:g} s"
+                    message = f"{name} did not succeed within {timeout_s:g} s"
                     raise error.with_context(message) from None
             await asyncio.sleep(SETUP_RETRY_DELAY_S)

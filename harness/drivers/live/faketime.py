@@ -1,13 +1,15 @@
-"""The clocks of nodes that are somebody else's programs: moved by a library that they are started
-with, and only where a plan asks for it.
+"""Inject clock faults into external programs with an LD_PRELOAD library.
 
-The library (native/faketime.c) adds what a control file says to the time that a program reads. It
-reaches programs that ask the C library for the time: the JVM, Python, Redis, anything in C. It does
-not reach one that asks the kernel itself, as those written in Go do (etcd), nor one that is linked
-statically: these are refused. Another library (native/reuseport.c) has programs share their ports
-with the controller, see ports.py. All of it is files, so it runs on the node's own host. In a
-simulated world all clocks are simulated, and read the same control file
-(harness/drivers/process_sim/native/libc_shim.c).
+The library (native/faketime.c) adds the offset in a control file to the time that a program reads.
+It is loaded only if the plan has clock faults. It works for programs that get the time from libc,
+such as the JVM, Python and Redis. Go programs such as etcd bypass libc, and statically linked
+programs load no library, so both are rejected.
+
+A second library (native/reuseport.c) lets programs share their ports with the controller; see
+port_reservation.py.
+
+In simulation no library is needed: the libc shim reads the same control file (see
+harness/drivers/process_sim/native/libc_shim.c).
 """
 
 from __future__ import annotations
@@ -28,9 +30,9 @@ from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.host import HostCapabilities
 from weaklink.harness.drivers.live.native_build import ensure_built
 
-MAX_CLOCK_POLLS = 100  # times that is looked whether a program has read its clock
-CLOCK_POLL_INTERVAL_S = 0.02  # seconds
-# places of its words behind those of every clock, and how many it has
+MAX_CLOCK_POLLS = 100  # How many times to check whether a program has read its clock.
+CLOCK_POLL_INTERVAL_S = 0.02
+# The slots that follow those in clocks.py, and the total number of slots.
 READ_COUNT_SLOT, LAST_OFFSET_SLOT, SLOT_COUNT = (3, 4, 5)
 CLOCK_FILE_ENV_VAR = "WEAKLINK_CLOCK"
 
@@ -39,7 +41,7 @@ _GO_BUILDINFO_MAGIC = b"\xff Go buildinf:"
 
 
 class ExternalClocks:
-    """Moves the clocks of one run's nodes."""
+    """Injects clock faults into the external programs of one run."""
 
     def __init__(self, nemesis: Nemesis, capabilities: HostCapabilities) -> None:
         self._needs_preload = has_clock_faults(nemesis) and not capabilities.controls_clocks
@@ -47,8 +49,11 @@ class ExternalClocks:
     async def prepare_environment(
         self, member: ClusterMember, programs: Sequence[str]
     ) -> dict[str, str]:
-        """The environment in which a node that consists of these programs has to start. Raises
-        InfrastructureError where its clock cannot be moved."""
+        """Return the environment variables that a node needs for clock faults, if any.
+
+        Raises:
+            InfrastructureError: If one of the node's `programs` does not support clock faults.
+        """
         environment: dict[str, str] = {}
         for program in programs if self._needs_preload else ():
             try:
@@ -58,7 +63,7 @@ class ExternalClocks:
         return environment
 
     async def set_clock(self, action: ClockAction, member: ClusterMember) -> ActionResult:
-        """Move a program's clock; the proof is what it itself last read."""
+        """Shift or reset a program's clock. The evidence is the offset that it last observed."""
 
         async def read_clock() -> ClockReading:
             return await _wait_for_clock_read(member)
@@ -77,7 +82,7 @@ class ExternalClocks:
 
 
 async def _wait_for_clock_read(member: ClusterMember) -> ClockReading:
-    """The offset that the program sees when it next reads its clock. Raises TimeoutError."""
+    """Return the offset that the program sees at its next clock read, or raise TimeoutError."""
     initial_reads, _ = await member.host.call(read_clock_stats, member.directory)
     for _ in range(MAX_CLOCK_POLLS):
         reads, offset = await member.host.call(read_clock_stats, member.directory)
@@ -88,13 +93,17 @@ async def _wait_for_clock_read(member: ClusterMember) -> ClockReading:
 
 
 def prepare_faketime(node_dir: str, program: str) -> dict[str, str]:
-    """What a program is to find in its environment, so that it reads the clock of this node's
-    folder. Builds the library where that was not done yet. Raises InfrastructureError where the
-    program cannot be reached so, or there is no C compiler."""
+    """Return the environment variables that make `program` use a node's clock control file.
+
+    Creates the file, and builds the library on first use. Runs on the node's host.
+
+    Raises:
+        InfrastructureError: If the library cannot affect the program, or cannot be built.
+    """
     reason = preload_unsupported_reason(program)
     if reason:
         raise InfrastructureError(
-            f"the clock of {program} cannot be moved: {reason}",
+            f"cannot change the clock of {program}: {reason}",
             code=ErrorCode.CLOCK_FAULTS_UNAVAILABLE,
             program=program,
         )
@@ -106,8 +115,10 @@ def prepare_faketime(node_dir: str, program: str) -> dict[str, str]:
 
 
 def add_reuseport_preload(environment: Mapping[str, str]) -> dict[str, str]:
-    """This environment of a program, so that the program shares its ports with other sockets of its
-    user; unchanged where there is no C compiler."""
+    """Return a copy of `environment` that preloads the SO_REUSEPORT library.
+
+    The copy is unchanged if the library cannot be built.
+    """
     try:
         libraries = [
             environment.get("LD_PRELOAD", ""),
@@ -119,30 +130,31 @@ def add_reuseport_preload(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def read_clock_stats(node_dir: str) -> list[int]:
-    """How often the program has read its clock, and how far (ns) the clock was off at the last
-    reading."""
+    """Return how often a program has read its clock, and the last offset it saw, in nanoseconds."""
     counters = read_slots(str(Path(node_dir) / clocks.CLOCK_CONTROL_FILE), SLOT_COUNT)
     return [counters[READ_COUNT_SLOT], counters[LAST_OFFSET_SLOT]]
 
 
 def preload_unsupported_reason(program: str) -> str:
-    """Why a program's clock cannot be moved, or "" if it can. A script counts as its
-    interpreter."""
+    """Return why faketime cannot affect a program, or "" if it can.
+
+    For a script, its interpreter is examined.
+    """
     path = which(program)
     if path is None:
-        return "there is no such program"
+        return "the program was not found"
     data = Path(path).resolve().read_bytes()
     if data[:2] == b"#!":
         return preload_unsupported_reason(data[2:].split(None, 1)[0].decode(errors="replace"))
     if _GO_BUILDINFO_MAGIC in data:
-        return "it is written in Go, and asks the kernel itself for the time"
+        return "it is written in Go, and reads the time without libc"
     if not _is_dynamically_linked(data):
-        return "it is linked statically, and loads no library"
+        return "it is statically linked, so it ignores LD_PRELOAD"
     return ""
 
 
 def _is_dynamically_linked(data: bytes) -> bool:
-    """Whether a program (64 bits, ELF) is loaded by the dynamic loader, which preloads."""
+    """Return whether `data` is a 64-bit ELF executable that uses the dynamic loader."""
     if data[:4] != _ELF_MAGIC or data[4] != 2:
         return False
     (table_offset,) = struct.unpack_from("<Q", data, 32)

@@ -1,4 +1,7 @@
-"""Files of a node, as the controller asks for them through `Host.call`: plain data in and out."""
+"""File operations that the controller runs on a node's host through `Host.call`.
+
+Their arguments and results are plain data, so that they can be sent to a remote host.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,12 @@ from pathlib import Path
 from weaklink.harness.base.crash_report import SEARCHED_BYTES, find_fatal_error
 from weaklink.harness.base.errors import truncate_middle
 
-TAIL_BYTES = 64 << 10  # bytes of a log that are read for its last lines
-READ_CHUNK_BYTES = 256 << 10  # bytes of a file that are read at a time
+TAIL_BYTES = 64 << 10  # How much of a log is read to find its last lines.
+READ_CHUNK_BYTES = 256 << 10
 
 
 def read_tail(path: str, max_lines: int = 8) -> str:
-    """The last lines of a file, as a message shows them; long ones are shortened."""
+    """Return the last lines of a file, indented and truncated for use in an error message."""
     try:
         with open(path, "rb") as file:
             size = file.seek(0, os.SEEK_END)
@@ -40,21 +43,24 @@ def inspect_log(path: str, start: int = 0) -> tuple[str, str, int]:
 
 
 def make_directory(directory: str) -> None:
-    """Make a folder, with its parents where they are missing."""
+    """Create a directory and any missing parents."""
     Path(directory).mkdir(parents=True, exist_ok=True)
 
 
 def remove_directory(directory: str) -> int:
-    """Take a folder away with all that is in it; how many files that were."""
+    """Delete a directory tree, and return how many files it contained."""
     count = sum(len(files) for _, _, files in os.walk(directory))
     shutil.rmtree(directory, ignore_errors=True)
     return count
 
 
 def move_contents(source: str, target: str) -> None:
-    """Move all that is in a folder to another one, where nothing else is then; both are there."""
-    if os.path.islink(source):  # the files behind it are not the run's
-        raise OSError(errno.ELOOP, "a symbolic link is not followed here", source)
+    """Replace the contents of `target` with those of `source`, leaving `source` empty.
+
+    Both directories are created if they are missing.
+    """
+    if os.path.islink(source):  # It may point to files outside the run.
+        raise OSError(errno.ELOOP, "refusing to follow a symbolic link", source)
     remove_directory(target)
     make_directory(source)
     make_directory(target)
@@ -63,8 +69,10 @@ def move_contents(source: str, target: str) -> None:
 
 
 def write_private(path: str, data: bytes) -> None:
-    """Write these bytes to a file that only this user can read, since it may hold a password. Its
-    folder is created if it is missing."""
+    """Write a file that only this user can read, since it may contain a password.
+
+    Missing parent directories are created.
+    """
     Path(path).parent.mkdir(parents=True, exist_ok=True)
     Path(path).unlink(missing_ok=True)
     with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
@@ -84,7 +92,7 @@ def write_inside(directory: str, name: str, data: bytes) -> None:
 
 
 def read_file(path: str) -> bytes:
-    """The contents of a file; empty where there is none."""
+    """Return the contents of a file, or b"" if it does not exist."""
     try:
         return Path(path).read_bytes()
     except FileNotFoundError:
@@ -92,21 +100,24 @@ def read_file(path: str) -> bytes:
 
 
 def list_files(directory: str, *patterns: str) -> list[tuple[str, int]]:
-    """The files below a folder that match these patterns: the path from there, and the size."""
+    """Return the relative path and size of each file in `directory` that matches a glob pattern."""
     paths = sorted(path for pattern in patterns for path in Path(directory).glob(pattern))
     return [(str(path.relative_to(directory)), path.stat().st_size) for path in paths]
 
 
 def read_chunk(path: str, start: int) -> bytes:
-    """What a file has from a byte on, up to PART bytes."""
+    """Read up to READ_CHUNK_BYTES of a file, beginning at offset `start`."""
     with open(path, "rb") as file:
         file.seek(start)
         return file.read(READ_CHUNK_BYTES)
 
 
 def read_appended(path: str, start: int | None) -> tuple[int, bytes]:
-    """Where a log ends now, and what it has from a byte on; nothing for None. One that was emptied
-    is read from its beginning."""
+    """Read a chunk of a log from offset `start`, and return the next offset and the data.
+
+    If `start` is None, return the log's size and no data. A log that has shrunk below `start` is
+    read from its beginning.
+    """
     size = os.path.getsize(path)
     if start is None or start == size:
         return size, b""
@@ -116,12 +127,14 @@ def read_appended(path: str, start: int | None) -> tuple[int, bytes]:
 
 
 def stat_files(directory: str, with_metadata: bool) -> dict[str, list[int]]:
-    """The files below a folder by their paths from there, each with its inode, time of change and
-    size. Unless it `with_metadata` the first two are 0."""
+    """Return `[inode, mtime_ns, size]` for each file under `directory`, keyed by relative path.
+
+    Without `with_metadata`, the inode and the modification time are 0.
+    """
     stats = {}
     for parent, _, names in os.walk(directory):
         for path in (os.path.join(parent, name) for name in names):
-            with suppress(OSError):  # it is gone again
+            with suppress(OSError):  # The file has just been deleted.
                 status = os.lstat(path)
                 metadata = [status.st_ino, status.st_mtime_ns] if with_metadata else [0, 0]
                 stats[path[len(directory) + 1 :]] = [*metadata, status.st_size]
@@ -129,7 +142,7 @@ def stat_files(directory: str, with_metadata: bool) -> dict[str, list[int]]:
 
 
 def remove_if_empty(path: str) -> None:
-    """Take a file away in which nothing was ever written."""
+    """Delete a file if it exists and is empty."""
     file = Path(path)
     if file.exists() and not file.stat().st_size:
         file.unlink()

@@ -1,5 +1,7 @@
-"""The project's few C files, built at first use and kept by their source: nothing is built where no
-plan asks for it. Standard library alone, since each host builds its own."""
+"""Compile the project's C files on first use, and cache the results by source hash.
+
+Each host compiles them locally, so this module must not depend on third-party packages.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +19,20 @@ from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
 
 SOURCE_DIR = Path(__file__).with_name("native")
-BUILD_TIMEOUT_S = 60.0  # seconds
+BUILD_TIMEOUT_S = 60.0
 
 
 def ensure_built(source: str | Path, *, shared: bool = False, packages: Sequence[str] = ()) -> Path:
-    """The program, or shared library, made of one of the C files in native/, or of another one by
-    its whole path, with the flags that pkg-config has for `packages`. Raises InfrastructureError
-    that says how to get what is missing."""
+    """Return the path of the binary for a C file, compiling it if it is not cached.
+
+    Args:
+        source: A file name in native/, or an absolute path.
+        shared: Whether to build a shared library instead of an executable.
+        packages: The pkg-config packages to compile and link with.
+
+    Raises:
+        InfrastructureError: If a dependency is missing or the compilation fails.
+    """
     path = SOURCE_DIR / source
     flags = ["-O2", "-Wall", *(["-shared", "-fPIC"] if shared else [])]
     key = hashlib.sha256(path.read_bytes() + repr((flags, packages)).encode()).hexdigest()[:16]
@@ -64,8 +73,7 @@ def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
 
 
 def _compile(source: Path, binary: Path, flags: Sequence[str], packages: Sequence[str]) -> None:
-    """Compile into a temporary file, then move it into place: other processes may build at the same
-    time."""
+    """Compile to a temporary file and rename it, since other processes may build concurrently."""
     compiler = which("cc") or which("gcc")
     if compiler is None:
         raise InfrastructureError(

@@ -1,7 +1,7 @@
-"""A node's process: it gives a core its messages and timers, and carries out its effects.
+"""The process of a node, which feeds its state machine and executes the effects.
 
-Started as `python -m weaklink.harness.drivers.live.node_main NAME FD`, where FD is its end of the
-control pipe.
+It is started as `python -m weaklink.harness.drivers.live.node_main NAME FD`, where FD is its end of
+the control pipe.
 """
 
 from __future__ import annotations
@@ -47,23 +47,23 @@ from weaklink.harness.faults.triggers import RECEIVES, STATE_MACHINE_VERBS, Trig
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.runner import components
 
-# seconds that a node waits for its peers, who may be busy, before it starts
+# How long a node waits to connect to its peers, which may be busy, before it starts.
 INITIAL_CONNECT_TIMEOUT_S = 1.0
 
 
 class NodeRuntime:
-    """One incarnation of a node.
+    """Runs one incarnation of a node's state machine.
 
-    A Persist is handed to the disk and the core goes on taking inputs; whatever it then wants to
-    send or say waits, in order, until the record is durable. Timers are set at once: they are seen
-    by nobody else, and what they lead to waits its turn.
+    A Persist effect is written asynchronously while the state machine keeps receiving inputs. Later
+    sends and reports are deferred, in order, until the record is durable. Timers are set
+    immediately, because they are not externally visible and their effects are deferred as well.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._clock = SkewedNodeClock()
         self._timers = NamedTimers(loop, self._clock, self._on_timer)
-        # an int: a disk's mark
+        # An int is a barrier: the WAL sequence number that later entries wait for.
         self._deferred: deque[Send | ReportState | control_channel.NodeStateResponse | int] = (
             deque()
         )
@@ -77,7 +77,6 @@ class NodeRuntime:
         )
 
     def _on_control_message(self, request: control_channel.ToNode) -> None:
-        """Carry out an order of the controller."""
         if isinstance(request, control_channel.ConfigureNode | control_channel.ActivateNode):
             coroutine = (
                 self._configure(request)
@@ -98,7 +97,7 @@ class NodeRuntime:
             )
 
     async def _configure(self, request: control_channel.ConfigureNode) -> None:
-        """Build the core, open the file, listen."""
+        """Build the state machine, open the WAL, and start listening."""
         system = components.build_system(request.spec, is_trusted=True)
         node_id = self._node_id = request.node_id
         assert isinstance(system, StateMachineSystem)
@@ -125,11 +124,11 @@ class NodeRuntime:
         except InfrastructureError as error:
             self.channel.send(control_channel.ProcessFailed(error.info))
             return
-        gc.freeze()  # what is built now stays: the collector need not look at it again
+        gc.freeze()  # These objects are permanent, so the collector can skip them.
         self.channel.send(control_channel.NodeListening(*ports))
 
     async def _activate(self, request: control_channel.ActivateNode) -> None:
-        """Start the core with what is in the file."""
+        """Connect to the peers, and start the state machine with the records from the WAL."""
         assert self._state_machine is not None
         await self._transport.connect()
         self._clock.origin, self._clock.base_offset = request.origin, request.base_offset
@@ -164,7 +163,8 @@ class NodeRuntime:
         deferred = self._deferred
         for effect in effects:
             kind = type(effect)
-            if self._triggers and not (deferred and kind is Send):  # which is told when it leaves
+            # A deferred Send triggers later.
+            if self._triggers and not (deferred and kind is Send):
                 self._triggers.on_effect(self._node_id, effect)
             if kind is Send:
                 if deferred:
@@ -190,7 +190,7 @@ class NodeRuntime:
     def _emit_or_defer(
         self, effect: Send | ReportState | control_channel.NodeStateResponse
     ) -> None:
-        """Carry out an effect now, or when all records before it are durable."""
+        """Emit an effect now, or defer it until all earlier records are durable."""
         if self._deferred:
             self._deferred.append(effect)
         elif isinstance(effect, Send):
@@ -213,7 +213,7 @@ class NodeRuntime:
                 self.channel.send(report)
 
     def _on_durable(self, sequence: int) -> None:
-        """Carry out what waited for the records up to `sequence`, which are durable now."""
+        """Emit the deferred effects that waited for the records up to `sequence`."""
         deferred = self._deferred
         ready: list[Any] = []
         while deferred:
@@ -224,7 +224,7 @@ class NodeRuntime:
                 deferred.popleft()
             else:
                 ready.append(deferred.popleft())
-        # `_do` does it now only while nothing is held
+        # `_emit_or_defer` emits only while the queue is empty, so swap it out temporarily.
         remaining, self._deferred = (deferred, deque())
         for effect in ready:
             self._emit_or_defer(effect)
@@ -237,7 +237,7 @@ class NodeRuntime:
 
 def main() -> None:
     """Run one node until killed, or until the control pipe closes."""
-    # The disk's thread must not wait 5 ms for the interpreter's lock each time a write is durable.
+    # Otherwise the WAL thread would wait up to 5 ms for the GIL after each sync.
     sys.setswitchinterval(0.0005)
     child_runtime.run_child_process(
         lambda: (NodeRuntime(asyncio.get_running_loop()).channel, None), int(sys.argv[2])
@@ -245,8 +245,10 @@ def main() -> None:
 
 
 class NodeTransport:
-    """Everything a node sends and hears. `peers` are the places to reach the others at: their own,
-    or the proxy's for its links to them."""
+    """A node's connections to its peers and clients.
+
+    `peers` holds each peer's real address, or the proxy's address for the link to it.
+    """
 
     def __init__(
         self,
@@ -266,9 +268,8 @@ class NodeTransport:
         self._client_connection: FramedConnection | None = None
 
     async def listen(self, address: str, ports: tuple[int, int]) -> tuple[int, int]:
-        """Take connections; the two ports (nodes, clients) it really has. Raises
-        InfrastructureError."""
-        purpose = f"node {self._node_id} asked for it"
+        """Listen for peers and clients and return the ports, or raise InfrastructureError."""
+        purpose = f"node {self._node_id} needs it"
         peer_port = await self._listener.listen(
             self._create_connection, (address, ports[0]), purpose
         )
@@ -278,12 +279,12 @@ class NodeTransport:
         return peer_port, client_port
 
     async def connect(self) -> None:
-        """Connect to all peers; to those that cannot be reached at once, as soon as they can."""
+        """Connect to all peers. Unreachable ones are retried in the background."""
         for peer, address in self._peers.items():
             self._peer_streams[peer] = ReconnectingStream(
                 self._listener.secret, address, self._codec, self._on_message
             )
-        with contextlib.suppress(TimeoutError):  # behind a cut link nobody even refuses
+        with contextlib.suppress(TimeoutError):  # Across a partition, an attempt gets no response.
             async with asyncio.timeout(INITIAL_CONNECT_TIMEOUT_S):
                 await asyncio.gather(
                     *(connection.wait_first_attempt() for connection in self._peer_streams.values())

@@ -1,4 +1,4 @@
-"""Questions that promises depend on: asked while a run goes on, and when its faults are over."""
+"""Run the queries of a plan's properties, during the run and after all faults are healed."""
 
 from __future__ import annotations
 
@@ -17,17 +17,22 @@ from weaklink.harness.contracts.properties import AcknowledgedOps, PropertyKind,
 from weaklink.harness.drivers.live.clocks import MonotonicClock
 from weaklink.harness.history.op import INFO, OK, PROPERTY_F, Op, observation
 
-QUERY_TIMEOUT_S = 10.0  # seconds for an answer
-MAX_CONCURRENT_QUERIES = 10  # questions of one promise that are open at a time
-MAX_DEADLINE_FACTOR = 10  # times as long as a plan says, for who catches up
-MIN_POLL_INTERVAL_S = 0.5  # seconds until a promise is asked for again that does not hold yet
-# or this share of the time that has passed: a simulated wait costs only its questions
+QUERY_TIMEOUT_S = 10.0
+MAX_CONCURRENT_QUERIES = 10  # For each property.
+MAX_DEADLINE_FACTOR = 10  # Progress extends the deadline to at most this multiple of `within`.
+MIN_POLL_INTERVAL_S = 0.5  # Between polls of an `eventually` property that does not hold yet.
+# The interval grows to this fraction of the elapsed time. In simulation, waiting is free and only
+# the queries take real time.
 BACKOFF_FRACTION = 0.2
 
 
 class PropertyPoller:
-    """Asks at these `places`, where no fault keeps it from the nodes. `observed` takes each answer
-    as a line of the history."""
+    """Polls the properties of a run.
+
+    Args:
+        addresses: Node addresses that bypass all injected faults.
+        on_observation: Called with each result, as an entry for the history.
+    """
 
     def __init__(
         self,
@@ -42,13 +47,13 @@ class PropertyPoller:
         self._acknowledged, self._op_count = AcknowledgedOps(), 0
 
     def on_completion(self, op: Op) -> None:
-        """Take note of what a client was told."""
+        """Record an acknowledged or indeterminate client operation for later queries."""
         if op.is_client and op.type in (OK, INFO):
             self._op_count += 1
             self._acknowledged.record(op.f, self._op_count, op.value, is_acknowledged=op.type == OK)
 
     async def poll_always(self) -> None:
-        """Ask again and again for what always has to hold, until this is cancelled."""
+        """Poll each `always` property at its interval until cancelled."""
         always = [prop for prop in self._properties if prop.kind is PropertyKind.ALWAYS]
         await asyncio.gather(*map(self._poll_forever, always))
 
@@ -58,8 +63,10 @@ class PropertyPoller:
             await asyncio.sleep(prop.every / SECOND)
 
     async def poll_eventually(self) -> None:
-        """Ask for what has to hold in the end, until it does or its time is over. Then ask once
-        more for what always has to hold: work is often done twice while a system catches up."""
+        """Poll each `eventually` property until it holds or its deadline passes.
+
+        Then query each `always` property once more, because a recovering system often repeats work.
+        """
         eventual = [prop for prop in self._properties if prop.kind is PropertyKind.EVENTUALLY]
         clock_task = asyncio.create_task(self._keep_clock_running())
         try:
@@ -71,7 +78,7 @@ class PropertyPoller:
             clock_task.cancel()
 
     async def _keep_clock_running(self) -> None:
-        """A run's clock stops unless it is read often, and now no client reads it."""
+        """Read the clock regularly, since it would treat a gap in the readings as a stall."""
         while True:
             self._clock.now()
             await asyncio.sleep(MIN_POLL_INTERVAL_S)
@@ -84,7 +91,7 @@ class PropertyPoller:
             if "error" not in observation.value:
                 violation = prop.find_violation(observation.value["answer"], self._acknowledged)
             now = self._clock.now()
-            # whoever catches up is not late yet
+            # Extend the deadline while the system makes progress.
             if violation and violation.missing_count < fewest_missing:
                 deadline = min(now + prop.within, started + MAX_DEADLINE_FACTOR * prop.within)
                 fewest_missing = violation.missing_count
@@ -99,12 +106,12 @@ class PropertyPoller:
             )
 
     async def _observe_property(self, prop: QueryProperty) -> Op:
-        """Ask once; the line that says what came of it."""
+        """Query a property once, and return a history entry with the result or the error."""
         started = self._clock.now()
         fields = {"promise": prop.name, "asked": started}
         try:
             return observation(PROPERTY_F, {**fields, "answer": await self._run_queries(prop)})
-        except Exception as error:  # whatever a library raises
+        except Exception as error:  # A client library can raise anything.
             return observation(PROPERTY_F, {**fields, "error": format_client_error(error)})
 
     async def _run_queries(self, prop: QueryProperty) -> Any:

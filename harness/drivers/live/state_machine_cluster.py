@@ -176,7 +176,7 @@ async def _request(member: ClusterMember, request: Any, timeout_s: float) -> Any
         response = await member.request(send, timeout_s)
     except TimeoutError:
         if isinstance(request, control_channel.NodeStateRequest):
-            code, event = ErrorCode.DUMP_FAILED, "not done with its dump"
+            code, event = ErrorCode.DUMP_FAILED, "did not report its state"
         elif isinstance(request, control_channel.ClockRequest):
             code, event = ErrorCode.NODE_UNRESPONSIVE, "did not report its clock"
         else:

@@ -52,7 +52,7 @@ HARNESS_CLIENT_ID = "c1000000"
 DATA_DIR_ENV_VAR = "WEAKLINK_DATA"
 NODE_DOWN_CODE = 1  # The error code of a request to a node that is down.
 LINKS_UNUSED_NOTE = (
-    "nodes never sent one another a message, so faults of the links between them changed nothing"
+    "the nodes never sent each other a message, so faults on the links between them had no effect"
 )
 
 # Takes the node, the client and the message.
@@ -86,7 +86,7 @@ class StdioCluster(LiveCluster):
         self._message_log.close()
 
     def connect(self, node: NodeId, on_response: ResponseCallback) -> StdioConnection:
-        """Return the clients' connection to a node. `on_response` gets the responses of all nodes."""
+        """Return the clients' connection to a node. `on_response` serves all nodes."""
         self._on_response = on_response
         return StdioConnection(partial(self._send_request, node))
 
@@ -121,10 +121,9 @@ class StdioCluster(LiveCluster):
             RunNote(NoteCode.LINKS_UNUSED, LINKS_UNUSED_NOTE),
         ) * self._memory_fabric.faulted_links_unused
 
-    # --- messages
+    # Messages
 
     def _send_request(self, node: NodeId, client: NodeId, body: MessageBody) -> None:
-        """A client asks."""
         line = json.encode(StdioMessage(client, node, body))
         deliver = partial(self._deliver_request, node, client, body, line)
         self._memory_fabric.transmit((CLIENTS, node), 0, InFlightMessage(client, line, deliver))
@@ -132,7 +131,7 @@ class StdioCluster(LiveCluster):
     def _deliver_request(
         self, node: NodeId, client: NodeId, body: MessageBody, line: bytes
     ) -> bool:
-        """A request has arrived; where the program is down, it is refused as a connection is."""
+        """Deliver a client's request. If the node is down, send an error and return False."""
         if self._deliver_to_node(node, body, line):
             return True
         response = {"type": "error", "code": NODE_DOWN_CODE, "text": f"{node} is down"}
@@ -143,7 +142,7 @@ class StdioCluster(LiveCluster):
     def _deliver_to_node(
         self, node: NodeId, body: MessageBody, line: bytes, *, immediate: bool = False
     ) -> bool:
-        """A message has arrived; nobody hears it where the program is down."""
+        """Write a message to a node's stdin, or return False if the node is down."""
         if self._nodes[node].process is None:
             return False
         self._launcher.stdin[node].write_or_queue(line, immediate=immediate)
@@ -151,7 +150,7 @@ class StdioCluster(LiveCluster):
         return True
 
     def _on_stdout_line(self, member: ClusterMember, line: bytes) -> None:
-        """A program has written a line."""
+        """Parse a line from a node's stdout, and route it or complete the handshake request."""
         try:
             message = json.decode(line, type=StdioMessage)
         except JSON_DECODE_ERRORS as error:
@@ -165,8 +164,11 @@ class StdioCluster(LiveCluster):
             member.resolve_request(message.body)
 
     def _route_message(self, source: NodeId, message: StdioMessage, line: bytes) -> bool:
-        """Take a message to whom it is for; False where there is no such name. `source` wrote it,
-        and may have done so in a client's name, whose request it passes on."""
+        """Send a message towards its destination, or return False if that does not exist.
+
+        `source` is the node or service that wrote it. This differs from `message.src` when a node
+        forwards a client's request.
+        """
         target = message.dest
         if target in self._nodes:
             is_service_reply = source in self._services
@@ -188,12 +190,11 @@ class StdioCluster(LiveCluster):
         return True
 
     def _deliver_to_client(self, source: NodeId, message: StdioMessage) -> bool:
-        """An answer has arrived at a client."""
         self._on_response(source, message.dest, message.body)
         return True
 
     def _deliver_to_service(self, request: StdioMessage) -> bool:
-        """A request has arrived at a service."""
+        """Let a service handle a request, and route its response."""
         service, body = self._services[request.dest], request.body
         reply = {**service.handle_request(request.src, body), "in_reply_to": body.get("msg_id")}
         response = StdioMessage(request.dest, request.src, reply)
@@ -203,7 +204,7 @@ class StdioCluster(LiveCluster):
     def _log_message(
         self, in_flight: InFlightMessage, sent_at: Nanos, ended_at: Nanos, is_lost: bool
     ) -> None:
-        """Write down what became of a message, once the run has started."""
+        """Record a message's delivery or loss in the message log, once the run has started."""
         if self.origin:
             start = self.origin + self._options.warmup + self.stalled_time
             self._message_log.write(
@@ -214,11 +215,11 @@ class StdioCluster(LiveCluster):
         return self._system.sample_latency(self._latency_rng)
 
     def _report_protocol_error(self, member: ClusterMember, line: bytes, reason: str) -> None:
-        """A program wrote what is no message: the run says so, once of each node."""
+        """Report an invalid line on a node's stdout, at most once for each node."""
         text = (
-            f"node {member.name} wrote a line that is no message ({reason}): "
-            f"{truncate_middle(line.decode(errors='replace'))!r}. Standard output is for messages, "
-            "standard error for everything else"
+            f"node {member.name} wrote a line that is not a valid message ({reason}): "
+            f"{truncate_middle(line.decode(errors='replace'))!r}. Standard output is for "
+            "messages; write logs to standard error"
         )
         error = InfrastructureError(text, code=ErrorCode.NODE_PROTOCOL_ERROR, node=member.name)
         if not member.fail_request(error) and member.name not in self._nodes_with_protocol_errors:
@@ -305,20 +306,20 @@ class StdioLauncher:
 
 
 class StdioConnection:
-    """The clients' connection with a node, as Clients have it."""
+    """The clients' connection to a stdio node, with the interface that `LiveClientPool` needs."""
 
     def __init__(self, send: Callable[[NodeId, MessageBody], None]) -> None:
         self.send = send
 
     async def wait_connected(self) -> None:
-        """Nothing to wait for: a pipe is always there."""
+        """Return immediately, because a pipe needs no connection setup."""
 
     def close(self) -> None:
-        """There is nothing to close."""
+        """Do nothing, because the cluster owns the pipes."""
 
 
 class StdoutReader(asyncio.Protocol):
-    """What a program writes, line by line."""
+    """Calls `on_line` with each non-blank line that a program writes."""
 
     def __init__(self, on_line: Callable[[bytes], None]) -> None:
         self._on_line = on_line
@@ -332,8 +333,11 @@ class StdoutReader(asyncio.Protocol):
 
 
 class StdinWriter:
-    """What a program reads. Until it has answered all greetings, messages wait; but for those that
-    it may need for its answer, once it has been greeted."""
+    """Writes lines to a program's stdin, and queues them until its handshake is complete.
+
+    Once the handshake has begun, `immediate` lines bypass the queue, because the program may need
+    them to respond.
+    """
 
     def __init__(self, pipe: asyncio.WriteTransport) -> None:
         self._pipe = pipe
@@ -341,32 +345,35 @@ class StdinWriter:
         self._backlog: list[bytes] | None = []
 
     def write_now(self, line: bytes) -> None:
-        """Write a line at once."""
+        """Write a line, bypassing the queue."""
         self._handshake_started = True
         if not self._pipe.is_closing():
             self._pipe.write(line + b"\n")
 
     def write_or_queue(self, line: bytes, *, immediate: bool) -> None:
-        """Write a line, or keep it until `open`."""
+        """Write a line, or queue it until `flush_backlog` if the handshake is not complete."""
         if self._backlog is None or (immediate and self._handshake_started):
             self.write_now(line)
         else:
             self._backlog.append(line)
 
     def flush_backlog(self) -> None:
-        """Write all that has waited."""
+        """Write all queued lines, and stop queueing."""
         backlog, self._backlog = self._backlog or (), None
         for line in backlog:
             self.write_now(line)
 
     def close(self) -> None:
-        """Close the pipe."""
         self._pipe.abort()
 
 
 class InFlightMessage(NamedTuple):
-    """A message on its way, a `line` written `sender` somebody. `deliver` is called when it arrives, be
-    it never, later or twice; it returns whether anybody heard it."""
+    """A message in transit.
+
+    Attributes:
+        deliver: Called for each copy that arrives, so possibly never or twice. Returns whether the
+            recipient was up.
+    """
 
     sender: NodeId
     line: bytes
@@ -374,9 +381,12 @@ class InFlightMessage(NamedTuple):
 
 
 class InMemoryFabric(NetworkFabric):
-    """A fabric in the controller's memory, where nothing has an address. `log` takes what became of
-    each message: when it was sent, when it arrived or was lost (readings of the monotonic clock),
-    and whether it was lost."""
+    """A fabric that passes messages within the controller's process, without addresses.
+
+    Args:
+        log: Called with each message, its send time, the time of its arrival or loss, and whether
+            it was lost. The times are readings of the monotonic clock.
+    """
 
     kind = "pipes"
 
@@ -385,14 +395,14 @@ class InMemoryFabric(NetworkFabric):
     ) -> None:
         self._random, self._log = rng.random, log
         self._link_faults = LinkFaults()
-        # latest arrival so far, of links that are disturbed
+        # The latest scheduled arrival on each link with faults.
         self._last_arrival: dict[DirectedLink, Nanos] = {}
         self._used_links: set[DirectedLink] = set()
         self._faulted_links: set[DirectedLink] = set()
         self._peer_message_count = 0
 
     def transmit(self, link: DirectedLink, latency: Nanos, in_flight: InFlightMessage) -> None:
-        """Take a message to the link's other end."""
+        """Deliver a message over a link after `latency`, subject to the link's faults."""
         self._peer_message_count += CLIENTS not in link
         self._used_links.add(link)
         now = time.monotonic_ns()
@@ -400,7 +410,7 @@ class InMemoryFabric(NetworkFabric):
         copy_delays: Sequence[int] = [0]
         if shapes := self._link_faults.rules_for(*link).shaping_faults:
             arrival, copy_delays, may_reorder = apply_link_faults(shapes, arrival, self._random)
-            if not may_reorder:  # as in TCP
+            if not may_reorder:  # Preserve FIFO order, as TCP does.
                 self._last_arrival[link] = arrival = max(arrival, self._last_arrival.get(link, 0))
         if not copy_delays:
             self._log(in_flight, now, arrival, True)
@@ -419,22 +429,21 @@ class InMemoryFabric(NetworkFabric):
         self._log(in_flight, sent_at, ended_at, not is_delivered)
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Put it in force, on all its links."""
         self._faulted_links.update(action.links)
         self._link_faults.add(action)
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """End what is in force under this tag; its counts. What is late arrives when it was to."""
+        """Heal a fault, and return its counts. Delayed messages keep their arrival times."""
         links = self._link_faults.active[tag].action.links
         counts = self._link_faults.heal(tag)
-        # A program that does without a link is not to blame that its fault changed nothing.
+        # If the program never uses these links, a fault without effect is not an error.
         return counts or ({"unused": len(links)} if self._used_links.isdisjoint(links) else {})
 
     @property
     def faulted_links_unused(self) -> bool:
-        """Whether links were disturbed, and none of them was ever used."""
+        """Whether some links had faults, and none of them ever carried a message."""
         return bool(self._faulted_links) and self._used_links.isdisjoint(self._faulted_links)
 
     async def collect_traffic(self) -> dict[str, int]:
-        """How many messages were sent from nodes to nodes and services, and back."""
+        """Return the number of messages among nodes and services, excluding those of clients."""
         return {"messages_between_nodes": self._peer_message_count}

@@ -78,7 +78,9 @@ class NodeSupervisor:
     async def spawn(self, member: ClusterMember, launcher: NodeLauncher) -> None:
         """Start a node's process and monitor it, or raise InfrastructureError."""
         if self._closed:
-            raise InfrastructureError("the run is over", code=ErrorCode.RUN_CLOSED)
+            raise InfrastructureError(
+                "cannot start a node: the run has ended", code=ErrorCode.RUN_CLOSED
+            )
         if not member.incarnation:
             await launcher.reset(member)
         self.run_in_background(self._monitor(member, await launcher.launch(member), launcher))
@@ -156,7 +158,7 @@ class NodeSupervisor:
         member.out_of_space = await launcher.ran_out_of_space(member, code)
         status = f"signal {-code}" if code < 0 else f"exit code {code}"
         error = await member.make_error(
-            ErrorCode.NODE_CRASHED, f"ended by itself ({status})", exit_status=code
+            ErrorCode.NODE_CRASHED, f"exited unexpectedly ({status})", exit_status=code
         )
         is_accounted_for = member.fail_request(error) or member.out_of_space
         await self._on_exit(member, None if is_accounted_for else error)
@@ -182,7 +184,7 @@ class AutoRestarter:
         return [
             RunNote(
                 NoteCode.NODE_RESTARTED,
-                f"{node} ended by itself and was started again, {pluralize(count, 'time')}",
+                f"{node} exited unexpectedly and was restarted {pluralize(count, 'time')}",
             )
             for node, count in self._restarts.items()
         ]

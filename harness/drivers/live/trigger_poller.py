@@ -1,8 +1,8 @@
-"""Looking at a program's log and files again and again, for the moments that faults wait for.
+"""Poll a program's log and files for the events that trigger faults.
 
-So a fault comes some milliseconds late, and a file that is gone again by then is missed. In a
-simulated world, programs in Python need none of this: they stop at the very moment
-(harness/drivers/process_sim/driver.py).
+Polling delays a fault by a few milliseconds, and misses files that exist only briefly. Simulated
+Python programs are not polled: they stop at the exact event (see
+harness/drivers/process_sim/driver.py).
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, TriggerSet
 from weaklink.harness.history.node_state import NodeId
 
-MIN_POLL_INTERVAL_S = 0.002  # seconds between two looks, at least
-MAX_DUTY_CYCLE = 0.05  # of the controller's time that the looks at one node may take
+MIN_POLL_INTERVAL_S = 0.002
+MAX_DUTY_CYCLE = 0.05  # The fraction of the controller's time that polling one node may take.
 
 
 async def poll_triggers(
@@ -31,22 +31,25 @@ async def poll_triggers(
     is_active: Callable[[], bool],
     capabilities: HostCapabilities,
 ) -> None:
-    """Tell `triggers` what a node logs and writes from now on, while it `is_active`. Never returns."""
+    """Report a node's new log output and file changes to `triggers`. Never returns.
+
+    Files are polled only while `is_active()` is true.
+    """
     log_path, data_dir = (
         os.path.join(host.node_directory(node), name) for name in ("node.log", "data")
     )
-    log_offset: int | None = None  # bytes of the log
+    log_offset: int | None = None  # In bytes.
     previous: dict[str, list[int]] | None = None
     while True:
         started = time.monotonic()
-        with suppress(InfrastructureError):  # its host is gone, which is news from elsewhere
+        with suppress(InfrastructureError):  # A lost host is reported elsewhere.
             if triggers.has_verb(LOGS):
                 log_offset, appended = await host.call(
                     host_files.read_appended, log_path, log_offset
                 )
                 try:
                     triggers.on_log_output(node, appended)
-                except PatternTimeoutError as error:  # no task awaits this one: end the run
+                except PatternTimeoutError as error:  # No task awaits this one, so end the run.
                     context = {"message": str(error), "exception": error}
                     asyncio.get_running_loop().call_exception_handler(context)
                     return

@@ -106,7 +106,7 @@ def test_startup_crash_is_reported_with_node_log_tail(
             directory=tmp_path / "run",
         )
     text = str(error.value)
-    assert text.startswith("node n2 ended by itself (exit code 1); last lines of ")
+    assert text.startswith("node n2 exited unexpectedly (exit code 1); last lines of ")
     assert str(tmp_path / "run" / "n2" / "node.log") in text
     assert "RuntimeError: no luck today" in text
 
@@ -115,7 +115,7 @@ def test_port_in_use_error_names_the_requester(ports: list[int], tmp_path: Path)
     with socket.create_server(("127.0.0.1", ports[0])):
         with pytest.raises(InfrastructureError) as error:
             tell(LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": ports[0]})
-    requester = "the proxy asked for it for the link clients -> n1"
+    requester = "the proxy needs it for the link clients -> n1"
     assert str(error.value) == f"port {ports[0]} is in use: {requester}"
 
 

@@ -151,7 +151,7 @@ def test_port_taken_during_restart_gives_unknown_verdict(
     crash_check = result.results["node-crashes"]
     assert (result.exit, crash_check.verdict) == (EXIT_UNKNOWN, "unknown")
     assert crash_check.cause.startswith(
-        f"port {ports[0]} was taken by user {os.getuid()} while n1 was down: node n1 ended"
+        f"port {ports[0]} was taken by user {os.getuid()} while n1 was down: node n1 exited"
     )
     rechecked = recheck_run(result.folder)
     assert {name: check.verdict for name, check in rechecked.outcomes.items()} == {
@@ -220,7 +220,7 @@ def test_port_in_use_is_reported(
         sock.listen()
         plan = replace_fields(tiny_plan, driver_options={"base_port": ports[0]})
         with pytest.raises(
-            InfrastructureError, match=rf"port {ports[0]} is in use: node n1 asked for it"
+            InfrastructureError, match=rf"port {ports[0]} is in use: node n1 needs it"
         ):
             run(plan, tmp_path)
     assert not find_processes(run_token)
@@ -236,7 +236,7 @@ def test_exit_before_ready_is_reported_with_node_output(
     broken.write_text("import sys; sys.exit('it had enough')")
     monkeypatch.setattr(module, "SERVER", broken)
     with pytest.raises(
-        InfrastructureError, match=r"(?s)n1 ended before it was ready.*it had enough"
+        InfrastructureError, match=r"(?s)n1 exited before it was ready.*it had enough"
     ):
         run(tiny_plan, tmp_path)
     assert not find_processes(run_token)
@@ -277,7 +277,7 @@ def test_database_partition_requires_network_namespaces(
     )
     assert not build.find_plan_errors(partition_plan)
     with pytest.raises(
-        InfrastructureError, match=r"nodes cannot have networks of their own: the kernel sa"
+        InfrastructureError, match=r"cannot create network namespaces for the nodes: the kernel sa"
     ):
         run_plan(partition_plan, RunOptions(results_dir=tmp_path))
 

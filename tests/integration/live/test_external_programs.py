@@ -114,7 +114,7 @@ def test_unmatched_log_healthcheck_is_reported(
     plan = load_plan(PLAN)
     options = {**plan.system.options, "healthcheck": {"log": "elected"}, "startup_timeout": "1s"}
     with pytest.raises(
-        InfrastructureError, match=r"not ready in 1 s \(its log does not say 'elected'\)"
+        InfrastructureError, match=r"not ready in 1 s \(its log does not contain 'elected'\)"
     ):
         run_until_conclusive(
             replace(plan, system=ComponentSpec(plan.system.name, options)), tmp_path
@@ -191,7 +191,7 @@ def test_wrong_port_and_missing_script_are_diagnosed(
     }
     plan = {"system": system, "nodes": 1, "driver": "live", "workload": "register"}
     with pytest.raises(
-        InfrastructureError, match=r"it listens at port \d+, and not at \d+, which it was"
+        InfrastructureError, match=r"it listens on port \d+ instead of its assigned port \d+"
     ):
         weaklink.run(plan)
     system["command"] = [sys.executable, "dead.py", "{client}"]

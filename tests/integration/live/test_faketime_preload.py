@@ -123,8 +123,10 @@ def test_programs_that_ignore_ld_preload_are_rejected(tmp_path: Path) -> None:
     go.write_bytes(Path(sys.executable).resolve().read_bytes() + b"\xff Go buildinf:")
     go.chmod(0o755)
     assert "Go" in preload_unsupported_reason(str(go))
-    assert preload_unsupported_reason("no-such-program-here") == "there is no such program"
-    with pytest.raises(InfrastructureError, match="cannot be moved: it is written in Go"):
+    assert preload_unsupported_reason("no-such-program-here") == "the program was not found"
+    with pytest.raises(
+        InfrastructureError, match=r"cannot change the clock of .*: it is written in Go"
+    ):
         prepare_faketime(str(tmp_path / "n1"), str(go))
 
 

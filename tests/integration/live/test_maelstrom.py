@@ -225,7 +225,7 @@ def test_node_may_call_service_before_init_response(tmp_path: Path) -> None:
         ("import sys; sys.exit('no database')", r"exit code 1\).*\n.*no database"),
         (
             "print('hello', flush=True); input(); input()",
-            "wrote a line that is no message.*'hello'",
+            "wrote a line that is not a valid message.*'hello'",
         ),
     ],
 )

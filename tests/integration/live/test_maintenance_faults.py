@@ -64,7 +64,7 @@ def test_no_op_upgrade_is_reported_as_not_applied(tmp_path: Path) -> None:
     plan = replace(plan, time_limit=SECOND)
     result = run_plan(plan, RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES))
     assert result.results["faults-applied"].verdict == "unknown"
-    assert "n2 would be started as before" in str(result.results["faults-applied"].cause)
+    assert "do not change how n2 is started" in str(result.results["faults-applied"].cause)
 
 
 def test_restore_loses_only_writes_after_backup(
@@ -86,7 +86,7 @@ def test_failed_exec_command_is_reported(tmp_path: Path) -> None:
     fault = {"fault": "exec", "command": ["sh", "-c", script], "at": "1s"}
     result = run_with_fault(tmp_path, fault)
     assert result.results["node-crashes"].verdict == "invalid"
-    assert "ended with code 3" in str(result.results["node-crashes"].cause)
+    assert "exited with code 3" in str(result.results["node-crashes"].cause)
     assert result.results["linearizable"].verdict == "valid"
 
 

@@ -202,10 +202,13 @@ def test_packet_filter_rejects_delay_and_reorder_without_netem(
         (outcome,) = yield InjectActions((ShapeLinks("a", N1_TO_N2, delay=MS, reorder=0.1),))
         assert not outcome.applied
         first, second = outcome.reason.split("; ")
-        assert first == "the packet filter can cut and lose, but knows no delay, reorder"
+        assert (
+            first
+            == "the packet filter can only drop packets, so netem is required for delay, reorder"
+        )
         assert second.startswith("namespace n1 has no netem (sh: ")
         assert second.endswith(
-            "tc: not found): it takes a kernel with sch_netem, ifb, cls_flower and act_mirred, "
+            "tc: not found): it requires a kernel with sch_netem, ifb, cls_flower and act_mirred, "
             "and iproute2"
         )
 
@@ -245,7 +248,7 @@ def test_missing_nft_falls_back_to_proxy_unless_plan_requires_nft(
     with pytest.raises(InfrastructureError) as error:
         run_in_namespaces(empty_scenario, tmp_path / "b")
     assert str(error.value) == (
-        "hosts: namespaces: links cannot be disturbed here: namespace n1: there is no program "
+        "hosts: namespaces: cannot inject network faults: namespace n1: there is no program "
         "'nft' here: apt-get install nftables"
     )
 
@@ -270,7 +273,8 @@ def test_missing_netem_falls_back_to_proxy_except_for_databases(
     monkeypatch.syspath_prepend(str(ROOT / "docs" / "examples"))
     external_plan = replace(plan, system=ComponentSpec("tiny:Tiny"))
     with pytest.raises(
-        InfrastructureError, match=r"knows no delay; namespace n1 has no netem \(.*tc: not"
+        InfrastructureError,
+        match=r"netem is required for delay; namespace n1 has no netem \(.*tc: not",
     ):
         run_plan(
             external_plan, RunOptions(results_dir=tmp_path / "b", retention=Retention.HISTORIES)

@@ -216,7 +216,7 @@ def test_startup_failure_is_reported_with_node_log(
 
     monkeypatch.setattr(etcd.EtcdSystem, "launch", launch)
     with pytest.raises(
-        InfrastructureError, match=r"(?s)ended before it was ready; last lines of .*proxy"
+        InfrastructureError, match=r"(?s)exited before it was ready; last lines of .*proxy"
     ):
         run_until_conclusive(make_plan("etcd", REGISTER), tmp_path)
     assert not find_processes(run_token)

@@ -185,7 +185,7 @@ def test_port_in_use_on_remote_host_is_reported(
                 )
         finally:
             squatter.kill()
-    assert str(error.value) == f"port {taken} of {address} is in use: node n1 asked for it"
+    assert str(error.value) == f"port {taken} of {address} is in use: node n1 needs it"
 
 
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGINT])

@@ -100,7 +100,7 @@ def test_node_crash_fails_the_run_and_its_log_is_saved() -> None:
         Retention.FAILURES,
     )
     assert result.exit == 1
-    assert "n1 ended by itself (exit code 3)" in str(result.results["node-crashes"].cause)
+    assert "n1 exited unexpectedly (exit code 3)" in str(result.results["node-crashes"].cause)
     assert read_node_log(result) == "bye"
 
 
@@ -128,7 +128,7 @@ def test_restore_and_exec_faults_run_in_simulated_time() -> None:
         )
     )
     assert result.results["faults-applied"].data["restore"]["restored"] == 1
-    assert "ended with code 1: 2031-05-06" in str(result.results["node-crashes"].cause)
+    assert "exited with code 1: 2031-05-06" in str(result.results["node-crashes"].cause)
     assert result.results["linearizable"].verdict != "invalid"
 
 

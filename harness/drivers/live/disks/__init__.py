@@ -1,1 +1,1 @@
-"""Disks of live nodes: how they are written, and what goes wrong with them."""
+"""The disks of live nodes, and the faults that can be injected into them."""

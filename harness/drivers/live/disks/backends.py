@@ -1,9 +1,10 @@
-"""The disks of nodes that are somebody else's programs: a file system around each one's data, for
-as long as the node is there, and only where a plan breaks disks.
+"""Select and manage the disk backend of external programs.
 
-The FUSE backend (fuse.py) supports all disk faults. The seccomp backend (seccomp.py) watches a
-program's syncs on the machine's own disk: it needs no packages, but can only lose and tear unsynced
-writes. Simulated programs get a simulated disk (simulated.py).
+A backend wraps each node's data directory, and is used only if the plan has disk faults.
+
+The FUSE backend (fuse.py) supports all disk faults. The seccomp backend (seccomp.py) intercepts a
+program's syncs on the machine's real disk: it needs no packages, but can only lose and tear
+unsynced writes. Simulated programs get a simulated disk (simulated.py).
 """
 
 from __future__ import annotations
@@ -31,30 +32,34 @@ from weaklink.harness.drivers.live.options import DiskBackend
 from weaklink.harness.history.node_state import NodeId
 
 SIMULATED_BACKEND = SimulatedHosts.kind
-BACKEND_MODULES = {  # the first is taken that is there
+BACKEND_MODULES = {  # In order of preference.
     DiskBackend.FUSE: fuse,
     DiskBackend.SYSCALLS: seccomp,
     SIMULATED_BACKEND: simulated,
 }
-IN_PLACE_BACKENDS = (DiskBackend.SYSCALLS, SIMULATED_BACKEND)  # without a file system of their own
-MAX_MOUNT_POLLS = 1000  # times that is looked whether a file system is there: 20 s
-MOUNT_POLL_INTERVAL_S = 0.02  # seconds
+IN_PLACE_BACKENDS = (DiskBackend.SYSCALLS, SIMULATED_BACKEND)  # These mount no file system.
+MAX_MOUNT_POLLS = 1000  # 20 s in total.
+MOUNT_POLL_INTERVAL_S = 0.02
 
 
 class ExternalDisks:
-    """The disks of one run's nodes. `backend` is one of MODULES, or "" for none."""
+    """The disks of one run's nodes. `backend` is a key of BACKEND_MODULES, or "" for none."""
 
     def __init__(self, nemesis: Nemesis, requested_backend: str) -> None:
         self.backend = ""
         self._disk_actions = nemesis.required_actions & {PowerFailure, SlowDisk, FillDisk}
         self._requested_backend = requested_backend
-        self._fuse_processes: dict[NodeId, ProcessHandle] = {}  # by whom
-        # whose are taken away at the end, however that comes
+        self._fuse_processes: dict[NodeId, ProcessHandle] = {}
+        # Nodes whose hosts already have commands to clean up the disk when the run ends.
         self._cleanup_registered: set[NodeId] = set()
 
     async def select_backend(self, hosts: Sequence[Host]) -> None:
-        """Decide what it is: for power cuts alone the first that every host has. What lacks where
-        another was asked for is said when a node starts."""
+        """Choose the disk backend, if the plan has disk faults.
+
+        With `auto`, a plan whose only disk fault is power failure gets the first backend that all
+        hosts support, and other plans get FUSE. If the chosen backend is unavailable, `mount`
+        reports why.
+        """
         if not self._disk_actions:
             return
         self.backend = (
@@ -69,8 +74,14 @@ class ExternalDisks:
                     break
 
     async def mount(self, member: ClusterMember) -> Sequence[str]:
-        """Before a node starts: see to it that its data is on such a disk, if any is to be. Returns
-        what its command is put behind. Raises InfrastructureError that says what is missing."""
+        """Put a node's data directory on the backend's disk before the node starts.
+
+        Returns:
+            The arguments to prepend to the node's command, if any.
+
+        Raises:
+            InfrastructureError: If the backend is unavailable or the mount fails.
+        """
         if not self.backend or member.name in self._fuse_processes:
             return ()
         call, directory = member.host.call, member.directory
@@ -81,7 +92,7 @@ class ExternalDisks:
             raise error.with_context(f"node {member.name}", node=member.name) from None
         log_path = f"{directory}/disk.log"
         name = f"{member.name}-disk"
-        # who serves it may be killed while it mounts
+        # Register the cleanup first, because the FUSE process may be killed while it mounts.
         if member.name not in self._cleanup_registered:
             self._cleanup_registered.add(member.name)
             temporary_paths = [f"{directory}/{name}" for name in module.TEMPORARY_DIRECTORIES]
@@ -91,8 +102,14 @@ class ExternalDisks:
         if self.backend in IN_PLACE_BACKENDS:
             return tuple(command)
         fuse_process = await member.host.start(
-            ProcessSpec(name=name, directory=directory, log_path=log_path, argv=tuple(command), mounts_filesystem=True)
-        )  # fmt: skip
+            ProcessSpec(
+                name=name,
+                directory=directory,
+                log_path=log_path,
+                argv=tuple(command),
+                mounts_filesystem=True,
+            )
+        )
         self._fuse_processes[member.name] = fuse_process
         for _ in range(MAX_MOUNT_POLLS):
             if await call(fuse.is_mounted, directory):
@@ -102,7 +119,7 @@ class ExternalDisks:
             await asyncio.sleep(MOUNT_POLL_INTERVAL_S)
         last_lines = await call(host_files.read_tail, log_path)
         raise InfrastructureError(
-            f"node {member.name}: its file system cannot be mounted: {last_lines}",
+            f"node {member.name}: cannot mount its file system: {last_lines}",
             code=ErrorCode.MOUNT_FAILED,
             node=member.name,
             output=last_lines,
@@ -111,8 +128,11 @@ class ExternalDisks:
     async def discard_unsynced(
         self, member: ClusterMember, *, torn: bool, fraction: float
     ) -> dict[str, int]:
-        """Take from a node that is down all that was not synced, or all but a part if `torn`;
-        returns how many files lost something, and how many bytes."""
+        """Discard the unsynced writes of a node that is down, or only some of them if `torn`.
+
+        Returns:
+            The counts of `apply_power_loss`, with "files" renamed to "lost".
+        """
         if self.backend == DiskBackend.FUSE:
             await self._unmount(member)
         discard = BACKEND_MODULES[self.backend].discard_unsynced
@@ -120,7 +140,7 @@ class ExternalDisks:
         return {"lost": lost.pop("files"), **lost}
 
     async def has_rejected_write(self, member: ClusterMember) -> bool:
-        """Whether a node's disk is full and has refused it something."""
+        """Return whether the node's disk has rejected a write because it is full."""
         control_path = f"{member.directory}/{DISK_CONTROL_FILE}"
         counters = await member.host.call(read_slots, control_path, REJECTED_WRITES_SLOT + 1)
         return bool(counters[REJECTED_WRITES_SLOT])

@@ -1,11 +1,16 @@
-"""A disk that forgets what was not synced, for foreign systems: a file system of our own over FUSE
-(native/fuse_fs.c), which keeps beside the files what an fsync has made durable of them.
+"""A disk backend for external programs that tracks synced data in a FUSE file system.
 
-It is told to be slow, or to have no room, by the control file that the disks of our own nodes have
-(log.py). A node's folder has `work` (the files as they are), `safe` (as they would be
-without what was not synced) and `data`, where the node sees `work` through the file system. `discard_unsynced`
-is for a node that is down and a file system that is not mounted. All of it is files, so it runs on
-the node's own host.
+The file system (native/fuse_fs.c) keeps a second copy of each file with the data that an fsync has
+made durable. It reads slow-disk and full-disk faults from the same control file as state machine
+nodes (see wal.py).
+
+A node's directory contains:
+
+- `work`: the current files;
+- `safe`: the files without their unsynced changes;
+- `data`: the mount point through which the node sees `work`.
+
+All functions run on the node's host.
 """
 
 from __future__ import annotations
@@ -23,11 +28,11 @@ from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.native_build import ensure_built
 
 C_SOURCE, PKG_CONFIG_PACKAGES = "fuse_fs.c", ("fuse3",)
-TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # what is of use to nobody after a run
+TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # Removed after the run.
 
 
 def unavailable_reason() -> str:
-    """Why this machine cannot do it; "" where it can."""
+    """Return why this backend cannot run on this machine, or "" if it can."""
     try:
         require_fuse()
         ensure_built(C_SOURCE, packages=PKG_CONFIG_PACKAGES)
@@ -37,9 +42,13 @@ def unavailable_reason() -> str:
 
 
 def prepare_disk(node_dir: str) -> list[str]:
-    """Make the folders, build the file system where that was not done yet, and return the command
-    that serves it until it is ended by SIGTERM. Raises InfrastructureError that says what is
-    missing."""
+    """Create the disk's directories, and return the command that serves the file system.
+
+    Builds the file system on first use. The command runs until it receives SIGTERM.
+
+    Raises:
+        InfrastructureError: If a dependency is missing.
+    """
     require_fuse()
     program = ensure_built(C_SOURCE, packages=PKG_CONFIG_PACKAGES)
     for name in DISK_DIRECTORIES:
@@ -51,33 +60,40 @@ def prepare_disk(node_dir: str) -> list[str]:
 
 
 def require_fuse() -> None:
-    """Raises InfrastructureError where nobody can mount a file system of his own."""
+    """Raise InfrastructureError unless this user can mount a FUSE file system."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
         raise InfrastructureError(
-            "disks cannot be broken here: /dev/fuse is not there, or not ours",
+            "cannot inject disk faults: /dev/fuse is missing or not accessible to this user",
             code=ErrorCode.DISK_FAULTS_UNAVAILABLE,
         )
     if which("fusermount3") is None:
         raise InfrastructureError(
-            "disks cannot be broken here: fusermount3: apt-get install fuse3",
+            "cannot inject disk faults without fusermount3: apt-get install fuse3",
             code=ErrorCode.DEPENDENCY_MISSING,
             program="fusermount3",
         )
 
 
 def is_mounted(node_dir: str) -> bool:
-    """Whether the file system is mounted on the node's `data`."""
+    """Return whether the file system is mounted on the node's data directory."""
     try:
         return os.path.ismount(Path(node_dir) / DATA_DIR)
-    except OSError:  # whoever served it has died
+    except OSError:  # The FUSE process has died.
         return False
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
-    """Take away all that was not synced, or all but a part; what was lost (see `apply_power_loss`). Raises
-    InfrastructureError where the file system is mounted."""
+    """Discard the unsynced writes of a node that is down.
+
+    See `apply_power_loss` for `torn`, `fraction` and the result.
+
+    Raises:
+        InfrastructureError: If the file system is still mounted.
+    """
     if is_mounted(node_dir):
-        raise InfrastructureError(f"{node_dir}: data is still in use", code=ErrorCode.MOUNT_BUSY)
+        raise InfrastructureError(
+            f"{node_dir}: the data directory is still mounted", code=ErrorCode.MOUNT_BUSY
+        )
     current_dir, synced_dir = Path(node_dir) / WORK_DIR, Path(node_dir) / SYNCED_DIR
     lost = apply_power_loss(current_dir, synced_dir, torn, fraction)
     shutil.rmtree(current_dir)

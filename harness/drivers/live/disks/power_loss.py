@@ -1,25 +1,34 @@
-"""What a power cut takes of a folder of files."""
+"""Model the effect of a power failure on a directory of files."""
 
 from __future__ import annotations
 
 import os
 from pathlib import Path
 
-SECTOR_BYTES = 512  # bytes that a disk writes as a whole
-COMPARE_CHUNK_BYTES = 1 << 20  # bytes that are compared at a time
+SECTOR_BYTES = 512  # The unit that a disk writes atomically.
+COMPARE_CHUNK_BYTES = 1 << 20
 EMPTY_FILE = Path(os.devnull)
 
 
 def apply_power_loss(
     current_dir: Path, synced_dir: Path, torn: bool = False, fraction: float = 0.0
 ) -> dict[str, int]:
-    """What a power cut takes of a folder of files, which is there twice: `current_dir`, as its program sees
-    it, and `synced_dir`, without what was not synced. How many files lose something where only that is
-    left, how many bytes of length these lose in all, and how many files were synced to their end. A
-    file that is in one of them alone is empty in the other.
+    """Count what a power failure loses, and optionally tear the files with unsynced writes.
 
-    If `torn`, what a file had not synced is put there up to the end of a sector that it goes over:
-    in how many files. A `fraction` from 0 to below 1 says which of these ends.
+    A file that exists in only one of the two directories counts as empty in the other. Afterwards,
+    `synced_dir` holds the surviving data.
+
+    Args:
+        current_dir: The files as the program sees them.
+        synced_dir: The same files without their unsynced changes.
+        torn: Whether to copy each file's unsynced changes into `synced_dir` up to a sector boundary
+            that lies inside them.
+        fraction: Selects among these boundaries. In [0, 1).
+
+    Returns:
+        The number of "files" that lose data, and the "bytes" by which they shrink in total. If
+            nonzero, also the number of files that were "torn", and of non-empty files that were
+            fully "synced".
     """
     lost_files = lost_bytes = torn_files = synced_files = 0
     for name in _list_files(current_dir) | _list_files(synced_dir):
@@ -27,12 +36,13 @@ def apply_power_loss(
             candidate if candidate.exists() else EMPTY_FILE
             for candidate in (synced_dir / name, current_dir / name)
         )
-        if _have_same_contents(synced_path, current_path):  # most are, and some are large
+        # The common case. Avoid loading large files.
+        if _have_same_contents(synced_path, current_path):
             synced_files += synced_path.stat().st_size > 0
             continue
         surviving, current = synced_path.read_bytes(), current_path.read_bytes()
         length = max(len(current), len(surviving))
-        # no more than empty room
+        # The files differ only in trailing zeros, such as preallocated space.
         if current.ljust(length, b"\0") == surviving.ljust(length, b"\0"):
             continue
         if (
@@ -59,8 +69,11 @@ def _list_files(directory: Path) -> set[Path]:
 
 
 def _tear_contents(current: bytes, synced: bytes, fraction: float) -> bytes:
-    """What is left of a torn file: as it is up to the end of a sector, from there on as it was
-    synced. Nothing where no sector ends within bytes that were not."""
+    """Return `current` up to a sector boundary, followed by the rest of `synced`.
+
+    `fraction` selects one of the boundaries that have unsynced bytes on both sides. Returns b"" if
+    there is none.
+    """
     padded = synced.ljust(len(current), b"\0")
     boundaries = [
         boundary

@@ -1,12 +1,16 @@
-"""A disk that forgets what was not synced, for foreign systems, without a file system of its own:
-the kernel tells of each sync of a program (seccomp), and a copy is kept of what was synced.
+"""A disk backend for external programs that intercepts their syncs with seccomp.
 
-So it takes no root, no FUSE and no compiler; but it can neither slow a disk nor fill it, and large
-files take long. `python -m weaklink.harness.drivers.live.disks.seccomp FOLDER COMMAND ...` becomes
-the command, and leaves a process beside it that watches. A node's folder has `data`, and `synced`,
-where each file is as it last was synced, by the number of its inode. Names are kept at once, as by
-native/fuse_fs.c. Where it is not clear what was synced, all was: no database is to be accused of
-what we have overlooked. All of it is files, so it runs on the node's own host.
+The kernel notifies a tracker process of each sync, and the tracker copies the synced file. This
+needs no root, FUSE or compiler. However, it cannot slow down or fill a disk, and it is slow for
+large files.
+
+`python -m weaklink.harness.drivers.live.disks.seccomp NODE_DIR COMMAND ...` forks the tracker and
+executes the command. The node's directory contains `data`, and `synced` with a snapshot of each
+file at its last sync, named by inode number. As in native/fuse_fs.c, directory operations are
+durable immediately.
+
+If it is unclear what a call syncs, everything counts as synced, so that a gap in this model cannot
+cause a false positive. All functions run on the node's host.
 """
 
 from __future__ import annotations
@@ -31,12 +35,17 @@ from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
 from weaklink.harness.drivers.live.hosts import libc
 
 DATA_DIR, SYNCED_DIR, SURVIVING_DIR = "data", "synced", "left"
-TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # what is of use to nobody after a run
-WRITE_THROUGH_SUFFIX = ".through"  # after the number of a file whose every write is a sync
+TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # Removed after the run.
+WRITE_THROUGH_SUFFIX = ".through"  # Marks the inode of a file that was opened with O_DSYNC.
 
-# By machine: its name for the kernel; the number of seccomp; the calls that sync a file, and those
-# that sync several; openat and open; io_uring_setup and openat2, by which syncs would come past us,
-# and which programs do without where the kernel has none.
+# For each architecture:
+# - its AUDIT_ARCH value;
+# - the number of the seccomp system call;
+# - the calls that sync one file (fsync, fdatasync);
+# - the calls that may sync several (msync, sync, syncfs);
+# - openat and open;
+# - io_uring_setup and openat2. They could bypass the tracker, so they fail with ENOSYS, and
+#   programs fall back as they do on older kernels.
 SYSCALLS_BY_ARCH = {
     "x86_64": (0xC000003E, 317, (74, 75), (26, 162, 306), (257, 2), (425, 437)),
     "aarch64": (0xC00000B7, 277, (82, 83), (227, 81, 267), (56,), (425, 437)),
@@ -46,20 +55,20 @@ SECCOMP_RET_ALLOW, SECCOMP_RET_USER_NOTIF, SECCOMP_RET_ENOSYS = (
     0x7FC00000,
     0x00050000 | errno.ENOSYS,
 )
-# instructions of the kernel's filters
+# Classic BPF opcodes.
 BPF_LOAD, BPF_JEQ, BPF_JSET, BPF_RET = (0x20, 0x15, 0x45, 0x06)
 PR_SET_NO_NEW_PRIVS, PR_SET_PTRACER = 38, 0x59616D61
-# patient: a signal does not take back what we have been told of
+# With WAIT_KILLABLE_RECV, only a fatal signal interrupts a call that the tracker has received.
 FLAG_NEW_LISTENER, FLAG_WAIT_KILLABLE_RECV = (1 << 3, 1 << 5)
 NOTIF_RECV, NOTIF_SEND, NOTIF_ADDFD = 0xC0502100, 0xC0182101, 0x40182103
-AT_FDCWD = 0xFFFFFF9C  # AT_FDCWD
-COPY_CHUNK_BYTES = 1 << 20  # bytes that are copied at a time
+AT_FDCWD = 0xFFFFFF9C  # -100 as an unsigned 32-bit integer.
+COPY_CHUNK_BYTES = 1 << 20
 
 
 def unavailable_reason() -> str:
-    """Why this machine cannot do it; "" where it can."""
+    """Return why this backend cannot run on this machine, or "" if it can."""
     if sys.platform != "linux" or platform.machine() not in SYSCALLS_BY_ARCH:
-        return f"there is no seccomp on {platform.system()}, {platform.machine()}"
+        return f"seccomp is not supported on {platform.system()}, {platform.machine()}"
     try:
         _call_seccomp(2, 0, ctypes.byref(ctypes.c_uint32(SECCOMP_RET_USER_NOTIF)))
     except OSError as error:
@@ -68,24 +77,29 @@ def unavailable_reason() -> str:
 
 
 def prepare_disk(node_dir: str) -> list[str]:
-    """What a node's command is put behind. Raises InfrastructureError that says why that cannot
-    be."""
+    """Return the arguments to prepend to a node's command so that its syncs are tracked.
+
+    Raises:
+        InfrastructureError: If seccomp is unavailable.
+    """
     if reason := unavailable_reason():
         raise InfrastructureError(
-            f"syncs cannot be watched here: {reason}", code=ErrorCode.DISK_FAULTS_UNAVAILABLE
+            f"cannot intercept syncs on this host: {reason}", code=ErrorCode.DISK_FAULTS_UNAVAILABLE
         )
     return [sys.executable, "-P", "-m", __name__, node_dir]
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
-    """Take from a node that is down all that was not synced, or all but a part; what was lost
-    (cut.cut)."""
+    """Discard the unsynced writes of a node that is down.
+
+    See `apply_power_loss` for `torn`, `fraction` and the result.
+    """
     data_dir, synced_dir, surviving_dir = (
         Path(node_dir) / name for name in (DATA_DIR, SYNCED_DIR, SURVIVING_DIR)
     )
 
     def copy_synced(source: str, target: str) -> None:
-        if not os.path.isfile(source):  # a socket or a pipe, which has nothing to lose
+        if not os.path.isfile(source):  # A socket or a pipe holds no data.
             return os.link(source, target)
         snapshot = synced_dir / str(os.stat(source).st_ino)
         if snapshot.with_suffix(WRITE_THROUGH_SUFFIX).exists():
@@ -102,7 +116,7 @@ def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -
 
 
 class SyncTracker:
-    """Keeps what a program syncs in this node's folder, as the kernel tells it by `listener`."""
+    """Snapshots each file that a program syncs, in response to notifications on `notify_fd`."""
 
     def __init__(self, node_dir: Path, notify_fd: int) -> None:
         self._data_dir, self._synced_dir, self._notify_fd = (
@@ -113,9 +127,9 @@ class SyncTracker:
         _, _, self._file_sync_calls, self._global_sync_calls, *_ = SYSCALLS_BY_ARCH[
             platform.machine()
         ]
-        # open files by number, which would be another's else
+        # Tracked files stay open, so that their inode numbers cannot be reused.
         self._fd_by_inode: dict[int, int] = {}
-        if not self._synced_dir.exists():  # the program is new, or what was not synced is gone
+        if not self._synced_dir.exists():  # The first start, or the first after a power failure.
             self._synced_dir.mkdir()
             self._snapshot_all()
         path_by_inode = {str(path.stat().st_ino): path for path in self._list_files()}
@@ -126,7 +140,7 @@ class SyncTracker:
                 snapshot.unlink()
 
     def serve(self) -> None:
-        """Answer the program's calls until it has ended."""
+        """Handle the program's intercepted system calls until it exits."""
         poller = select.poll()
         poller.register(self._notify_fd, select.POLLIN)
         while not poller.poll()[0][1] & select.POLLHUP:
@@ -136,11 +150,11 @@ class SyncTracker:
                 notify_id, tid, _, syscall, _, _, *args = struct.unpack("=QIIiIQ6Q", notification)
                 self._handle_syscall(notify_id, tid, syscall, args)
             except OSError as error:
-                if error.errno != errno.ENOENT:  # the call was taken back: its thread was killed
+                if error.errno != errno.ENOENT:  # ENOENT means that the calling thread was killed.
                     raise
 
     def _handle_syscall(self, notify_id: int, tid: int, syscall: int, args: list[int]) -> None:
-        """Let a call go on, once that is kept which it syncs."""
+        """Snapshot the files that a system call syncs, then let the call continue."""
         if syscall in self._file_sync_calls:
             self._snapshot_file(f"/proc/{tid}/fd/{args[0]}")
         elif syscall in self._global_sync_calls:
@@ -154,7 +168,7 @@ class SyncTracker:
         ioctl(self._notify_fd, NOTIF_SEND, struct.pack("=QqiI", notify_id, 0, 0, 1))
 
     def _decode_open_args(self, tid: int, args: list[int]) -> tuple[str, int, int]:
-        """The path, flags and mode of a file that is to be opened."""
+        """Return the real path, the flags and the mode after umask of an `openat` call."""
         dir_fd, path_pointer, flags, mode = args[0] & 0xFFFFFFFF, args[1], args[2], args[3]
         with open(f"/proc/{tid}/mem", "rb", buffering=0) as memory:
             path = os.fsdecode(os.pread(memory.fileno(), 4096, path_pointer).partition(b"\0")[0])
@@ -164,7 +178,7 @@ class SyncTracker:
         return os.path.realpath(path), flags & 0xFFFFFFFF, mode & 0o7777 & ~int(umask, 8)
 
     def _open_write_through(self, notify_id: int, path: str, flags: int, mode: int) -> None:
-        """Open a file for the program whose every write is a sync, so that we know which it is."""
+        """Open an O_DSYNC file on the program's behalf, and mark its inode as always synced."""
         try:
             fd = os.open(path, flags, mode)
         except OSError as error:
@@ -191,11 +205,11 @@ class SyncTracker:
             self._snapshot_file(str(path))
 
     def _snapshot_file(self, path: str) -> None:
-        """Keep a file of the node's data as it is now."""
+        """Record a file's current contents as synced, if it is in the data directory."""
         if self._data_dir not in Path(os.path.realpath(path)).parents or not os.path.isfile(path):
             return
         fd = os.open(path, os.O_RDONLY)
-        # until it is whole: the program may be killed meanwhile
+        # Copy under a temporary name, because the node may be killed during the copy.
         temporary = self._synced_dir / "new"
         with temporary.open("wb") as file:
             _copy_sparse(fd, file.fileno())
@@ -203,19 +217,19 @@ class SyncTracker:
         self._pin_inode(fd)
 
     def _pin_inode(self, fd: int) -> None:
-        """Keep a file open, or close it if it is held already."""
+        """Keep `fd` open so that its inode is not reused, or close it if that is already pinned."""
         if self._fd_by_inode.setdefault(os.fstat(fd).st_ino, fd) != fd:
             os.close(fd)
 
 
 def _copy_sparse(source_fd: int, target_fd: int) -> None:
-    """Copy a file, but for what was never written of it: databases make room for their logs."""
+    """Copy a file, skipping its holes, since databases preallocate large logs."""
     offset, size = 0, os.fstat(source_fd).st_size
     os.truncate(target_fd, size)
     while offset < size:
         try:
             offset = os.lseek(source_fd, offset, os.SEEK_DATA)
-        except OSError:  # there is no more
+        except OSError:  # No data after this offset.
             return
         end = os.lseek(source_fd, offset, os.SEEK_HOLE)
         while offset < end and (
@@ -231,7 +245,7 @@ def _call_seccomp(*args: object) -> int:
 
 
 def _install_filter() -> int:
-    """Have the kernel tell of this process's syncs, whatever program it becomes; where it does."""
+    """Install the seccomp filter, which survives exec, and return its notification fd."""
     audit_arch, _, file_syncs, global_syncs, opens, blocked = SYSCALLS_BY_ARCH[platform.machine()]
     program = [
         (BPF_LOAD, 0, 0, 4),
@@ -256,19 +270,19 @@ def _install_filter() -> int:
     buffer = ctypes.create_string_buffer(code)
     sock_fprog = struct.pack("@HP", len(program), ctypes.addressof(buffer))
     libc.LIBC.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-    libc.LIBC.prctl(PR_SET_PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # the watcher reads names of files
+    libc.LIBC.prctl(PR_SET_PTRACER, ctypes.c_ulong(-1), 0, 0, 0)  # The tracker reads paths.
     try:
         return _call_seccomp(1, FLAG_NEW_LISTENER | FLAG_WAIT_KILLABLE_RECV, sock_fprog)
-    except OSError:  # before Linux 5.19
+    except OSError:  # Linux before 5.19.
         return _call_seccomp(1, FLAG_NEW_LISTENER, sock_fprog)
 
 
 def main(node_dir: str, *command: str) -> None:
-    """Become this command, watched."""
+    """Fork a `SyncTracker`, then execute `command` under the seccomp filter."""
     tracker_socket, program_socket = socket.socketpair()
     program_pid = os.getpid()
     if not os.fork():
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # the program still syncs when it is to end
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # The program syncs during shutdown.
         program_socket.close()
         try:
             _, (notify_fd,), _, _ = socket.recv_fds(tracker_socket, 1, 1)
@@ -278,7 +292,7 @@ def main(node_dir: str, *command: str) -> None:
             tracker_socket.send(b".")
             tracker.serve()
         finally:
-            if os.getppid() == program_pid:  # nobody answers it any more
+            if os.getppid() == program_pid:  # Its calls would otherwise go unanswered.
                 os.kill(program_pid, signal.SIGKILL)
         return
     tracker_socket.close()

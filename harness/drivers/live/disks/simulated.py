@@ -1,6 +1,8 @@
-"""A disk that forgets what was not synced, for nodes in a simulated world, which keeps what they
-sync (harness/drivers/process_sim/disk.py). It is slow or full by the control file of any node's
-disk (log.py), which the node's processes read themselves."""
+"""The disk backend for simulated programs.
+
+The simulator tracks what they sync (see harness/drivers/process_sim/disk.py). The node's processes
+read slow-disk and full-disk faults from the usual control file (see wal.py).
+"""
 
 from __future__ import annotations
 
@@ -12,19 +14,24 @@ TEMPORARY_DIRECTORIES = ()
 
 
 def unavailable_reason() -> str:
-    """Outside of such a world nobody can do it."""
-    return "these files are not in a simulated world"
+    """Return a reason, because this backend works only inside the simulator."""
+    return "the simulated disk is available only in simulation"
 
 
 def prepare_disk(node_dir: str) -> list[str]:
-    """Keep from now on what is synced below a node's data. Raises InfrastructureError that says
-    what is missing."""
+    """Start tracking syncs in a node's data directory, and return an empty command prefix.
+
+    Raises:
+        InfrastructureError: If the simulator cannot track them.
+    """
     call_simulator("keep", Path(node_dir).name, node_dir)
     return []
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
-    """Take from a node that is down all that was not synced, or all but a part; what was lost
-    (cut.cut)."""
+    """Discard the unsynced writes of a node that is down.
+
+    See `power_loss.apply_power_loss` for `torn`, `fraction` and the result.
+    """
     lost: dict[str, int] = call_simulator("lose", Path(node_dir).name, torn, fraction)
     return lost

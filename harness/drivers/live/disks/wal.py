@@ -1,14 +1,14 @@
-"""A node's write-ahead file: records with their length and checksum, made durable in groups.
+"""The write-ahead log (WAL) of a state machine node, with checksums and group commit.
 
-A record is a head (length and CRC-32 of the body, big-endian, 4 bytes each) and a body of msgpack.
-A process that dies while it writes leaves a torn record at the end: loading drops it, since nobody
-was told that it is durable. A damaged record with others behind it is no such thing: whatever it
-held may have been promised, so loading refuses the file.
+A record is a header followed by a msgpack body. The header holds the body's length and CRC-32, each
+as 4 big-endian bytes. A process that dies during a write leaves a torn record at the end. Loading
+drops it, since it was never reported as durable. A damaged record that is followed by others may
+have been acknowledged, so loading rejects the file.
 
-A control file beside it makes the disk slow or full, and tells what is synced. The harness writes
-its first two words, the node's disk layer the others. So the harness knows, also of a node that was
-killed, up to which byte the file is durable. All that comes after that it can take away, which is a
-model of a power cut: the machine itself still has it.
+A control file next to the log makes the disk slow or full, and records how much is synced. The
+harness writes its first two slots, and the node's disk layer writes the others. The harness
+therefore knows up to which byte the log is durable, even after the node is killed. It models a
+power failure by truncating the rest.
 """
 
 from __future__ import annotations
@@ -36,38 +36,42 @@ from weaklink.harness.contracts.state_machine import WalRecord
 from weaklink.harness.drivers.live.control_file import map_slots, read_slots, write_slots
 
 RECORD_HEADER = struct.Struct(">II")
-SYNC_CHUNK_BYTES = 1 << 20  # bytes of a large file that are made durable at a time
+SYNC_CHUNK_BYTES = 1 << 20  # A large file is synced in chunks of this size.
 
-DISK_CONTROL_FILE = "disk"  # the name of the control file, in a node's folder
-# places of its words
+DISK_CONTROL_FILE = "disk"  # In the node's directory.
+# Slot indices in the control file.
 DELAY_SLOT, FULL_SLOT, INODE_SLOT, SYNCED_SIZE_SLOT, DELAYED_SYNCS_SLOT, REJECTED_WRITES_SLOT = (
     range(6)
 )
-DISK_FULL_EXIT_CODE = errno.ENOSPC  # how a node's process ends that finds no room
+DISK_FULL_EXIT_CODE = errno.ENOSPC  # A node exits with this code when its disk is full.
 
 
 class StagedWalFile(Struct, frozen=True):
-    """A file that is to take the place of another: its records so far are durable."""
+    """A file that will replace the log. The records written to it so far are durable."""
 
     path: Path
     fd: int
 
 
 class WalFile:
-    """The file itself; every method returns when its change is durable."""
+    """The log file. Writes block until they are durable."""
 
     def __init__(self, path: Path, faults: WalFaultInjector | None = None) -> None:
         self._path = path
         self._faults = faults or WalFaultInjector()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)
-        self.torn_bytes = 0  # bytes of a torn tail that loading dropped
+        self.torn_bytes = 0  # The size of the torn tail that `load` dropped.
         _remove_staged_files(path)
         _sync_directory(path.parent)
 
     def load(self) -> list[bytes]:
-        """The bodies of the records, oldest first, durable from now on: who was killed may have
-        left some that were only written. Cuts a torn tail off the file. Raises Damaged, naming the
-        file and the byte."""
+        """Return the bodies of all records, oldest first, and truncate a torn tail.
+
+        Also syncs the file, because a killed incarnation may have left unsynced records.
+
+        Raises:
+            WalCorruptionError: If a record other than the last is damaged.
+        """
         data = self._path.read_bytes()
         try:
             bodies = parse_records(data)
@@ -82,19 +86,20 @@ class WalFile:
         return bodies
 
     def append(self, data: bytes) -> None:
-        """Add framed records."""
+        """Append framed records, and sync them."""
         self._write_all(self._fd, data)
         self._faults.sync(self._fd)
         self._faults.record_synced(self._fd)
 
     def replace(self, data: bytes) -> None:
-        """Put framed records in place of all there were; a crash leaves either the old or the
-        new."""
+        """Atomically replace the whole log with framed records."""
         self.commit_staged(self.write_staged(data, "new"), b"")
 
     def write_staged(self, data: bytes, suffix: str) -> StagedWalFile:
-        """Write framed records to a file beside this one, a part at a time, so that an append to
-        this one meanwhile need not wait for all of it."""
+        """Write framed records to a new file next to the log.
+
+        The file is synced in chunks, so that a concurrent append does not wait for all of it.
+        """
         path = self._path.with_name(f"{self._path.name}.{suffix}")
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o644)
         for start in range(0, len(data), SYNC_CHUNK_BYTES):
@@ -103,7 +108,7 @@ class WalFile:
         return StagedWalFile(path, fd)
 
     def commit_staged(self, staged: StagedWalFile, data: bytes) -> None:
-        """Add framed records to a file written aside, and put it in this one's place."""
+        """Append framed records to a staged file, and atomically replace the log with it."""
         self._write_all(staged.fd, data)
         self._faults.sync(staged.fd)
         os.replace(staged.path, self._path)
@@ -113,7 +118,7 @@ class WalFile:
         self._faults.record_synced(self._fd)
 
     def discard_staged(self, staged: StagedWalFile) -> None:
-        """A file written aside is not wanted any more."""
+        """Close and delete a staged file."""
         os.close(staged.fd)
         staged.path.unlink()
 
@@ -125,8 +130,13 @@ class WalFile:
 
 
 class WalWriteBatch(Struct, frozen=True):
-    """Work for the disk's thread: bodies to append; or to put in place of all there is (`replaces_log`);
-    or to add to what was written aside, which then takes the file's place."""
+    """Records that the writer thread makes durable together.
+
+    Attributes:
+        sequence: The sequence number of the last record.
+        replaces_log: Whether the records replace the log instead of being appended.
+        staged: If set, the records are appended to this file, which then replaces the log.
+    """
 
     bodies: list[bytes]
     sequence: int
@@ -135,12 +145,13 @@ class WalWriteBatch(Struct, frozen=True):
 
 
 class WalWriter:
-    """Makes records durable in a thread of its own, all that have come in the meantime with one
-    fsync, and calls `durable(mark)` in the loop: every record up to that mark is in the file.
+    """Writes records in a background thread, with one fsync for all that are waiting.
 
-    A record that stands for all before it and says nothing new (`compact`) is written aside by
-    another thread. What comes meanwhile goes to the old file as ever, and once more to the new one
-    before that takes its place.
+    After each batch, `on_durable(sequence)` is called in the event loop. All records up to that
+    sequence number are then durable.
+
+    Another thread writes a compaction snapshot to a staged file. Records that arrive meanwhile are
+    appended to the old log as usual, and again to the staged file before it replaces the log.
     """
 
     def __init__(
@@ -156,30 +167,34 @@ class WalWriter:
         self._decode = msgspec.msgpack.Decoder(record_type).decode
         self._loop = loop
         self._on_durable = on_durable
-        self._pending: list[bytes] = []  # bodies; the checksum of a large one is the thread's work
-        self._pending_replaces_log = False  # the records that wait begin with a snapshot
+        self._pending: list[bytes] = []  # Unframed: the writer thread computes checksums.
+        self._pending_replaces_log = False  # The pending records begin with a snapshot.
         self._is_writing = self._is_flush_scheduled = False
         self._batches: SimpleQueue[WalWriteBatch] = SimpleQueue()
-        # bodies since a compaction that is under way
+        # The bodies appended since the running compaction began, or None if none is running.
         self._since_compaction: list[bytes] | None = None
-        self._staged: StagedWalFile | None = None  # its file, when that is ready
+        self._staged: StagedWalFile | None = None  # The compaction's file, once written.
         self._compaction_id = 0
-        self.last_sequence = 0  # of the last record that was handed in
+        self.last_sequence = 0  # The sequence number of the last submitted record.
         self.sync_count = 0
 
     def load(self) -> list[WalRecord]:
-        """What earlier incarnations persisted, oldest first. Raises Damaged."""
+        """Return the records of earlier incarnations, oldest first, and start the writer thread.
+
+        Raises:
+            WalCorruptionError: If a record other than the last is damaged.
+        """
         records = [self._decode(body) for body in self._file.load()]
         threading.Thread(target=self._run_writer_thread, name="disk", daemon=True).start()
         return records
 
     @property
     def torn_bytes(self) -> int:
-        """Bytes of a torn record that loading dropped."""
+        """The size of the torn record that `load` dropped, or 0."""
         return self._file.torn_bytes
 
     def append(self, record: WalRecord) -> int:
-        """Take a record to be made durable at the end of this turn of the loop; its mark."""
+        """Queue a record for the next batch, and return its sequence number."""
         body = self._encode(record)
         self._pending.append(body)
         if self._since_compaction is not None:
@@ -187,18 +202,22 @@ class WalWriter:
         return self._schedule_flush()
 
     def replace(self, record: WalRecord) -> int:
-        """Write a record that replaces everything before it; returns its mark."""
+        """Queue a record that replaces all earlier ones, and return its sequence number."""
         self._pending = [self._encode(record)]
         self._pending_replaces_log = True
-        self._since_compaction = None  # a compaction that is under way is not wanted any more
+        self._since_compaction = None  # Abandon any running compaction.
         if self._staged is not None:
             self._file.discard_staged(self._staged)
             self._staged = None
         return self._schedule_flush()
 
     def compact(self, record: WalRecord) -> int:
-        """Take a record that says what all before it say. Nobody need wait for it (0), unless
-        another such record is still being written: then for this mark."""
+        """Replace the log in the background with a record that summarizes all earlier ones.
+
+        Returns:
+            0 if the caller need not wait. If another snapshot is still being written, this falls
+                back to `replace` and returns the sequence number to wait for.
+        """
         if self._since_compaction is not None or self._pending_replaces_log:
             return self.replace(record)
         self._since_compaction = []
@@ -226,7 +245,7 @@ class WalWriter:
         self.last_sequence += 1
         if not self._is_flush_scheduled and not self._is_writing:
             self._is_flush_scheduled = True
-            self._loop.call_soon(self._submit_batch)  # after all inputs of this turn
+            self._loop.call_soon(self._submit_batch)  # After all inputs of this loop iteration.
         return self.last_sequence
 
     def _submit_batch(self) -> None:
@@ -263,16 +282,19 @@ class WalWriter:
 
 @contextmanager
 def _exit_on_write_error() -> Iterator[None]:
-    """A node that cannot write must not go on as if it had. How its process ends says why."""
+    """Exit the process on OSError, so that a node never continues after a failed write.
+
+    The exit code is DISK_FULL_EXIT_CODE if the disk is full, and 1 otherwise.
+    """
     try:
         yield
     except OSError as error:
-        os.write(2, f"cannot write the write-ahead file: {error}\n".encode())
+        os.write(2, f"cannot write to the write-ahead log: {error}\n".encode())
         os._exit(DISK_FULL_EXIT_CODE if error.errno == errno.ENOSPC else 1)
 
 
 def _remove_staged_files(path: Path) -> None:
-    """Take away what was written aside and never took the file's place."""
+    """Delete staged files that never replaced the log at `path`."""
     for staged_path in path.parent.glob(f"{path.name}.*"):
         staged_path.unlink()
 
@@ -284,17 +306,20 @@ def _sync_directory(directory: Path) -> None:
 
 
 def frame_record(body: bytes) -> bytes:
-    """A record as bytes of the file."""
+    """Prefix a record's body with its length and checksum."""
     return RECORD_HEADER.pack(len(body), crc32(body)) + body
 
 
 class WalCorruptionError(InfrastructureError):
-    """A record that was durable cannot be read any more."""
+    """A record that was durable is damaged."""
 
 
 def parse_records(data: bytes) -> list[bytes]:
-    """The bodies of the records in `data`, without a torn one at the end. Raises Damaged, which
-    says at which byte, where a record that does not match its checksum has others behind it."""
+    """Return the bodies of the records in `data`, omitting a torn record at the end.
+
+    Raises:
+        WalCorruptionError: If a damaged record is followed by others.
+    """
     bodies, start = [], 0
     while start < len(data):
         body, end = _read_record(data, start)
@@ -311,8 +336,10 @@ def parse_records(data: bytes) -> list[bytes]:
 
 
 def _read_record(data: bytes, start: int) -> tuple[bytes | None, int]:
-    """The body of the record at this byte, None where it is cut short or does not match; and where
-    it ends."""
+    """Return the body and the end offset of the record at offset `start`.
+
+    The body is None if the record is truncated or its checksum does not match.
+    """
     if start + RECORD_HEADER.size > len(data):
         return None, len(data)
     length, checksum = RECORD_HEADER.unpack_from(data, start)
@@ -322,9 +349,12 @@ def _read_record(data: bytes, start: int) -> tuple[bytes | None, int]:
 
 
 def _has_record_after(data: bytes, start: int) -> bool:
-    """Whether a whole record begins anywhere behind this byte: then it is not the file that ends
-    here, but a length that is wrong. (No record is empty; one of 16 MB or more, whose length does
-    not begin with a zero, is a snapshot, and those only stand at the beginning.)"""
+    """Return whether a valid record begins anywhere after offset `start`.
+
+    If so, the record at `start` has a corrupt length and is not a torn tail. Only offsets with a
+    zero byte are tried: a record whose length starts with another byte has at least 16 MB, so it is
+    a snapshot, and snapshots occur only at the beginning. No record is empty.
+    """
     offset = start
     while 0 <= (offset := data.find(b"\0", offset + 1)) <= len(data) - RECORD_HEADER.size:
         length = RECORD_HEADER.unpack_from(data, offset)[0]
@@ -337,20 +367,19 @@ def _has_record_after(data: bytes, start: int) -> bool:
 
 
 class WalFaultInjector:
-    """The faults of a node's disk, in the node's own process: slow syncs, and no room for its
-    write-ahead file."""
+    """Applies slow-disk and full-disk faults to the WAL, inside the node's process."""
 
     def __init__(self, path: Path | None = None) -> None:
         self._slots = memoryview(bytearray(48)).cast("q") if path is None else map_slots(path, 6)
 
     def check_space(self) -> None:
-        """Raise OSError where the disk is full."""
+        """Raise OSError if the disk is full."""
         if self._slots[FULL_SLOT]:
             self._slots[REJECTED_WRITES_SLOT] += 1
             raise OSError(DISK_FULL_EXIT_CODE, os.strerror(DISK_FULL_EXIT_CODE))
 
     def sync(self, fd: int) -> None:
-        """Make what was written to this file durable, in its time."""
+        """Call fsync, after the injected delay if there is one."""
         delay = self._slots[DELAY_SLOT]
         if delay:
             time.sleep(delay / SECOND)
@@ -358,16 +387,16 @@ class WalFaultInjector:
         os.fsync(fd)
 
     def record_synced(self, fd: int) -> None:
-        """Note that all data written to the file at its final place is durable."""
+        """Record in the control file that the log is durable up to its current size."""
         status = os.fstat(fd)
         self._slots[INODE_SLOT], self._slots[SYNCED_SIZE_SLOT] = status.st_ino, status.st_size
 
 
-# --- on the host of a node, whether or not it runs; paths are of its write-ahead file
+# The following functions run on the node's host, whether or not the node is up.
 
 
 def remove_wal(wal_path: str) -> int:
-    """Take away a write-ahead file; how many records it held."""
+    """Delete a log and its staged files, and return how many records it held."""
     path = Path(wal_path)
     try:
         record_count = len(parse_records(path.read_bytes()))
@@ -379,12 +408,12 @@ def remove_wal(wal_path: str) -> int:
 
 
 def set_sync_delay(wal_path: str, delay: Nanos) -> dict[str, int]:
-    """Delay each sync by so much (ns); returns how many syncs were delayed since the last call."""
+    """Set the delay of each sync, and return how many were "slowed" since the last call."""
     return _set_fault(wal_path, DELAY_SLOT, delay, DELAYED_SYNCS_SLOT, "slowed")
 
 
 def set_disk_full(wal_path: str, full: bool) -> dict[str, int]:
-    """Make the disk full, or free it again; returns how many writes failed since the last call."""
+    """Fill or free the disk, and return how many writes it "refused" since the last call."""
     return _set_fault(wal_path, FULL_SLOT, int(full), REJECTED_WRITES_SLOT, "refused")
 
 
@@ -398,9 +427,14 @@ def _set_fault(
 
 
 def discard_unsynced(wal_path: str, torn: bool, fraction: float) -> dict[str, int]:
-    """Cut off what was not synced; or, if `torn`, some of it (a `fraction` from 0 to 1), within a
-    record. How many records are lost, and whether one is torn. (A file that was about to take this
-    one's place stands there with all that it has, or not at all.)"""
+    """Truncate a log to its synced size.
+
+    If `torn`, keep about `fraction` (0 to 1) of the unsynced bytes, ending inside a record. A
+    staged file that has just replaced the log was fully synced, so it loses nothing.
+
+    Returns:
+        The number of records "lost", and `"torn": 1` if unsynced bytes remain.
+    """
     path = Path(wal_path)
     try:
         data = path.read_bytes()
@@ -422,14 +456,20 @@ def discard_unsynced(wal_path: str, torn: bool, fraction: float) -> dict[str, in
 
 
 def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]:
-    """Change a byte in the middle of a record: of the one at this place among all but the last, or
-    of the last. Raises InfrastructureError where there are too few."""
+    """Invert a byte in the middle of one record, and return the evidence.
+
+    If `last`, the last record is damaged. Otherwise `position`, in [0, 1), selects one of the
+    others.
+
+    Raises:
+        InfrastructureError: If the log has too few records.
+    """
     path = Path(wal_path)
     data = path.read_bytes() if path.exists() else b""
     record_ends = _find_record_ends(data)
     count = len(record_ends) - (not last)
     if count < 1:
-        raise InfrastructureError("it has too few records", code=ErrorCode.TOO_FEW_RECORDS)
+        raise InfrastructureError("its log has too few records", code=ErrorCode.TOO_FEW_RECORDS)
     index = count - 1 if last else int(position * count)
     start = record_ends[index - 1] if index else 0
     offset = (start + RECORD_HEADER.size + record_ends[index]) // 2
@@ -440,7 +480,7 @@ def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]
 
 
 def _find_record_ends(data: bytes) -> list[int]:
-    """The offset at which each whole record ends."""
+    """Return the end offset of each complete record, or [] if the log is corrupt."""
     try:
         bodies = parse_records(data)
     except WalCorruptionError:

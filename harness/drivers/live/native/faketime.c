@@ -1,9 +1,12 @@
-/* A wall clock that jumps, for a process that is not ours: preloaded (LD_PRELOAD), it adds to what
- * clock_gettime, gettimeofday and time say of real time what the control file named by
- * WEAKLINK_CLOCK says. Words of 8 bytes: offset, delta, period (ns; with a period the clock is
- * `delta` ahead in every second one of the machine's monotonic time). The next two are written here,
- * as the proof: how often the clock was read, and how far off it was the last time. Monotonic clocks
- * are left alone, so that whoever waits waits for as long as ever. */
+/* An LD_PRELOAD library that makes an external program's wall clock jump.
+ *
+ * It adds an offset to the real time that clock_gettime, gettimeofday and time return. The offset
+ * comes from the control file named by WEAKLINK_CLOCK, an array of 64-bit slots. The harness writes
+ * the offset, and the delta and period of a strobe, all in nanoseconds. If the period is nonzero,
+ * the delta is added during every other period of the machine's monotonic time. As evidence, this
+ * library writes the number of clock reads and the last offset that it applied.
+ *
+ * Monotonic clocks are not changed, so sleeps and timeouts keep their length. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -15,64 +18,69 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { OFFSET, DELTA, PERIOD, READS, OFF, WORDS };
+enum {
+    OFFSET_SLOT, STROBE_DELTA_SLOT, STROBE_PERIOD_SLOT,
+    READ_COUNT_SLOT, LAST_OFFSET_SLOT, SLOT_COUNT
+};
 #define SECOND INT64_C(1000000000)
 
-typedef int (*gettime)(clockid_t, struct timespec *);
-static volatile int64_t *words;
+typedef int (*clock_gettime_fn)(clockid_t, struct timespec *);
+static volatile int64_t *slots;
 
-static int true_time(clockid_t id, struct timespec *at) {
-    static gettime real;
-    if (!real) real = (gettime)dlsym(RTLD_NEXT, "clock_gettime");
-    return real(id, at);
+static int real_clock_gettime(clockid_t id, struct timespec *result) {
+    static clock_gettime_fn real;
+    if (!real) real = (clock_gettime_fn)dlsym(RTLD_NEXT, "clock_gettime");
+    return real(id, result);
 }
 
-__attribute__((constructor)) static void open_file(void) {
+__attribute__((constructor)) static void map_control_file(void) {
     const char *path = getenv("WEAKLINK_CLOCK");
     int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
     struct stat status;
     if (fd < 0) return;
-    if (!fstat(fd, &status) && status.st_size >= (off_t)(WORDS * sizeof *words)) {
-        void *at = mmap(NULL, WORDS * sizeof *words, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-        if (at != MAP_FAILED) words = at;
+    if (!fstat(fd, &status) && status.st_size >= (off_t)(SLOT_COUNT * sizeof *slots)) {
+        void *mapping = mmap(NULL, SLOT_COUNT * sizeof *slots, PROT_READ | PROT_WRITE,
+                             MAP_SHARED, fd, 0);
+        if (mapping != MAP_FAILED) slots = mapping;
     }
     close(fd);
 }
 
-static int shown(clockid_t id, struct timespec *at) {
-    int failed = true_time(id, at);
-    if (failed || !words) return failed;
-    int64_t off = words[OFFSET], period = words[PERIOD];
+static int skewed_clock_gettime(clockid_t id, struct timespec *result) {
+    int error = real_clock_gettime(id, result);
+    if (error || !slots) return error;
+    int64_t offset = slots[OFFSET_SLOT], period = slots[STROBE_PERIOD_SLOT];
     if (period > 0) {
-        struct timespec mono;
-        true_time(CLOCK_MONOTONIC, &mono);
-        if ((mono.tv_sec * SECOND + mono.tv_nsec) / period % 2) off += words[DELTA];
+        struct timespec monotonic;
+        real_clock_gettime(CLOCK_MONOTONIC, &monotonic);
+        if ((monotonic.tv_sec * SECOND + monotonic.tv_nsec) / period % 2)
+            offset += slots[STROBE_DELTA_SLOT];
     }
-    int64_t ns = at->tv_nsec + off % SECOND;
-    at->tv_sec += off / SECOND + (ns >= SECOND) - (ns < 0);
-    at->tv_nsec = ns + (ns < 0 ? SECOND : 0) - (ns >= SECOND ? SECOND : 0);
-    words[OFF] = off;
-    __atomic_fetch_add((int64_t *)&words[READS], 1, __ATOMIC_RELAXED);
+    int64_t ns = result->tv_nsec + offset % SECOND;
+    result->tv_sec += offset / SECOND + (ns >= SECOND) - (ns < 0);
+    result->tv_nsec = ns + (ns < 0 ? SECOND : 0) - (ns >= SECOND ? SECOND : 0);
+    slots[LAST_OFFSET_SLOT] = offset;
+    __atomic_fetch_add((int64_t *)&slots[READ_COUNT_SLOT], 1, __ATOMIC_RELAXED);
     return 0;
 }
 
-int clock_gettime(clockid_t id, struct timespec *at) {
+int clock_gettime(clockid_t id, struct timespec *result) {
     int is_wall = id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE;
-    return is_wall ? shown(id, at) : true_time(id, at);
+    return is_wall ? skewed_clock_gettime(id, result) : real_clock_gettime(id, result);
 }
 
-int gettimeofday(struct timeval *restrict at, void *restrict zone) {
+int gettimeofday(struct timeval *restrict result, void *restrict zone) {
     struct timespec now;
     (void)zone;
-    if (!at || shown(CLOCK_REALTIME, &now)) return at ? -1 : 0;
-    at->tv_sec = now.tv_sec;
-    at->tv_usec = now.tv_nsec / 1000;
+    if (!result || skewed_clock_gettime(CLOCK_REALTIME, &now)) return result ? -1 : 0;
+    result->tv_sec = now.tv_sec;
+    result->tv_usec = now.tv_nsec / 1000;
     return 0;
 }
 
-time_t time(time_t *at) {
+time_t time(time_t *result) {
     struct timespec now;
-    if (shown(CLOCK_REALTIME, &now)) return -1;
-    if (at) *at = now.tv_sec;
+    if (skewed_clock_gettime(CLOCK_REALTIME, &now)) return -1;
+    if (result) *result = now.tv_sec;
     return now.tv_sec;
 }

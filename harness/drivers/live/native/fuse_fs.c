@@ -1,13 +1,17 @@
-/* A file system that knows what was synced: everything goes to the folder WORK, and what a program
- * has fsynced also to the folder SAFE, which so always holds what would be left if all that was not
- * synced were lost. Names are kept at once (create, rename, unlink, mkdir), sizes and bytes at an
- * fsync of their file. That is a model, not a power cut: see LazyFS (Ramos et al., 2023), which has
- * it that way.
+/* A FUSE file system that tracks which data has been synced.
  *
- * unsynced WORK SAFE MOUNTPOINT CONTROL: in the foreground; ends when it is unmounted. CONTROL is the
- * control file of a node's disk (control_file.py): syncs take longer by what it says, and there is no
- * room where it says so; it is told how many of each there were. What changes the files is done one
- * at a time, but nobody waits for the slow sync of another file.
+ * Usage: fuse_fs WORK_DIR SYNCED_DIR MOUNTPOINT CONTROL_FILE
+ * It runs in the foreground until it is unmounted.
+ *
+ * Every operation is applied to WORK_DIR. Data that a program has fsynced is also copied to
+ * SYNCED_DIR, which therefore always holds what would survive the loss of all unsynced data.
+ * Directory operations (create, rename, unlink, mkdir) are durable immediately. A file's size and
+ * contents become durable when it is fsynced. This only models a power failure; LazyFS (Ramos et
+ * al., 2023) uses the same model.
+ *
+ * CONTROL_FILE is the node's disk control file (see disks/wal.py). It sets the delay of each sync
+ * and whether the disk is full, and receives the counts of delayed syncs and rejected writes.
+ * Modifications are serialized by one lock, which is not held during the delay of a slow sync.
  */
 #define FUSE_USE_VERSION 31
 #define _GNU_SOURCE
@@ -29,354 +33,366 @@
 #include <time.h>
 #include <unistd.h>
 
-static const char *work, *safe;
+static const char *work_dir, *synced_dir;
 
-enum { DELAY, FULL, INODE, SYNCED, SLOWED, REFUSED, WORDS };
+enum {
+    DELAY_SLOT, FULL_SLOT, INODE_SLOT, SYNCED_SIZE_SLOT,
+    DELAYED_SYNCS_SLOT, REJECTED_WRITES_SLOT, SLOT_COUNT
+};
 static volatile int64_t *control;
 
-static pthread_mutex_t turn = PTHREAD_MUTEX_INITIALIZER;
-static void end_turn(int *taken) { pthread_mutex_unlock(&turn); }
-#define IN_TURN __attribute__((cleanup(end_turn))) int taken = pthread_mutex_lock(&turn)
+static pthread_mutex_t fs_mutex = PTHREAD_MUTEX_INITIALIZER;
+static void unlock_fs(int *guard) { pthread_mutex_unlock(&fs_mutex); }
+#define LOCK_UNTIL_RETURN \
+    __attribute__((cleanup(unlock_fs))) int guard = pthread_mutex_lock(&fs_mutex)
 
-static int has_room(void) {
-    if (control[FULL]) control[REFUSED]++;
-    return !control[FULL];
+/* Return whether the disk has free space. If not, count a rejected write. */
+static int check_space(void) {
+    if (control[FULL_SLOT]) control[REJECTED_WRITES_SLOT]++;
+    return !control[FULL_SLOT];
 }
 
-/* Bytes of a file that were written since its last fsync: one span that covers them all. */
-struct dirty {
+/* One byte range [start, end) that covers all writes to a file since its last fsync. */
+struct dirty_range {
     dev_t dev;
     ino_t ino;
-    off_t low, high;
-    struct dirty *next;
+    off_t start, end;
+    struct dirty_range *next;
 };
-static struct dirty *dirties;
+static struct dirty_range *dirty_ranges;
 
-#define AT(folder, path, out) \
+#define DECLARE_PATH(dir, path, out) \
     char out[PATH_MAX]; \
-    if (snprintf(out, PATH_MAX, "%s%s", folder, path) >= PATH_MAX) return -ENAMETOOLONG
-#define BOTH(call_on_work, call_on_safe) \
+    if (snprintf(out, PATH_MAX, "%s%s", dir, path) >= PATH_MAX) return -ENAMETOOLONG
+#define RETURN_BOTH(call_on_work, call_on_synced) \
     do { \
         if ((call_on_work) == -1) return -errno; \
-        if ((call_on_safe) == -1 && errno != ENOENT) return -errno; \
+        if ((call_on_synced) == -1 && errno != ENOENT) return -errno; \
         return 0; \
     } while (0)
 
-static struct dirty *of(int fd) {
-    struct stat at;
-    if (fstat(fd, &at) == -1) return NULL;
-    for (struct dirty *d = dirties; d; d = d->next)
-        if (d->dev == at.st_dev && d->ino == at.st_ino) return d;
-    struct dirty *d = calloc(1, sizeof *d);
-    if (d == NULL) return NULL;
-    *d = (struct dirty){at.st_dev, at.st_ino, 0, 0, dirties};
-    return dirties = d;
+/* Return the dirty range of an open file, creating an empty one if needed, or NULL on error. */
+static struct dirty_range *get_dirty_range(int fd) {
+    struct stat st;
+    if (fstat(fd, &st) == -1) return NULL;
+    for (struct dirty_range *range = dirty_ranges; range; range = range->next)
+        if (range->dev == st.st_dev && range->ino == st.st_ino) return range;
+    struct dirty_range *range = calloc(1, sizeof *range);
+    if (range == NULL) return NULL;
+    *range = (struct dirty_range){st.st_dev, st.st_ino, 0, 0, dirty_ranges};
+    return dirty_ranges = range;
 }
 
-static void forget(const char *path) { /* a file is going: its number may come to mean another */
-    struct stat at;
-    if (lstat(path, &at) == -1 || at.st_nlink > 1) return;
-    for (struct dirty **d = &dirties; *d; d = &(*d)->next)
-        if ((*d)->dev == at.st_dev && (*d)->ino == at.st_ino) {
-            struct dirty *gone = *d;
-            *d = gone->next;
-            free(gone);
+/* Drop the range of a file that is about to be deleted, since its inode number may be reused. */
+static void drop_dirty_range(const char *path) {
+    struct stat st;
+    if (lstat(path, &st) == -1 || st.st_nlink > 1) return;
+    for (struct dirty_range **range = &dirty_ranges; *range; range = &(*range)->next)
+        if ((*range)->dev == st.st_dev && (*range)->ino == st.st_ino) {
+            struct dirty_range *removed = *range;
+            *range = removed->next;
+            free(removed);
             return;
         }
 }
 
-static int note(int fd, off_t low, off_t high) {
-    struct dirty *d = of(fd);
-    if (d == NULL) return -ENOMEM;
-    if (high <= low) return 0;
-    if (d->low == d->high) {
-        d->low = low;
-        d->high = high;
+static int mark_dirty(int fd, off_t start, off_t end) {
+    struct dirty_range *range = get_dirty_range(fd);
+    if (range == NULL) return -ENOMEM;
+    if (end <= start) return 0;
+    if (range->start == range->end) {
+        range->start = start;
+        range->end = end;
     } else {
-        if (low < d->low) d->low = low;
-        if (high > d->high) d->high = high;
+        if (start < range->start) range->start = start;
+        if (end > range->end) range->end = end;
     }
     return 0;
 }
 
-/* A size that is not kept before an fsync. What is cut off counts as written: where the file grows
- * again there are zeros, not what the safe folder has there. */
-static int cut_short(int fd, off_t size) {
-    struct stat at;
-    if (fstat(fd, &at) == -1 || ftruncate(fd, size) == -1) return -errno;
-    return at.st_size > size ? note(fd, size, at.st_size) : 0;
+/* Truncate a file. The new size is not durable before an fsync. The removed bytes are marked dirty:
+ * if the file grows again, they must read as zeros and not as the old synced data. */
+static int truncate_file(int fd, off_t size) {
+    struct stat st;
+    if (fstat(fd, &st) == -1 || ftruncate(fd, size) == -1) return -errno;
+    return st.st_size > size ? mark_dirty(fd, size, st.st_size) : 0;
 }
 
-/* Whether this thread has been killed: it still waits for an answer, but nobody will read it. */
+/* Return whether a thread has SIGKILL pending. Such a thread still waits for its FUSE reply. */
 static int is_killed(pid_t thread) {
     char path[32], line[128];
     unsigned long long pending = 0;
     snprintf(path, sizeof path, "/proc/%d/status", thread);
     FILE *status = fopen(path, "r");
     if (status == NULL) return 0;
-    while (fgets(line, sizeof line, status) && sscanf(line, "SigPnd: %llx", &pending) != 1) continue;
+    while (fgets(line, sizeof line, status) && sscanf(line, "SigPnd: %llx", &pending) != 1)
+        continue;
     fclose(status);
     return pending >> (SIGKILL - 1) & 1;
 }
 
-static int64_t now(void) {
-    struct timespec at;
-    clock_gettime(CLOCK_MONOTONIC, &at);
-    return at.tv_sec * 1000000000LL + at.tv_nsec;
+static int64_t monotonic_ns(void) {
+    struct timespec ts;
+    clock_gettime(CLOCK_MONOTONIC, &ts);
+    return ts.tv_sec * 1000000000LL + ts.tv_nsec;
 }
 
-/* The time that a sync takes on a slow disk. Whoever is killed meanwhile has not synced: it would
- * else have made durable all that it wrote, since a killed program waits for its last answer. */
-static int take_time(void) {
-    const int64_t look = 10000000, end = now() + control[DELAY];
-    pid_t asker = fuse_get_context()->pid;
-    if (control[DELAY] <= 0) return 0;
-    __atomic_fetch_add(&control[SLOWED], 1, __ATOMIC_RELAXED);
-    for (int64_t left; (left = end - now()) > 0;) {
-        struct timespec wait = {0, left < look ? left : look};
-        nanosleep(&wait, NULL);
-        if (is_killed(asker)) return -EINTR;
+/* Wait for the sync delay of a slow disk. Return -EINTR if the caller is killed meanwhile, or 0.
+ * A killed program waits for its last reply, so its sync would otherwise always complete. */
+static int delay_sync(void) {
+    const int64_t poll_ns = 10000000, end = monotonic_ns() + control[DELAY_SLOT];
+    pid_t caller = fuse_get_context()->pid;
+    if (control[DELAY_SLOT] <= 0) return 0;
+    __atomic_fetch_add(&control[DELAYED_SYNCS_SLOT], 1, __ATOMIC_RELAXED);
+    for (int64_t remaining; (remaining = end - monotonic_ns()) > 0;) {
+        struct timespec duration = {0, remaining < poll_ns ? remaining : poll_ns};
+        nanosleep(&duration, NULL);
+        if (is_killed(caller)) return -EINTR;
     }
     return 0;
 }
 
-/* Copy what was written since the last fsync, and the size, to the safe folder. The work file's
- * own bytes need no real fsync: the machine stays up. */
+/* Copy a file's size and dirty range to the synced directory. No real fsync is needed, because
+ * the machine itself does not lose power. */
 static int sync_file(const char *path, int fd) {
-    AT(safe, path, to);
-    struct stat at;
-    struct dirty *d = of(fd);
-    if (d == NULL || fstat(fd, &at) == -1) return -EIO;
-    int out = open(to, O_WRONLY | O_CREAT, at.st_mode & 07777);
-    if (out == -1) return -errno;
-    int failed = ftruncate(out, at.st_size) == -1 ? -errno : 0;
-    static char part[1 << 16];
-    off_t place = d->low, end = d->high < at.st_size ? d->high : at.st_size;
-    while (!failed && place < end) {
-        size_t want = end - place < (off_t)sizeof part ? (size_t)(end - place) : sizeof part;
-        ssize_t got = pread(fd, part, want, place);
-        if (got <= 0) break;
-        if (pwrite(out, part, got, place) != got) failed = errno ? -errno : -EIO;
-        place += got;
+    DECLARE_PATH(synced_dir, path, synced_path);
+    struct stat st;
+    struct dirty_range *range = get_dirty_range(fd);
+    if (range == NULL || fstat(fd, &st) == -1) return -EIO;
+    int synced_fd = open(synced_path, O_WRONLY | O_CREAT, st.st_mode & 07777);
+    if (synced_fd == -1) return -errno;
+    int error = ftruncate(synced_fd, st.st_size) == -1 ? -errno : 0;
+    static char buffer[1 << 16];
+    off_t offset = range->start, end = range->end < st.st_size ? range->end : st.st_size;
+    while (!error && offset < end) {
+        size_t length =
+            end - offset < (off_t)sizeof buffer ? (size_t)(end - offset) : sizeof buffer;
+        ssize_t bytes_read = pread(fd, buffer, length, offset);
+        if (bytes_read <= 0) break;
+        if (pwrite(synced_fd, buffer, bytes_read, offset) != bytes_read)
+            error = errno ? -errno : -EIO;
+        offset += bytes_read;
     }
-    if (!failed) d->low = d->high = 0;
-    close(out);
-    return failed;
+    if (!error) range->start = range->end = 0;
+    close(synced_fd);
+    return error;
 }
 
-static int w_getattr(const char *path, struct stat *at, struct fuse_file_info *info) {
-    if (info) return fstat(info->fh, at) == -1 ? -errno : 0;
-    AT(work, path, here);
-    return lstat(here, at) == -1 ? -errno : 0;
+static int fs_getattr(const char *path, struct stat *st, struct fuse_file_info *info) {
+    if (info) return fstat(info->fh, st) == -1 ? -errno : 0;
+    DECLARE_PATH(work_dir, path, work_path);
+    return lstat(work_path, st) == -1 ? -errno : 0;
 }
 
-static int w_readdir(const char *path, void *into, fuse_fill_dir_t fill, off_t offset,
-                     struct fuse_file_info *info, enum fuse_readdir_flags flags) {
-    AT(work, path, here);
-    DIR *folder = opendir(here);
-    if (folder == NULL) return -errno;
-    for (struct dirent *entry; (entry = readdir(folder));) fill(into, entry->d_name, NULL, 0, 0);
-    closedir(folder);
+static int fs_readdir(const char *path, void *buf, fuse_fill_dir_t fill, off_t offset,
+                      struct fuse_file_info *info, enum fuse_readdir_flags flags) {
+    DECLARE_PATH(work_dir, path, work_path);
+    DIR *dir = opendir(work_path);
+    if (dir == NULL) return -errno;
+    for (struct dirent *entry; (entry = readdir(dir));) fill(buf, entry->d_name, NULL, 0, 0);
+    closedir(dir);
     return 0;
 }
 
-static int opened(const char *path, struct fuse_file_info *info, mode_t mode, int create) {
-    IN_TURN;
-    if (create && !has_room()) return -ENOSPC;
-    AT(work, path, here);
-    AT(safe, path, there);
-    /* The kernel has done what O_APPEND asks for; a write-only file is read when it is synced. */
+static int open_file(const char *path, struct fuse_file_info *info, mode_t mode, int create) {
+    LOCK_UNTIL_RETURN;
+    if (create && !check_space()) return -ENOSPC;
+    DECLARE_PATH(work_dir, path, work_path);
+    DECLARE_PATH(synced_dir, path, synced_path);
+    /* The kernel already handles O_APPEND. Even a write-only file must be readable for syncs. */
     int flags = (info->flags & ~(O_APPEND | O_ACCMODE | O_DIRECT | O_TRUNC)) | O_RDWR;
-    int fd = open(here, flags | (create ? O_CREAT : 0), mode);
+    int fd = open(work_path, flags | (create ? O_CREAT : 0), mode);
     if (fd == -1 && (errno == EACCES || errno == EROFS) && !create)
-        fd = open(here, info->flags & ~(O_APPEND | O_DIRECT));
+        fd = open(work_path, info->flags & ~(O_APPEND | O_DIRECT));
     if (fd == -1) return -errno;
     info->fh = fd;
     if (info->flags & O_TRUNC) {
-        int failed = cut_short(fd, 0);
-        if (failed) return failed;
+        int error = truncate_file(fd, 0);
+        if (error) return error;
     }
-    if (create) { /* the name is kept, and nothing in it */
-        int empty = open(there, O_WRONLY | O_CREAT, mode);
-        if (empty == -1) return -errno;
-        close(empty);
+    if (create) { /* The name is durable immediately, but the contents are not. */
+        int synced_fd = open(synced_path, O_WRONLY | O_CREAT, mode);
+        if (synced_fd == -1) return -errno;
+        close(synced_fd);
     }
     return 0;
 }
 
-static int w_open(const char *path, struct fuse_file_info *info) {
-    return opened(path, info, 0, 0);
+static int fs_open(const char *path, struct fuse_file_info *info) {
+    return open_file(path, info, 0, 0);
 }
 
-static int w_create(const char *path, mode_t mode, struct fuse_file_info *info) {
-    return opened(path, info, mode, 1);
+static int fs_create(const char *path, mode_t mode, struct fuse_file_info *info) {
+    return open_file(path, info, mode, 1);
 }
 
-static int w_read(const char *path, char *into, size_t size, off_t at, struct fuse_file_info *info) {
-    ssize_t got = pread(info->fh, into, size, at);
-    return got == -1 ? -errno : (int)got;
-}
-
-static int w_write(const char *path, const char *from, size_t size, off_t at,
+static int fs_read(const char *path, char *buf, size_t size, off_t offset,
                    struct fuse_file_info *info) {
-    int syncs = info->flags & (O_SYNC | O_DSYNC), cut_off = syncs ? take_time() : 0;
-    if (cut_off) return cut_off;
-    IN_TURN;
-    if (!has_room()) return -ENOSPC;
-    ssize_t put = pwrite(info->fh, from, size, at);
-    if (put == -1) return -errno;
-    int failed = note(info->fh, at, at + put);
-    if (!failed && syncs) failed = sync_file(path, info->fh);
-    return failed ? failed : (int)put;
+    ssize_t bytes_read = pread(info->fh, buf, size, offset);
+    return bytes_read == -1 ? -errno : (int)bytes_read;
 }
 
-static int w_truncate(const char *path, off_t size, struct fuse_file_info *info) {
-    IN_TURN;
-    if (info) return cut_short(info->fh, size);
-    AT(work, path, here);
-    int fd = open(here, O_WRONLY);
+static int fs_write(const char *path, const char *buf, size_t size, off_t offset,
+                    struct fuse_file_info *info) {
+    int is_sync = info->flags & (O_SYNC | O_DSYNC), delay_error = is_sync ? delay_sync() : 0;
+    if (delay_error) return delay_error;
+    LOCK_UNTIL_RETURN;
+    if (!check_space()) return -ENOSPC;
+    ssize_t written = pwrite(info->fh, buf, size, offset);
+    if (written == -1) return -errno;
+    int error = mark_dirty(info->fh, offset, offset + written);
+    if (!error && is_sync) error = sync_file(path, info->fh);
+    return error ? error : (int)written;
+}
+
+static int fs_truncate(const char *path, off_t size, struct fuse_file_info *info) {
+    LOCK_UNTIL_RETURN;
+    if (info) return truncate_file(info->fh, size);
+    DECLARE_PATH(work_dir, path, work_path);
+    int fd = open(work_path, O_WRONLY);
     if (fd == -1) return -errno;
-    int failed = cut_short(fd, size);
+    int error = truncate_file(fd, size);
     close(fd);
-    return failed;
+    return error;
 }
 
-static int w_fallocate(const char *path, int mode, off_t at, off_t size,
-                       struct fuse_file_info *info) {
-    IN_TURN;
-    if (!has_room()) return -ENOSPC;
-    return fallocate(info->fh, mode, at, size) == -1 ? -errno : note(info->fh, at, at + size);
+static int fs_fallocate(const char *path, int mode, off_t offset, off_t size,
+                        struct fuse_file_info *info) {
+    LOCK_UNTIL_RETURN;
+    if (!check_space()) return -ENOSPC;
+    return fallocate(info->fh, mode, offset, size) == -1
+        ? -errno : mark_dirty(info->fh, offset, offset + size);
 }
 
-static int w_fsync(const char *path, int only_data, struct fuse_file_info *info) {
-    int cut_off = take_time();
-    if (cut_off) return cut_off;
-    IN_TURN;
+static int fs_fsync(const char *path, int datasync, struct fuse_file_info *info) {
+    int delay_error = delay_sync();
+    if (delay_error) return delay_error;
+    LOCK_UNTIL_RETURN;
     return sync_file(path, info->fh);
 }
 
-static int w_fsyncdir(const char *path, int only_data, struct fuse_file_info *info) {
+static int fs_fsyncdir(const char *path, int datasync, struct fuse_file_info *info) {
     return 0;
 }
 
-static int w_release(const char *path, struct fuse_file_info *info) {
+static int fs_release(const char *path, struct fuse_file_info *info) {
     close(info->fh);
     return 0;
 }
 
-static int w_unlink(const char *path) {
-    IN_TURN;
-    AT(work, path, here);
-    AT(safe, path, there);
-    forget(here);
-    BOTH(unlink(here), unlink(there));
+static int fs_unlink(const char *path) {
+    LOCK_UNTIL_RETURN;
+    DECLARE_PATH(work_dir, path, work_path);
+    DECLARE_PATH(synced_dir, path, synced_path);
+    drop_dirty_range(work_path);
+    RETURN_BOTH(unlink(work_path), unlink(synced_path));
 }
 
-static int w_mkdir(const char *path, mode_t mode) {
-    IN_TURN;
-    AT(work, path, here);
-    AT(safe, path, there);
-    BOTH(mkdir(here, mode), mkdir(there, mode));
+static int fs_mkdir(const char *path, mode_t mode) {
+    LOCK_UNTIL_RETURN;
+    DECLARE_PATH(work_dir, path, work_path);
+    DECLARE_PATH(synced_dir, path, synced_path);
+    RETURN_BOTH(mkdir(work_path, mode), mkdir(synced_path, mode));
 }
 
-/* Sockets and pipes hold no data: a power cut takes them, and programs make them anew. */
-static int w_mknod(const char *path, mode_t mode, dev_t device) {
-    IN_TURN;
+/* Sockets and FIFOs hold no data. A power failure removes them, and programs recreate them. */
+static int fs_mknod(const char *path, mode_t mode, dev_t device) {
+    LOCK_UNTIL_RETURN;
     if (!S_ISSOCK(mode) && !S_ISFIFO(mode)) return -ENOSYS;
-    AT(work, path, here);
-    return mknod(here, mode, device) == -1 ? -errno : 0;
+    DECLARE_PATH(work_dir, path, work_path);
+    return mknod(work_path, mode, device) == -1 ? -errno : 0;
 }
 
-static int w_rmdir(const char *path) {
-    IN_TURN;
-    AT(work, path, here);
-    AT(safe, path, there);
-    BOTH(rmdir(here), rmdir(there));
+static int fs_rmdir(const char *path) {
+    LOCK_UNTIL_RETURN;
+    DECLARE_PATH(work_dir, path, work_path);
+    DECLARE_PATH(synced_dir, path, synced_path);
+    RETURN_BOTH(rmdir(work_path), rmdir(synced_path));
 }
 
-static int w_rename(const char *from, const char *to, unsigned int flags) {
-    IN_TURN;
+static int fs_rename(const char *from, const char *to, unsigned int flags) {
+    LOCK_UNTIL_RETURN;
     if (flags & ~RENAME_NOREPLACE) return -EINVAL;
-    AT(work, from, here);
-    AT(work, to, there);
-    AT(safe, from, safe_here);
-    AT(safe, to, safe_there);
-    if (!(flags & RENAME_NOREPLACE)) forget(there);
-    if (renameat2(AT_FDCWD, here, AT_FDCWD, there, flags) == -1) return -errno;
-    return rename(safe_here, safe_there) == -1 && errno != ENOENT ? -errno : 0;
+    DECLARE_PATH(work_dir, from, work_from);
+    DECLARE_PATH(work_dir, to, work_to);
+    DECLARE_PATH(synced_dir, from, synced_from);
+    DECLARE_PATH(synced_dir, to, synced_to);
+    if (!(flags & RENAME_NOREPLACE)) drop_dirty_range(work_to);
+    if (renameat2(AT_FDCWD, work_from, AT_FDCWD, work_to, flags) == -1) return -errno;
+    return rename(synced_from, synced_to) == -1 && errno != ENOENT ? -errno : 0;
 }
 
-static int w_link(const char *from, const char *to) {
-    IN_TURN;
-    AT(work, from, here);
-    AT(work, to, there);
-    AT(safe, from, safe_here);
-    AT(safe, to, safe_there);
-    BOTH(link(here, there), link(safe_here, safe_there));
+static int fs_link(const char *from, const char *to) {
+    LOCK_UNTIL_RETURN;
+    DECLARE_PATH(work_dir, from, work_from);
+    DECLARE_PATH(work_dir, to, work_to);
+    DECLARE_PATH(synced_dir, from, synced_from);
+    DECLARE_PATH(synced_dir, to, synced_to);
+    RETURN_BOTH(link(work_from, work_to), link(synced_from, synced_to));
 }
 
-static int w_symlink(const char *target, const char *path) {
-    IN_TURN;
-    AT(work, path, here);
-    AT(safe, path, there);
-    BOTH(symlink(target, here), symlink(target, there));
+static int fs_symlink(const char *target, const char *path) {
+    LOCK_UNTIL_RETURN;
+    DECLARE_PATH(work_dir, path, work_path);
+    DECLARE_PATH(synced_dir, path, synced_path);
+    RETURN_BOTH(symlink(target, work_path), symlink(target, synced_path));
 }
 
-static int w_readlink(const char *path, char *into, size_t size) {
-    AT(work, path, here);
-    ssize_t got = readlink(here, into, size - 1);
-    if (got == -1) return -errno;
-    into[got] = 0;
+static int fs_readlink(const char *path, char *buf, size_t size) {
+    DECLARE_PATH(work_dir, path, work_path);
+    ssize_t bytes_read = readlink(work_path, buf, size - 1);
+    if (bytes_read == -1) return -errno;
+    buf[bytes_read] = 0;
     return 0;
 }
 
-static int w_chmod(const char *path, mode_t mode, struct fuse_file_info *info) {
-    AT(work, path, here);
-    AT(safe, path, there);
-    BOTH(chmod(here, mode), chmod(there, mode));
+static int fs_chmod(const char *path, mode_t mode, struct fuse_file_info *info) {
+    DECLARE_PATH(work_dir, path, work_path);
+    DECLARE_PATH(synced_dir, path, synced_path);
+    RETURN_BOTH(chmod(work_path, mode), chmod(synced_path, mode));
 }
 
-static int w_chown(const char *path, uid_t user, gid_t group, struct fuse_file_info *info) {
-    AT(work, path, here);
-    AT(safe, path, there);
-    BOTH(lchown(here, user, group), lchown(there, user, group));
+static int fs_chown(const char *path, uid_t user, gid_t group, struct fuse_file_info *info) {
+    DECLARE_PATH(work_dir, path, work_path);
+    DECLARE_PATH(synced_dir, path, synced_path);
+    RETURN_BOTH(lchown(work_path, user, group), lchown(synced_path, user, group));
 }
 
-static int w_utimens(const char *path, const struct timespec times[2],
-                     struct fuse_file_info *info) {
-    AT(work, path, here);
-    return utimensat(AT_FDCWD, here, times, AT_SYMLINK_NOFOLLOW) == -1 ? -errno : 0;
+static int fs_utimens(const char *path, const struct timespec times[2],
+                      struct fuse_file_info *info) {
+    DECLARE_PATH(work_dir, path, work_path);
+    return utimensat(AT_FDCWD, work_path, times, AT_SYMLINK_NOFOLLOW) == -1 ? -errno : 0;
 }
 
-static int w_statfs(const char *path, struct statvfs *into) {
-    return statvfs(work, into) == -1 ? -errno : 0;
+static int fs_statfs(const char *path, struct statvfs *buf) {
+    return statvfs(work_dir, buf) == -1 ? -errno : 0;
 }
 
 static const struct fuse_operations operations = {
-    .getattr = w_getattr, .readdir = w_readdir, .open = w_open, .create = w_create,
-    .read = w_read, .write = w_write, .truncate = w_truncate, .fallocate = w_fallocate,
-    .fsync = w_fsync, .fsyncdir = w_fsyncdir, .release = w_release, .unlink = w_unlink,
-    .mknod = w_mknod, .mkdir = w_mkdir, .rmdir = w_rmdir, .rename = w_rename, .link = w_link,
-    .symlink = w_symlink, .readlink = w_readlink, .chmod = w_chmod, .chown = w_chown,
-    .utimens = w_utimens, .statfs = w_statfs,
+    .getattr = fs_getattr, .readdir = fs_readdir, .open = fs_open, .create = fs_create,
+    .read = fs_read, .write = fs_write, .truncate = fs_truncate, .fallocate = fs_fallocate,
+    .fsync = fs_fsync, .fsyncdir = fs_fsyncdir, .release = fs_release, .unlink = fs_unlink,
+    .mknod = fs_mknod, .mkdir = fs_mkdir, .rmdir = fs_rmdir, .rename = fs_rename, .link = fs_link,
+    .symlink = fs_symlink, .readlink = fs_readlink, .chmod = fs_chmod, .chown = fs_chown,
+    .utimens = fs_utimens, .statfs = fs_statfs,
 };
 
-int main(int count, char **words) {
-    if (count != 5) {
-        fprintf(stderr, "usage: unsynced WORK SAFE MOUNTPOINT CONTROL\n");
+int main(int argc, char **argv) {
+    if (argc != 5) {
+        fprintf(stderr, "usage: fuse_fs WORK_DIR SYNCED_DIR MOUNTPOINT CONTROL_FILE\n");
         return 2;
     }
-    work = realpath(words[1], NULL);
-    safe = realpath(words[2], NULL);
-    int fd = open(words[4], O_RDWR | O_CREAT, 0644);
-    size_t size = WORDS * sizeof *control;
-    if (work == NULL || safe == NULL || fd == -1 || ftruncate(fd, size) == -1 ||
+    work_dir = realpath(argv[1], NULL);
+    synced_dir = realpath(argv[2], NULL);
+    int fd = open(argv[4], O_RDWR | O_CREAT, 0644);
+    size_t size = SLOT_COUNT * sizeof *control;
+    if (work_dir == NULL || synced_dir == NULL || fd == -1 || ftruncate(fd, size) == -1 ||
         (control = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0)) == MAP_FAILED) {
-        perror("unsynced");
+        perror("fuse_fs");
         return 2;
     }
     close(fd);
     umask(0);
-    char *fuse[] = {words[0], "-f", "-o", "default_permissions,auto_unmount", words[3], NULL};
-    return fuse_main(5, fuse, &operations, NULL);
+    char *fuse_argv[] = {argv[0], "-f", "-o", "default_permissions,auto_unmount", argv[3], NULL};
+    return fuse_main(5, fuse_argv, &operations, NULL);
 }

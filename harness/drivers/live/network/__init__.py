@@ -1,1 +1,1 @@
-"""What lies between nodes and clients of a live run, and how it is cut or disturbed."""
+"""The network of a live run, and the faults that can be injected into it."""

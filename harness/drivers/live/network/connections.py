@@ -1,7 +1,7 @@
-"""Connections: streams of frames between nodes, clients and the harness's proxy.
+"""Framed, authenticated TCP connections between nodes, clients and the proxy.
 
-Messages to whoever cannot be reached are dropped; no error reaches a core. Frames of one turn of
-the loop go out with one write.
+Messages to an unreachable peer are dropped, so state machines never see a network error. All frames
+from one iteration of the event loop are sent with one write.
 """
 
 from __future__ import annotations
@@ -24,33 +24,36 @@ from weaklink.harness.contracts.state_machine import Message
 from weaklink.harness.history.node_state import NodeId
 
 LOOPBACK = "127.0.0.1"
-# Linux's: the kernel does not back off for longer from a peer that does not answer, so that a link
-# is found again soon after it was cut.
+# A Linux socket option that caps the retransmission backoff, so that a connection recovers soon
+# after a partition heals.
 TCP_RTO_MAX_MS = 44
-RECONNECT_DELAY_S = 0.05  # seconds between two attempts to connect
+RECONNECT_DELAY_S = 0.05
 
-MAX_FRAME_BYTES = 64 << 20  # bytes; a longer one is a stream that has lost its place
-# bytes waiting for one connection; what comes on top is dropped and counted
+MAX_FRAME_BYTES = 64 << 20  # A greater length means that the stream is corrupt.
+# The write buffer of one connection. Frames that do not fit are dropped and counted.
 MAX_BUFFER_BYTES = 8 << 20
 
-# seconds: across a cut link the kernel would try for minutes, ever more rarely
+# Across a partition, the kernel would retry for minutes with exponential backoff.
 CONNECT_TIMEOUT_S = 0.5
-HANDSHAKE_TIMEOUT_S = 5.0  # seconds, after which either end gives up on the other
-# connections that have shown nothing yet; one more, and the oldest is closed
+HANDSHAKE_TIMEOUT_S = 5.0
+# If more connections are waiting to authenticate, the oldest is closed.
 MAX_UNAUTHENTICATED = 100
 
-NONCE_BYTES, MAC_BYTES = 16, 32  # bytes
-# so that no tag can be used for another
+NONCE_BYTES, MAC_BYTES = 16, 32
+# Distinct labels prevent a MAC from being reused in another step of the handshake.
 HELLO_LABEL, ANSWER_LABEL, PROOF_LABEL = (b"hello", b"answer", b"proof")
 
-SocketAddress = tuple[str, int]  # an IPv4 address and a port
+SocketAddress = tuple[str, int]  # An IPv4 address and a port.
 MessageCallback = Callable[[NodeId, Message], None]
 P = TypeVar("P", bound=asyncio.Protocol)
 
 
 class FramedConnection(asyncio.Protocol):
-    """A stream of frames both ways. Frames sent while it is not open, or while too much waits, are
-    dropped; `dropped` counts them."""
+    """A bidirectional stream of frames.
+
+    Messages that are sent while it is closed or its write buffer is full are dropped, and counted
+    in `dropped`.
+    """
 
     def __init__(
         self,
@@ -69,7 +72,7 @@ class FramedConnection(asyncio.Protocol):
         self.dropped = 0
 
     def send(self, name: NodeId, message: Message) -> None:
-        """Send a message at the end of this turn of the loop."""
+        """Send a message at the end of this event loop iteration, with `name` in its frame."""
         if self._is_write_paused or self._transport is None:
             self.dropped += 1
             return
@@ -78,7 +81,7 @@ class FramedConnection(asyncio.Protocol):
         self._outbox.append(self._codec.encode(name, message))
 
     def close(self) -> None:
-        """Close the connection; messages that still wait are lost."""
+        """Close the connection, discarding unsent messages."""
         if self._transport is not None:
             self._transport.abort()
 
@@ -90,7 +93,7 @@ class FramedConnection(asyncio.Protocol):
     def connection_made(self, transport: Any) -> None:
         transport.set_write_buffer_limits(MAX_BUFFER_BYTES)
         self._transport = transport
-        with contextlib.suppress(OSError):  # an older kernel has no such word
+        with contextlib.suppress(OSError):  # Older kernels lack this option.
             transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, 1000)
 
     def data_received(self, data: bytes) -> None:
@@ -99,7 +102,7 @@ class FramedConnection(asyncio.Protocol):
                 self._buffer + data if self._buffer else data
             )
         except InfrastructureError as error:
-            sys.stderr.write(f"a connection is closed: {error}\n")
+            sys.stderr.write(f"closing a connection: {error}\n")
             self._transport.abort()
             return
         on_message = self._on_message
@@ -120,8 +123,11 @@ class FramedConnection(asyncio.Protocol):
 
 
 def scan_frames(data: bytes) -> tuple[int, int]:
-    """Where the last whole frame in `data` ends, and how many whole frames there are. Raises
-    InfrastructureError where it cannot be frames."""
+    """Return the end offset of the last complete frame in `data`, and the number of such frames.
+
+    Raises:
+        InfrastructureError: If a frame has an invalid length.
+    """
     end = count = 0
     size = len(data)
     while end + 4 <= size:
@@ -137,12 +143,13 @@ def scan_frames(data: bytes) -> tuple[int, int]:
 
 def _frame_length_error(length: int) -> InfrastructureError:
     return InfrastructureError(
-        f"a frame of {length} bytes: the stream has lost its place", code=ErrorCode.INVALID_FRAME
+        f"invalid frame length of {length} bytes: the stream is corrupt",
+        code=ErrorCode.INVALID_FRAME,
     )
 
 
 def split_frames(data: bytes) -> list[bytes]:
-    """The frames of `data`, which ends at a frame's end; each with its length in front."""
+    """Split `data`, which must end at a frame boundary, into length-prefixed frames."""
     frames, start, size = [], 0, len(data)
     while start < size:
         end = start + 4 + int.from_bytes(data[start : start + 4], "big")
@@ -152,11 +159,11 @@ def split_frames(data: bytes) -> list[bytes]:
 
 
 class FrameCodec:
-    """Frames of one system's messages: `encode` makes one, `decode` reads what a socket gave.
+    """Encodes and decodes the frames of one system's messages.
 
-    A frame is a 4-byte big-endian length of what follows, one byte with the length of a name, the
-    name, and the message in msgpack. Towards a node the name is the sender's; from a node to a
-    client it is the client's, since all clients share one connection.
+    A frame consists of the length of the rest (4 bytes, big-endian), the length of a name (1 byte),
+    the name, and the message in msgpack. In a frame to a node, the name is the sender's. In a frame
+    to a client, it is the recipient's, since all clients share one connection.
     """
 
     def __init__(self, message_type: Any) -> None:
@@ -166,7 +173,7 @@ class FrameCodec:
         self._names: dict[bytes, str] = {}
 
     def encode(self, name: NodeId, message: Message) -> bytes:
-        """One frame."""
+        """Return the frame for a name and a message."""
         header = self._headers.get(name)
         if header is None:
             encoded = name.encode()
@@ -175,8 +182,11 @@ class FrameCodec:
         return b"".join(((len(header) + len(body)).to_bytes(4, "big"), header, body))
 
     def decode(self, data: bytes) -> tuple[list[tuple[NodeId, Message]], bytes]:
-        """The (name, message) of every whole frame in `data`, and the rest. Raises
-        InfrastructureError where it cannot be frames of such messages."""
+        """Return `(name, message)` for each complete frame in `data`, and the remaining bytes.
+
+        Raises:
+            InfrastructureError: If a frame is malformed.
+        """
         messages, start, size = [], 0, len(data)
         try:
             while start + 4 <= size:
@@ -191,7 +201,7 @@ class FrameCodec:
                 start = end
         except (msgspec.MsgspecError, ValueError, IndexError, RecursionError) as error:
             raise InfrastructureError(
-                f"a frame that is no message: {error}", code=ErrorCode.INVALID_FRAME
+                f"a frame does not contain a valid message: {error}", code=ErrorCode.INVALID_FRAME
             ) from None
         return messages, data[start:] if start else data
 
@@ -203,8 +213,10 @@ class FrameCodec:
 
 
 class ReconnectingStream:
-    """A stream of frames to a place, opened again whenever it is lost, until it is closed. What is
-    sent while there is no connection is dropped."""
+    """A framed connection that reconnects until it is closed.
+
+    Messages that are sent while it is disconnected are dropped.
+    """
 
     def __init__(
         self, secret: bytes, address: SocketAddress, codec: FrameCodec, on_message: MessageCallback
@@ -221,21 +233,20 @@ class ReconnectingStream:
         self._task = self._loop.create_task(self._connect())
 
     async def wait_first_attempt(self) -> None:
-        """Returns when it has been tried once, whether or not anybody was there."""
+        """Wait until the first connection attempt has succeeded or failed."""
         await self._first_attempt_done.wait()
 
     async def wait_connected(self) -> None:
-        """Wait until there is a connection."""
         while self._connection is None:
             await asyncio.wait([self._task])
 
     def send(self, name: NodeId, message: Message) -> None:
-        """Send a message at the end of this turn of the loop."""
+        """Send a message at the end of this event loop iteration, or drop it if disconnected."""
         if self._connection is not None:
             self._connection.send(name, message)
 
     def close(self) -> None:
-        """Close the connection; messages that still wait are lost."""
+        """Close the connection and stop reconnecting, discarding unsent messages."""
         self._closed = True
         self._task.cancel()
         if self._connection is not None:
@@ -247,7 +258,7 @@ class ReconnectingStream:
                 connection = await connect_authenticated(
                     self._secret, self._protocol_factory, self._address
                 )
-            except OSError:  # a TimeoutError is one
+            except OSError:  # Includes TimeoutError.
                 self._first_attempt_done.set()
                 await asyncio.sleep(RECONNECT_DELAY_S)
                 continue
@@ -264,8 +275,11 @@ class ReconnectingStream:
 async def connect_authenticated(
     secret: bytes, protocol_factory: Callable[[], P], address: SocketAddress
 ) -> P:
-    """Connect to a listener of this run; the protocol, made once it has shown that it is one.
-    Raises OSError."""
+    """Connect to an `AuthenticatingListener`, and return the protocol created after the handshake.
+
+    Raises:
+        OSError: If the connection or the handshake fails or times out.
+    """
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(CONNECT_TIMEOUT_S):
         transport, handshake = await loop.create_connection(
@@ -275,7 +289,7 @@ async def connect_authenticated(
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             proof = await handshake.proof
         if transport.is_closing():
-            raise ConnectionResetError("closed during the greeting")
+            raise ConnectionResetError("connection closed during the handshake")
     except BaseException:
         transport.abort()
         raise
@@ -284,32 +298,39 @@ async def connect_authenticated(
 
 
 class AuthenticatingListener:
-    """Where a process listens. `on_rejected` is called for each connection that is not of this run.
+    """Accepts connections only from this run's processes, and calls `on_rejected` for others.
 
-    Every user of a machine can connect to its ports, and listen where a node has just died. So both
-    ends show that they belong to this run, before any frame. The run's secret is new for each run,
-    reaches its processes through their control pipes, and never crosses a connection itself:
+    Any user of the machine can connect to a node's ports, or listen on them after the node has
+    died. Both ends therefore authenticate before any frame is sent. The secret is generated for
+    each run, distributed through the control pipes, and never sent over a connection:
 
-        caller -> listener   a nonce, and its tag
-        listener -> caller   another nonce, and a tag of both
-        caller -> listener   another tag of both; frames may follow at once
+        client -> server   a nonce and its MAC
+        server -> client   a second nonce, and a MAC of both
+        client -> server   another MAC of both; frames may follow immediately
 
-    A tag is an HMAC (RFC 2104) under the secret. The first one tells a stranger from a caller of
-    the run that was killed or cut off midway, which is not to be counted as one; since it can be
-    recorded and sent again, only the last one opens the door.
+    Each MAC is an HMAC (RFC 2104) keyed with the secret. The first one distinguishes an outsider
+    from a process of this run that was killed or partitioned during the handshake, which must not
+    count as rejected. It could be replayed, so only the last MAC authenticates the client.
     """
 
     def __init__(self, secret: bytes, on_rejected: Callable[[], None]) -> None:
         self.secret = secret
         self.on_rejected = on_rejected
-        self.unauthenticated: dict[asyncio.Protocol, asyncio.Transport] = {}  # the oldest first
+        self.unauthenticated: dict[asyncio.Protocol, asyncio.Transport] = {}  # Oldest first.
 
     async def listen(
         self, protocol_factory: Callable[[], asyncio.Protocol], address: SocketAddress, purpose: str
     ) -> int:
-        """Take connections at this address and port (0: any), with a protocol for each that is of
-        this run; the port. Raises InfrastructureError that says `purpose`, with code port-in-use if
-        another has it."""
+        """Listen on `address`, and return the bound port.
+
+        Args:
+            protocol_factory: Creates the protocol of each authenticated connection.
+            address: Port 0 selects a free port.
+            purpose: Explains in error messages what needs the port.
+
+        Raises:
+            InfrastructureError: If the port is in use or otherwise unavailable.
+        """
         loop = asyncio.get_running_loop()
         host, port = address
         host_suffix = "" if host == LOOPBACK else f" of {host}"
@@ -325,7 +346,7 @@ class AuthenticatingListener:
                     port=port,
                 ) from None
             raise InfrastructureError(
-                f"port {port}{host_suffix} is not to be had ({error}): {purpose}",
+                f"port {port}{host_suffix} is unavailable ({error}): {purpose}",
                 code=ErrorCode.PORT_UNAVAILABLE,
                 port=port,
                 errno=error.errno,
@@ -335,7 +356,7 @@ class AuthenticatingListener:
 
 
 class _ClientHandshake(asyncio.Protocol):
-    """The end that has connected, until it has its `proof` for the other."""
+    """The client side of the handshake. `proof` resolves to the final MAC to send."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
@@ -361,12 +382,12 @@ class _ClientHandshake(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         if not self.proof.done():
-            self.proof.set_exception(ConnectionResetError("closed during the greeting"))
-            self.proof.exception()  # perhaps nobody waits for it any more
+            self.proof.set_exception(ConnectionResetError("connection closed during the handshake"))
+            self.proof.exception()  # Avoid the "never retrieved" warning.
 
 
 class _ServerHandshake(asyncio.Protocol):
-    """The end that was connected to, until the other has shown that it is of this run."""
+    """The server side of the handshake. It hands over to the real protocol on success."""
 
     def __init__(
         self, listener: AuthenticatingListener, protocol_factory: Callable[[], asyncio.Protocol]
@@ -374,7 +395,7 @@ class _ServerHandshake(asyncio.Protocol):
         self._listener = listener
         self._protocol_factory = protocol_factory
         self._buffer = b""
-        self._nonces = b""  # both, once the caller has said hello
+        self._nonces = b""  # Both nonces, after a valid hello.
         self._is_unauthenticated = True
 
     def connection_made(self, transport: Any) -> None:
@@ -400,7 +421,7 @@ class _ServerHandshake(asyncio.Protocol):
             self._listener.on_rejected()
 
     def _respond_to_hello(self) -> None:
-        """Answer a caller's hello."""
+        """Verify the client's hello, and reply with the server's nonce and MAC."""
         nonce, mac = self._buffer[:NONCE_BYTES], self._buffer[NONCE_BYTES : NONCE_BYTES + MAC_BYTES]
         secret = self._listener.secret
         if not hmac.compare_digest(mac, _compute_mac(secret, HELLO_LABEL, nonce)):
@@ -414,12 +435,12 @@ class _ServerHandshake(asyncio.Protocol):
         self._transport.write(server_nonce + _compute_mac(secret, ANSWER_LABEL, self._nonces))
 
     def _verify_proof(self) -> None:
-        """Make way for frames, if the caller's proof is right."""
+        """Verify the client's final MAC, and switch to the real protocol if it is valid."""
         proof, rest = self._buffer[:MAC_BYTES], self._buffer[MAC_BYTES:]
         if not hmac.compare_digest(
             proof, _compute_mac(self._listener.secret, PROOF_LABEL, self._nonces)
         ):
-            self._is_unauthenticated = True  # it has repeated what it heard elsewhere
+            self._is_unauthenticated = True  # Its hello was a replay.
             self._transport.abort()
             return
         self._timeout_handle.cancel()
@@ -433,7 +454,7 @@ def _compute_mac(secret: bytes, label: bytes, nonces: bytes) -> bytes:
 
 
 def _switch_protocol(transport: Any, protocol: P) -> P:
-    """From now on the connection is this protocol's."""
+    """Hand an open transport over to `protocol`, and return the protocol."""
     transport.set_protocol(protocol)
     protocol.connection_made(transport)
     return protocol

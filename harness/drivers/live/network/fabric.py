@@ -1,9 +1,11 @@
-"""The fabric: what lies between nodes, and between nodes and clients, and can be cut or disturbed.
+"""The base class of network fabrics, which connect nodes and clients and inject link faults.
 
-There are four kinds: a proxy of the harness, through which every message goes as a whole frame
-(proxied.py); what the hosts' kernels have, a packet filter and perhaps netem (filtered.py); relays
-of the harness, which pass on streams of bytes between programs of others (relayed.py); and for
-programs that speak by lines the controller itself (harness.drivers.live.stdio_cluster).
+A live run uses one of these:
+
+- a proxy that forwards whole frames (proxy_fabric.py);
+- the hosts' packet filters and netem (nftables_fabric.py);
+- TCP relays that forward the byte streams of external programs (tcp_relay_fabric.py);
+- the controller itself, for stdio programs (harness.drivers.live.stdio_cluster).
 """
 
 from __future__ import annotations
@@ -16,47 +18,54 @@ from weaklink.harness.history.node_state import NodeId
 
 
 class NetworkFabric:
-    """The network between a run's nodes, and between nodes and clients. Every kind can `apply_fault`
-    and `heal_fault`; where it has nothing to open, to tell or to count, it leaves that as it is here."""
+    """The network between a run's nodes, and between its nodes and clients.
+
+    Subclasses must implement `apply_fault` and `heal_fault`. The other methods have defaults that
+    do nothing.
+    """
 
     kind: str
 
     async def open(self) -> None:
-        """Lay the links between all nodes. Raises InfrastructureError."""
+        """Set up the links between all nodes, or raise InfrastructureError."""
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
-        """The ports on which a node is to listen, for nodes and for clients; 0 for any."""
+        """Return the ports on which a node must listen for peers and for clients; 0 means any."""
         return 0, 0
 
     def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
-        """The addresses at which a node reaches the others."""
+        """Return the addresses at which a node reaches the other nodes."""
         return {}
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
-        """The addresses at which clients reach each node."""
+        """Return the address at which clients reach each node."""
         return {}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
-        """Connect a node that listens on these ports; returns when it can be reached."""
+        """Connect a node that listens on these peer and client ports, and wait until reachable."""
 
     async def detach(self, node: NodeId) -> None:
-        """Disconnect a node that is gone."""
+        """Disconnect a node that is down."""
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
-        """Why the fabric cannot carry out this action; "" if it can."""
+        """Return why the fabric cannot apply this link fault, or "" if it can."""
         return ""
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Put it in force, on all its links. Raises InfrastructureError."""
+        """Apply a fault to all its links, or raise InfrastructureError."""
         raise NotImplementedError
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """End what is in force under this tag; its counts. Raises InfrastructureError."""
+        """Heal the fault with this tag, and return counts of the traffic that it affected.
+
+        Raises:
+            InfrastructureError: If the fault cannot be healed.
+        """
         raise NotImplementedError
 
     async def close(self) -> None:
-        """Leave no trace of itself on the hosts. What it started there is theirs to end."""
+        """Release the fabric's resources. The hosts stop any processes that it started."""
 
     async def collect_traffic(self) -> dict[str, int]:
-        """The traffic so far, as figures of the run."""
+        """Return the traffic counts so far, for the run's metrics."""
         return {}

@@ -1,15 +1,15 @@
-"""Nodes that seem to share one machine, though each has a network of its own.
+"""NAT rules that let nodes in separate network namespaces appear to share one loopback.
 
-Programs are tried on one machine first: they listen at 127.0.0.1, look for one another there, each
-at a port of its own, and some trust nobody who comes from elsewhere, as Redis does. All that stays
-as it is. By rules of nft, in each node's network, whoever connects to 127.0.0.1 at the port of
-another node reaches that one, and whoever comes in seems to come from there. The rules also keep in
-mind what else was looked for in vain.
+Programs are usually configured for one machine first: they listen on 127.0.0.1 and find each other
+there by port. Some, such as Redis, distrust connections from other addresses. To run them
+unchanged, nftables rules in each namespace redirect a connection to another node's port on
+127.0.0.1 to that node, and make incoming connections appear to come from 127.0.0.1. The rules also
+record all connection attempts, so that unreachable services can be reported.
 
-Programs open more ports than they are given: Redis Cluster adds 10000 to its own. So while they run
-it is looked up where else they listen, and added (`format_port_map`).
+Programs may open more ports than they are given; Redis Cluster adds 10000 to its port. The
+controller discovers such ports during the run and adds them with `format_port_map`.
 
-There is no IPv6, whose ::1 no rule can lead elsewhere: then "localhost" is 127.0.0.1 to everybody.
+IPv6 is disabled, because no rule can redirect ::1. "localhost" therefore always means 127.0.0.1.
 """
 
 from __future__ import annotations
@@ -20,18 +20,20 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 
-PortMap = Mapping[int, Address]  # where a port of 127.0.0.1 leads that is another node's
+PortMap = Mapping[int, Address]  # The destination of each loopback port of another node.
 
 TABLE_NAME = "weaklink_localhost"
 LOOPBACK_NETWORK = "127.0.0.0/8"
-UPDATE_COMMAND = ["nft", "--file", "-"]  # the one that takes what is `led`
+UPDATE_COMMAND = ["nft", "--file", "-"]  # Reads the output of `format_port_map`.
 LIST_ATTEMPTS_COMMAND = ["nft", "--json", "list", "set", "ip", TABLE_NAME, "asked"]
 
 
 def build_install_command(own_address: str) -> list[str]:
-    """The command that takes a `format_nat_table`, for the network at this address. All addresses but the
-    nodes' become this network's, where nobody else listens: whoever connects there is refused at
-    once, and it is known what he wanted. Who asks for the machine's address is told this one."""
+    """Return the command that sets up a namespace and reads `format_nat_table` from stdin.
+
+    It makes every address outside the nodes' network local, so a connection to it is refused
+    immediately and recorded. A program that looks up its machine's address gets `own_address`.
+    """
     disable_ipv6 = "/proc/sys/net/ipv6/conf/all/disable_ipv6"
     script = f"""
 echo 1 > /proc/sys/net/ipv4/conf/all/route_localnet
@@ -45,8 +47,11 @@ exec nft --file -
 def format_nat_table(
     own_addresses: Sequence[str], port_map: PortMap, *, hide_source: bool = True
 ) -> str:
-    """The rules for a network at these addresses, as nft wants them. `hide_source`: whoever comes in
-    seems to come from 127.0.0.1; relays want to know who it is."""
+    """Return the nft script that creates the NAT table of a namespace with `own_addresses`.
+
+    With `hide_source`, incoming connections appear to come from 127.0.0.1. Relays need the real
+    source address instead.
+    """
     own_set = f"{{ {', '.join(own_addresses)} }}"
     syn_match = "tcp flags & (syn | ack) == syn"
     chains = {
@@ -77,7 +82,7 @@ map ways { type inet_service : ipv4_addr . inet_service; }
 
 
 def format_port_map(port_map: PortMap) -> str:
-    """What makes these the ways of a network that has a `format_nat_table`."""
+    """Return the nft script that replaces the port map in an existing NAT table."""
     elements = ", ".join(
         f"{port} : {host} . {target_port}" for port, (host, target_port) in port_map.items()
     )
@@ -88,8 +93,14 @@ def format_port_map(port_map: PortMap) -> str:
 def find_unreachable_services(
     nft_output: bytes, node_addresses: Iterable[NodeAddress], host_ports: Collection[int]
 ) -> list[str]:
-    """What was looked for in a network that has only the `node_addresses` places, from what LISTING says; of
-    127.0.0.1 only what `host_ports` has, the ports at which somebody listens outside of it."""
+    """Return each "address:port" outside the run that programs tried to connect to.
+
+    Args:
+        nft_output: The output of LIST_ATTEMPTS_COMMAND.
+        node_addresses: The addresses that belong to the run.
+        host_ports: The ports that are open in the machine's real network. Attempts to reach other
+            loopback ports are ignored.
+    """
     nodes = list(node_addresses)
     ports = {port for node in nodes for port in node.ports.values()}
     addresses = {node.address for node in nodes}

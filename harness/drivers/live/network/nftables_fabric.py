@@ -1,9 +1,11 @@
-"""Nodes reach one another directly; the packet filters of their hosts cut links and lose packets,
-and where their kernels have netem, it delays, doubles and reorders them.
+"""A fabric in which nodes connect directly, and the hosts' kernels inject link faults.
 
-A link is disturbed where it ends: a packet from n1 to n2 is dropped as it comes into n2's host, one
-from n2 to the clients as it leaves it. What TCP makes of that is TCP's: it sends again what was
-lost, and when a link is mended what was sent meanwhile arrives late.
+nftables drops packets for partitions and loss. netem, if available, delays, duplicates and reorders
+them.
+
+A fault is applied at the node end of a link: a packet from n1 to n2 is dropped as it enters n2's
+host, and one from n2 to the clients as it leaves that host. TCP retransmits lost packets, so data
+that was sent during a partition arrives late after it heals.
 """
 
 from __future__ import annotations
@@ -26,16 +28,17 @@ from weaklink.harness.drivers.live.network.connections import RECONNECT_DELAY_S,
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.history.node_state import NodeId
 
-DEFAULT_BASE_PORT = 7100  # where our own nodes listen, two each
+DEFAULT_BASE_PORT = 7100  # State machine nodes use two consecutive ports each.
 
 
 async def nft_unavailable_reason(hosts: HostGroup) -> str:
-    """Why these hosts' packet filters cannot tell the nodes apart or cannot be used; "" if they
-    can."""
+    """Return why nftables is unusable or cannot distinguish the nodes, or "" if it works."""
     node_by_address: dict[str, NodeId] = {}
     for name, host in hosts.by_node.items():
         if host.address in node_by_address:
-            return f"{node_by_address[host.address]} and {name} have one address, {host.address}"
+            return (
+                f"{node_by_address[host.address]} and {name} have the same address, {host.address}"
+            )
         node_by_address[host.address] = name
     for host in distinct_hosts(hosts):
         try:
@@ -43,15 +46,15 @@ async def nft_unavailable_reason(hosts: HostGroup) -> str:
         except InfrastructureError as error:
             return f"{error}: apt-get install nftables"
         if result.exit_code:
-            return f"{host.name}: nft cannot be used: {result.first_line}; it takes root"
+            return f"{host.name}: nft cannot be used: {result.first_line}; it requires root"
     return ""
 
 
 async def netem_unavailable_reason(hosts: HostGroup) -> str:
-    """Why there can be no detours on these hosts, and what to do; "" if there can."""
+    """Return why netem is unusable on these hosts and how to fix that, or "" if it works."""
     probed_hosts = distinct_hosts(hosts)
     if hosts.kind == "namespaces":
-        probed_hosts = probed_hosts[:1]  # they have one kernel
+        probed_hosts = probed_hosts[:1]  # Namespaces share one kernel.
     for host in probed_hosts:
         try:
             result = await host.run(["unshare", "--net", "sh", "-e"], input=NETEM_SCRIPT.encode())
@@ -63,23 +66,32 @@ async def netem_unavailable_reason(hosts: HostGroup) -> str:
                 )
             )
         except InfrastructureError as error:
-            return f"{error}: netem takes {NETEM_HINT}"
+            return f"{error}: netem requires {NETEM_HINT}"
         if result.exit_code:
-            return f"{host.name} has no netem ({result.first_line}): it takes {NETEM_HINT}"
+            return f"{host.name} has no netem ({result.first_line}): it requires {NETEM_HINT}"
         if filtered_devices:
-            return f"on {host.name} somebody else has filters at {filtered_devices[0]} (`tc qdisc`)"
+            return (
+                f"{host.name} already has traffic filters on {filtered_devices[0]} (see `tc qdisc`)"
+            )
     return ""
 
 
 def format_netem_required(effects: Sequence[str], reason: str) -> str:
-    """Says that these faults of links take netem, and why there is none."""
-    return f"the packet filter can cut and lose, but knows no {', '.join(effects)}; {reason}"
+    """Return a message that these link `effects` need netem, which is unavailable for `reason`."""
+    return (
+        f"the packet filter can only drop packets, so netem is required for {', '.join(effects)}; "
+        f"{reason}"
+    )
 
 
 class NftablesFabric(NetworkFabric):
-    """A fabric of the hosts' packet filters, which know who is gone, and what to undo.
-    Links of nodes of our own are known by ports, too; of those of others all packets are hit.
-    `no_netem` says why the hosts have none, "" if they do."""
+    """A fabric that injects link faults with nftables and netem on the nodes' hosts.
+
+    Args:
+        match_ports: Whether to match a link's packets by port as well as by address. This is for
+            state machines; faults of external programs affect all ports.
+        no_netem_reason: Why the hosts lack netem, or "" if they have it.
+    """
 
     kind = "nft"
 
@@ -105,28 +117,23 @@ class NftablesFabric(NetworkFabric):
         self._last_fault_id = 0
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
-        """The ports on which a node is to listen."""
         return self._ports[node]
 
     def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
-        """The other nodes' own addresses."""
         return {
             n: (self._get_address(n), ports[0]) for n, ports in self._ports.items() if n != node
         }
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
-        """The nodes' own addresses."""
         return {n: (self._get_address(n), ports[1]) for n, ports in self._ports.items()}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
-        """Wait until the other nodes have tried to connect again, so that the first messages to a
-        node that comes back are not lost."""
+        """Wait for peers to reconnect to a restarted node, so that no early message is lost."""
         if node in self._attached_nodes:
             await asyncio.sleep(2 * RECONNECT_DELAY_S)
         self._attached_nodes.add(node)
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
-        """Without netem nobody delays, doubles or reorders; and it doubles at once."""
         if isinstance(action, ShapeLinks) and action.late:
             return "`duplicate_delay` requires `driver_options: {network_backend: proxy}`"
         if (
@@ -138,7 +145,7 @@ class NftablesFabric(NetworkFabric):
         return ""
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Put a fault's rules in force, on each host those of the links that end there."""
+        """Install a fault's rules on all affected hosts, or on none if one of them fails."""
         if isinstance(action, ShapeLinks) and tc_nft_commands.list_netem_effects(action):
             await self._shaper.apply_fault(action)
             return
@@ -160,7 +167,7 @@ class NftablesFabric(NetworkFabric):
         self._active_faults[action.tag] = fault_id, action
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Take its rules away; how many packets they have hit."""
+        """Remove a fault's rules, and return counts of the packets that they affected."""
         if tag in self._shaper:
             return await self._shaper.heal_fault(tag)
         fault_id, action = self._active_faults.pop(tag)
@@ -174,7 +181,7 @@ class NftablesFabric(NetworkFabric):
         return self._hosts.by_node[node].address
 
     def _get_link_host(self, link: DirectedLink) -> Host:
-        """The host where a link is cut."""
+        """Return the host that applies a link's faults: the target's, unless that is CLIENTS."""
         source, target = link
         return self._hosts.by_node[source if target == CLIENTS else target]
 
@@ -183,7 +190,7 @@ class NftablesFabric(NetworkFabric):
         return list({id(host): host for host in hosts}.values())
 
     def _match_link(self, link: DirectedLink) -> tuple[Host, tc_nft_commands.PacketMatch]:
-        """The host where a link is disturbed, and the rule that matches its packets there."""
+        """Return the host that applies a link's faults, and the match for its packets there."""
         source, target = link
         host = self._get_link_host(link)
         direction = tc_nft_commands.OUTBOUND if target == CLIENTS else tc_nft_commands.INBOUND
@@ -200,7 +207,7 @@ class NftablesFabric(NetworkFabric):
     ) -> None:
         if id(host) not in self._hosts_with_table:
             self._hosts_with_table.add(id(host))
-            if self._hosts.kind != "namespaces":  # which take their tables with them
+            if self._hosts.kind != "namespaces":  # A namespace's tables disappear with it.
                 host.register_cleanup(["nft", "delete", "table", "inet", self._table])
             await self._run_nft(host, tc_nft_commands.format_create_table(self._table))
         await self._run_nft(host, tc_nft_commands.format_add_rules(self._table, fault_id, rules))
@@ -230,8 +237,7 @@ class NftablesFabric(NetworkFabric):
 
 
 class NetemDevice(Struct):
-    """A link's device on a host, and by tag the shapes in force there, each with what the device
-    had seen before it."""
+    """A link's ifb device, with its active faults and the counters at their start, by tag."""
 
     name: str
     shapes: dict[str, ShapeLinks] = {}
@@ -239,9 +245,12 @@ class NetemDevice(Struct):
 
 
 class NetemShaper:
-    """Links that netem disturbs: each has a detour (kernel.py) on the host where it ends, laid when
-    it is first needed, on which all Shapes are in force that the link has now. `place` says which
-    host that is, and by what the link's packets are known there."""
+    """Applies link faults with netem.
+
+    On first use, a link's packets are redirected through a dedicated ifb device (see
+    tc_nft_commands.py), whose netem combines all active faults of the link. `match_link` returns
+    the host for that device, and the match for the link's packets.
+    """
 
     def __init__(
         self,
@@ -260,7 +269,7 @@ class NetemShaper:
         return tag in self._active_faults
 
     async def apply_fault(self, action: ShapeLinks) -> None:
-        """Put a Shape in force, beside others on the same links. Raises InfrastructureError."""
+        """Add a fault to those that are active on its links, or raise InfrastructureError."""
         async with self._lock:
             additions = [
                 self._apply_on_host(host, links, action)
@@ -278,7 +287,7 @@ class NetemShaper:
             self._active_faults[action.tag] = action
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """End it; how many packets it has hit, and how. Raises InfrastructureError."""
+        """Heal a fault, and return its packet counts by effect, or raise InfrastructureError."""
         async with self._lock:
             action = self._active_faults.pop(tag)
             removals = [
@@ -288,7 +297,7 @@ class NetemShaper:
             return dict(sum(await asyncio.gather(*removals), Counter()))
 
     def _group_links_by_host(self, action: ShapeLinks) -> list[tuple[Host, list[DirectedLink]]]:
-        """The links of a Shape, by the hosts where their detours are."""
+        """Group a fault's links by the host of their ifb device."""
         by_host: dict[int, tuple[Host, list[DirectedLink]]] = {}
         for link in dict.fromkeys(action.links):
             host, _ = self._match_link(link)
@@ -323,8 +332,7 @@ class NetemShaper:
         return sum(map(Counter, evidence), Counter())
 
     async def _create_devices(self, host: Host, links: Sequence[DirectedLink]) -> str:
-        """Make the devices of these links. Returns the words of `tc` that send their packets
-        there."""
+        """Create ifb devices for links, and return the `tc` script that redirects their packets."""
         rules = [self._match_link(link)[1] for link in links]
         count = len(self._devices)
         devices = [f"wl{self._token}{count + i}" for i in range(len(links))]
@@ -351,7 +359,7 @@ class NetemShaper:
         )
 
     def _register_cleanup(self, host: Host, commands: Sequence[Sequence[str]]) -> None:
-        if not self._uses_namespaces:  # which take everything with them
+        if not self._uses_namespaces:  # A namespace's devices disappear with it.
             for command in commands:
                 host.register_cleanup(command)
 
@@ -359,8 +367,14 @@ class NetemShaper:
 async def _update_netem(
     host: Host, devices: Sequence[NetemDevice], script: str = ""
 ) -> dict[str, tc_nft_commands.NetemCounters]:
-    """Put in force the shapes that these detours have now, after `script`; returns what the host's
-    devices had counted until then. Raises InfrastructureError."""
+    """Run the `tc` commands in `script`, then configure each device for its active faults.
+
+    Returns:
+        The counters of the host's devices before the change, by device name.
+
+    Raises:
+        InfrastructureError: If `tc` fails.
+    """
     changes = [
         tc_nft_commands.format_change_netem(device.name, list(device.shapes.values()))
         for device in devices
@@ -371,8 +385,11 @@ async def _update_netem(
 
 
 async def _run_batch(program: str, host: Host, script: str) -> bytes:
-    """Run `ip` or `tc` with these words; returns its output, a line of JSON for each question.
-    Raises InfrastructureError."""
+    """Run a batch script with `ip` or `tc`, and return its output: one JSON line per query.
+
+    Raises:
+        InfrastructureError: If the program fails.
+    """
     result = await host.run([program, "-s", "-json", "-batch", "-"], input=script.encode())
     if result.exit_code:
         raise InfrastructureError(

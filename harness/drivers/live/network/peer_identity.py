@@ -1,10 +1,12 @@
-"""Who connects to a socket of ours on this machine, and how to give some of them no answer.
+"""Identify the node that opens a local connection, and drop the SYNs of selected nodes.
 
-The first packet of a connection tells: by its address where each node has a network of its own, and
-else by a mark that a preloaded library has the kernel put there (native/reuseport.c). So the kernel
-can lead whoever is to be ignored to a socket whose queue is full, where packets are dropped. None
-of it takes any rights. Programs that load no library, as those written in Go, leave no mark: the
-machine knows whose their connections are, but only once these are there.
+A connection's SYN identifies its node: by source address if each node has a network namespace, and
+otherwise by a type-of-service mark that a preloaded library sets (native/reuseport.c). A BPF filter
+can then steer the SYNs of blocked nodes to a socket whose accept queue is full, where the kernel
+drops them. None of this needs privileges.
+
+Programs that ignore LD_PRELOAD, such as Go programs, set no mark. They are identified by the owner
+of the socket, which is possible only after the connection is established.
 """
 
 from __future__ import annotations
@@ -24,31 +26,32 @@ from weaklink.harness.drivers.live.network.connections import SocketAddress as A
 from weaklink.harness.drivers.live.port_reservation import iter_session_sockets, read_tcp_table
 from weaklink.harness.history.node_state import NodeId
 
-MARK_ENV_VAR = "WEAKLINK_MARK"  # what the library reads
-HARNESS_MARK, *NODE_MARKS = range(4, 256, 4)  # the upper six bits of a packet's type of service
-TCP_ESTABLISHED = "01"  # a socket's state in /proc/net/tcp
+MARK_ENV_VAR = "WEAKLINK_MARK"  # Read by native/reuseport.c.
+HARNESS_MARK, *NODE_MARKS = range(4, 256, 4)  # The upper six bits of the type-of-service byte.
+TCP_ESTABLISHED = "01"  # A socket state in /proc/net/tcp.
 
-# Linux' numbers that Python does not name.
-SO_ATTACH_REUSEPORT_CBPF, SO_MEMINFO = 51, 55  # SO_ATTACH_REUSEPORT_CBPF, SO_MEMINFO
-SK_MEMINFO_DROPS = 8  # the place in SO_MEMINFO of the packets that a socket has dropped
-# TCP_SAVE_SYN, TCP_SAVED_SYN, and more bytes than that has
+# Linux constants that Python does not define.
+SO_ATTACH_REUSEPORT_CBPF, SO_MEMINFO = 51, 55
+SK_MEMINFO_DROPS = 8  # The index of the drop counter in SO_MEMINFO.
+# MAX_SYN_BYTES is an upper bound on the size of the saved headers.
 TCP_SAVE_SYN, TCP_SAVED_SYN, MAX_SYN_BYTES = (27, 28, 128)
-# NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = (4, 20, 1)
-SKF_NET_OFF = 0xFFF00000  # SKF_NET_OFF: where a filter finds the IP header
-BPF_LOAD, BPF_AND, BPF_JEQ, BPF_RET = 0x20, 0x54, 0x15, 0x06  # instructions of a filter
+SKF_NET_OFF = 0xFFF00000  # The offset of the IP header for a BPF filter.
+BPF_LOAD, BPF_AND, BPF_JEQ, BPF_RET = 0x20, 0x54, 0x15, 0x06  # Classic BPF opcodes.
 
 
 class SynPattern(Struct, frozen=True):
-    """What is the same in the first packets of all connections of a node, and of no other: these
-    `mask` of the 32 that begin `offset` this byte of the IP header."""
+    """Identifies a node's SYN packets.
+
+    A packet matches if the 32-bit word at byte `offset` of its IP header, ANDed with `mask`, equals
+    `value`.
+    """
 
     offset: int
     mask: int
     value: int
 
     def matches(self, packet: bytes) -> bool:
-        """Whether a packet has it."""
         return int.from_bytes(packet[self.offset : self.offset + 4]) & self.mask == self.value
 
 
@@ -57,7 +60,10 @@ def _make_mark_pattern(mark: int) -> SynPattern:
 
 
 def assign_syn_patterns(addresses: NodeAddresses) -> dict[NodeId, SynPattern]:
-    """The signs of these nodes; none for those for whom no mark is left."""
+    """Return each node's SYN pattern: its IP address if all are distinct, or else a mark.
+
+    If there are more nodes than marks, the remaining nodes are omitted.
+    """
     packed_ips = {node: socket.inet_aton(address.address) for node, address in addresses.items()}
     if len(set(packed_ips.values())) == len(addresses) > 1:
         return {
@@ -70,12 +76,12 @@ def assign_syn_patterns(addresses: NodeAddresses) -> dict[NodeId, SynPattern]:
 
 
 def build_mark_environment(node: NodeId, addresses: NodeAddresses) -> dict[str, str]:
-    """What a node has to find in its environment, beside the library, to leave its mark."""
+    """Return the environment variable that tells the preloaded library a node's mark."""
     return {MARK_ENV_VAR: str(dict(zip(addresses, NODE_MARKS, strict=False)).get(node, 0))}
 
 
 def bind_shared_socket(address: Address) -> socket.socket:
-    """A socket at this port, which others of ours may share; at any free one if it is 0."""
+    """Return a non-blocking socket bound to `address` with SO_REUSEPORT; port 0 means any."""
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     if sys.platform == "linux":
@@ -88,15 +94,18 @@ def bind_shared_socket(address: Address) -> socket.socket:
 
 
 class SynBlackhole:
-    """Leaves callers of a listener without an answer, as if their packets were lost on their way.
-    Where the kernel cannot do that, they are connected."""
+    """Drops selected connection attempts to a listener, as if their packets were lost.
+
+    If the kernel does not support this, the connections are established normally.
+    """
 
     def __init__(self, listener: socket.socket) -> None:
         self._listener = listener
-        self._sockets: list[socket.socket] = []  # what drops, and what keeps its queue full
+        # The sink, and the connection that fills its queue.
+        self._sockets: list[socket.socket] = []
 
     def drop_matching(self, patterns: Collection[SynPattern] | None) -> None:
-        """Ignore those with these signs, or all (None), and nobody else."""
+        """Drop exactly the SYNs that match one of `patterns`, or all SYNs if it is None."""
         if patterns is not None and not patterns:
             self.close()
         elif self._attach_filter(patterns) and not self._sockets:
@@ -106,11 +115,11 @@ class SynBlackhole:
             filler.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, HARNESS_MARK)
             filler.setblocking(False)
             filler.connect_ex(address)
-            select.select([sink], [], [], 1.0)  # until it is in the queue, which takes one
+            select.select([sink], [], [], 1.0)  # Wait until the one-entry queue is full.
 
     def _attach_filter(self, patterns: Collection[SynPattern] | None) -> bool:
-        """Lead them to the second socket at this port, where there is one; whether that works."""
-        # what to do, how many to skip if so and if not
+        """Steer matching SYNs to the port's second socket, and return whether that is supported."""
+        # (opcode, jump if true, jump if false, operand)
         instructions: list[tuple[int, int, int, int]] = []
         for pattern in (_make_mark_pattern(HARNESS_MARK), *(patterns or ())):
             instructions += [
@@ -131,7 +140,7 @@ class SynBlackhole:
 
     @property
     def dropped(self) -> int:
-        """How many packets it has dropped since somebody is ignored."""
+        """The number of packets dropped since dropping was last enabled."""
         for sink in self._sockets[:1]:
             with contextlib.suppress(OSError):
                 meminfo = sink.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, 4 * (SK_MEMINFO_DROPS + 1))
@@ -139,13 +148,13 @@ class SynBlackhole:
         return 0
 
     def close(self) -> None:
-        """Ignore nobody any more."""
+        """Stop dropping packets."""
         while self._sockets:
             self._sockets.pop().close()
 
 
 def identify_by_syn(connection: socket.socket, patterns: Mapping[NodeId, SynPattern]) -> NodeId:
-    """The node whose sign the first packet of a connection had; "" if it had none."""
+    """Return the node whose pattern matches the connection's SYN, or "" if none does."""
     packet = b""
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
@@ -158,8 +167,10 @@ def identify_by_syn(connection: socket.socket, patterns: Mapping[NodeId, SynPatt
 def identify_by_socket_owner(
     connection: socket.socket, node_by_session: Mapping[int, NodeId]
 ) -> NodeId:
-    """The node on this machine that has the other end of a connection; "" where the machine does
-    not say. `node_by_session` are known by their first process, which leads a session."""
+    """Return the local node that owns the other end of a connection, or "" if it is unknown.
+
+    `node_by_session` is keyed by session ID, which is the PID of the node's first process.
+    """
     remote, local = connection.getpeername(), connection.getsockname()
     inode = _find_inode_by_netlink(remote, local) or _find_inode_in_proc(remote[1])
     if not inode:
@@ -175,13 +186,15 @@ def identify_by_socket_owner(
 
 
 def _find_inode_by_netlink(local: Address, remote: Address) -> str:
-    """The inode of this machine's socket at `local` that is connected to `remote`: the kernel is asked
-    for it alone, however many there are. "" where it does not say."""
+    """Return the inode of the socket at `local` that is connected to `remote`, or "" if unknown.
+
+    The sock_diag query looks up a single socket, so it is fast however many exist.
+    """
     if sys.platform != "linux":
         return ""
     endpoints = [struct.pack("!H", port) for _, port in (local, remote)]
     endpoints += [socket.inet_aton(host).ljust(16, b"\0") for host, _ in (local, remote)]
-    socket_id = b"".join([*endpoints, bytes(4), b"\xff" * 8])  # at any device, with any cookie
+    socket_id = b"".join([*endpoints, bytes(4), b"\xff" * 8])  # Any interface, any cookie.
     request = struct.pack("=BBBxI", socket.AF_INET, socket.IPPROTO_TCP, 0, 0xFFFFFFFF) + socket_id
     header = struct.pack("=IHHII", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, 0, 0)
     with (
@@ -190,13 +203,13 @@ def _find_inode_by_netlink(local: Address, remote: Address) -> str:
     ):
         netlink.send(header + request)
         response = netlink.recv(4096)
-        if struct.unpack_from("=H", response, 4)[0] == SOCK_DIAG_BY_FAMILY:  # and no error
+        if struct.unpack_from("=H", response, 4)[0] == SOCK_DIAG_BY_FAMILY:  # Not an error reply.
             return str(struct.unpack_from("=I", response, 16 + 68)[0])
     return ""
 
 
 def _find_inode_in_proc(port: int) -> str:
-    """The same from the table of all sockets, which may be long."""
+    """Scan /proc/net/tcp for a connected socket with this local port; return its inode or ""."""
     port_suffix = f":{port:04X}"
     return next(
         (

@@ -1,5 +1,4 @@
-"""Services of this machine, for nodes that have a network of their own: whoever connects to one of
-their addresses there is connected to it."""
+"""Forward connections from the nodes' network namespaces to services of the host machine."""
 
 from __future__ import annotations
 
@@ -14,13 +13,18 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 
-CHUNK_BYTES = 1 << 16  # bytes that are passed on together
-IP_FREEBIND = 15  # IP_FREEBIND: an address that no device has
+CHUNK_BYTES = 1 << 16
+IP_FREEBIND = 15  # Allows binding an address that no interface has.
 
 
 class HostServiceForwarder:
-    """Made while its thread is still in the machine's network. `services` are "host:port"; raises
-    InfrastructureError for one whose host nobody knows."""
+    """Makes `services`, each given as "host:port", reachable from network namespaces.
+
+    It must be created while the calling thread is still in the machine's network namespace.
+
+    Raises:
+        InfrastructureError: If a service's host name cannot be resolved.
+    """
 
     def __init__(self, services: Sequence[str]) -> None:
         self._services = [_resolve_service(service) for service in services]
@@ -28,11 +32,11 @@ class HostServiceForwarder:
         self._tasks: set[asyncio.Task[None]] = set()
         self._host_executor = ThreadPoolExecutor(1, "machine")
         if services:
-            # now its thread is there, and stays in that network
+            # Start the executor's thread now, so that it stays in the machine's namespace.
             self._host_executor.submit(int).result()
 
     async def open(self, networks: Iterable[int | None]) -> None:
-        """Listen for all services in these networks (None: that of this thread)."""
+        """Listen for all services in each namespace, given as an fd or None for the current one."""
         for network in networks:
             for service in self._services:
                 with unshare.in_netns(network):
@@ -55,7 +59,7 @@ class HostServiceForwarder:
     async def _forward_connection(
         self, service: Address, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Carry one connection, until either end closes it."""
+        """Forward one connection to `service` until it is closed."""
         loop = asyncio.get_running_loop()
         upstream = await loop.run_in_executor(self._host_executor, socket.socket)
         upstream.setblocking(False)
@@ -71,7 +75,7 @@ class HostServiceForwarder:
             writer.transport.abort()
 
     async def close(self) -> None:
-        """End all connections."""
+        """Stop listening, and close all connections."""
         for server in self._servers:
             server.close()
         for task in self._tasks:
@@ -84,7 +88,7 @@ async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWrite
     while data := await reader.read(CHUNK_BYTES):
         writer.write(data)
         await writer.drain()
-    with contextlib.suppress(RuntimeError):  # the other end has gone
+    with contextlib.suppress(RuntimeError):  # The other end has closed.
         writer.write_eof()
 
 
@@ -94,7 +98,7 @@ def _resolve_service(service: str) -> Address:
         candidates = socket.getaddrinfo(host, int(port), socket.AF_INET, socket.SOCK_STREAM)
     except OSError as error:
         raise InfrastructureError(
-            f"reach: {service}: {error.strerror}",
+            f"host_services: {service}: {error.strerror}",
             code=ErrorCode.NETWORK_SETUP_FAILED,
             errno=error.errno,
         ) from None

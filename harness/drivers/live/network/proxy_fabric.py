@@ -1,5 +1,7 @@
-"""Every link through a proxy of the harness: messages are dropped, delayed, lost, doubled or
-reordered as whole frames, and no root is needed."""
+"""A fabric that routes every link through a proxy process.
+
+The proxy drops, delays, duplicates and reorders whole frames. It does not need root.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ from weaklink.harness.history.node_state import NodeId
 
 
 class ProxyHandle:
-    """A proxy's process on a host, which takes one order at a time."""
+    """The controller's handle to a proxy process, which serves one request at a time."""
 
     def __init__(self, host: Host, name: str, failed: asyncio.Future[None]) -> None:
         self.host = host
@@ -47,7 +49,7 @@ class ProxyHandle:
         self._process: ProcessHandle | None = None
 
     async def start(self) -> None:
-        """Start it."""
+        """Start the proxy process, and monitor it for an unexpected exit."""
         directory = str(Path(self.host.node_directory("proxy")).parent)
         self._log_path = f"{directory}/{self._name}.log"
         task = ProcessSpec(
@@ -63,7 +65,7 @@ class ProxyHandle:
     async def open_links(
         self, link_ports: list[tuple[NodeId, NodeId, int]], seed: str, secret: bytes
     ) -> dict[DirectedLink, SocketAddress]:
-        """Have it listen for these links; where each begins."""
+        """Make the proxy listen for each `(source, target, port)`, and return the addresses."""
         self.links = [(source, target) for source, target, _ in link_ports]
         response = await self._request(
             control_channel.OpenLinks(link_ports, seed, self.host.address, secret)
@@ -73,7 +75,7 @@ class ProxyHandle:
         return dict(zip(self.links, addresses, strict=True))
 
     async def execute(self, request: Any) -> dict[str, int]:
-        """Have it do this; its counts."""
+        """Send a request to the proxy, and return the counts in its acknowledgment."""
         response = await self._request(request)
         assert isinstance(response, control_channel.ProxyAck)
         return response.counts
@@ -90,7 +92,7 @@ class ProxyHandle:
                 await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
                 if not getter.done():
                     raise self._failed.exception() or InfrastructureError(
-                        "the proxy is gone", code=ErrorCode.PROXY_LOST
+                        "the proxy has exited", code=ErrorCode.PROXY_LOST
                     )
                 response = getter.result()
             finally:
@@ -100,7 +102,7 @@ class ProxyHandle:
         return response
 
     async def close(self) -> None:
-        """Its end is no news any more."""
+        """Stop monitoring the proxy, and delete its log if that is empty."""
         if self._process is not None:
             self._monitor_task.cancel()
             with contextlib.suppress(InfrastructureError):
@@ -114,14 +116,18 @@ class ProxyHandle:
         except InfrastructureError as error:
             log_tail = str(error)
         if not self._failed.done():
-            message = f"the proxy{host_suffix} ended by itself; last lines of its log: {log_tail}"
+            message = (
+                f"the proxy{host_suffix} exited unexpectedly; last lines of its log: {log_tail}"
+            )
             self._failed.set_exception(InfrastructureError(message, code=ErrorCode.PROXY_LOST))
 
 
 class ProxyFabric(NetworkFabric):
-    """A fabric of proxies: one for all links, on the controller's host; or, where nodes live on
-    other machines, one for the links that start at a host's nodes, on that host, and one for those
-    of the clients."""
+    """A fabric of proxy processes.
+
+    Normally one proxy on the controller's host carries all links. With SSH hosts, it carries only
+    the clients' links, and each host has a proxy for the links that start at its nodes.
+    """
 
     kind = "proxy"
 
@@ -150,13 +156,13 @@ class ProxyFabric(NetworkFabric):
             proxy.links.append(link)
 
     def _get_link_host(self, link: DirectedLink) -> Host:
-        """Where a link's proxy is."""
+        """Return the host of the proxy that carries a link."""
         if self._hosts.kind != "ssh" or link[0] == CLIENTS:
             return self._hosts.controller_host
         return self._hosts.by_node[link[0]]
 
     async def open(self) -> None:
-        """Start the proxies and lay all links."""
+        """Start the proxies and open all links."""
         await asyncio.gather(*map(self._open_proxy, self._proxies.values()))
 
     async def _open_proxy(self, proxy: ProxyHandle) -> None:
@@ -167,29 +173,28 @@ class ProxyFabric(NetworkFabric):
         self._addresses |= await proxy.open_links(link_ports, self._seed, self._secret)
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
-        """Where a node is to listen. Here anywhere, since only the proxy asks: so nobody can wait
-        for a port that a killed node has left. On other machines after the links' ports, which
-        their firewalls may know."""
+        """Return the ports on which a node must listen for peers and for clients; 0 means any.
+
+        Local nodes use any free port, since only the proxy connects to them. Another program
+        therefore cannot claim a killed node's next port. On SSH hosts with a `base_port`, the ports
+        follow those of the links, so that firewalls can allow them.
+        """
         base = self._base_port if self._hosts.kind == "ssh" else 0
         count = len(self._names)
         first = base + count * count + 2 * self._names.index(node)
         return (first, first + 1) if base else (0, 0)
 
     def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
-        """The proxy's ports for this node's links to others."""
         return {b: address for (a, b), address in self._addresses.items() if a == node}
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
-        """The proxy's ports for the clients' links."""
         return {name: self._addresses[CLIENTS, name] for name in self._names}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
-        """Connect the links that lead to this node."""
         request = control_channel.AttachNode(node, self._hosts.by_node[node].address, *ports)
         await asyncio.gather(*(proxy.execute(request) for proxy in self._get_proxies_to(node)))
 
     async def detach(self, node: NodeId) -> None:
-        """What is sent to this node is dropped."""
         request = control_channel.DetachNode(node)
         await asyncio.gather(*(proxy.execute(request) for proxy in self._get_proxies_to(node)))
 
@@ -198,7 +203,6 @@ class ProxyFabric(NetworkFabric):
         return [p for p in proxies if any(target == node for _, target in p.links)]
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Put it in force at the proxies of its links."""
         assignments = []
         for proxy in self._proxies.values():
             carried = {*proxy.links, *((b, a) for a, b in proxy.links if a == CLIENTS)}
@@ -211,16 +215,14 @@ class ProxyFabric(NetworkFabric):
         )
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """End it at those proxies; the sum of their counts."""
         proxies = self._proxies_by_tag.pop(tag)
         return await _sum_counts(proxies, control_channel.UpdateLinkFault(HealLinks(tag)))
 
     async def close(self) -> None:
-        """Their ends are no news any more."""
         await asyncio.gather(*(proxy.close() for proxy in self._proxies.values()))
 
     async def collect_traffic(self) -> dict[str, int]:
-        """How many frames were passed on, and how many fell by the way."""
+        """Return the numbers of forwarded and undeliverable frames, and of rejected connections."""
         return await _sum_counts(self._proxies.values(), control_channel.TrafficRequest())
 
 

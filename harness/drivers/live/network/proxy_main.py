@@ -1,8 +1,10 @@
-"""The proxy's process: every directed link of the cluster runs through it.
+"""The proxy process, which carries the directed links of a cluster.
 
-Each link between nodes has a port of its own here, and so has each node's link with the clients,
-which carries both directions. Frames are passed on, dropped, delayed, lost, doubled or reordered
-whole. Started as `python -m weaklink.harness.drivers.live.network.proxy_main FOLDER FD`.
+Each link between two nodes has a port. So does each node's link to the clients, which carries both
+directions. The proxy forwards, drops, delays, duplicates and reorders whole frames.
+
+It is started as `python -m weaklink.harness.drivers.live.network.proxy_main NAME FD`, where FD is
+its end of the control pipe.
 """
 
 from __future__ import annotations
@@ -35,11 +37,11 @@ from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
 from weaklink.harness.faults.link_rules import LinkFaults, LinkRules, apply_link_faults
 from weaklink.harness.history.node_state import NodeId
 
-BASE_OPEN_FILES, OPEN_FILES_PER_LINK = 16, 3  # that are open at a time: what listens, and both ends
+BASE_OPEN_FILES, OPEN_FILES_PER_LINK = 16, 3  # A link has a listener and two connections.
 
 
 class ProxyConnection(asyncio.Protocol):
-    """One connection: frames read from it go on `reads`; it is the sink of `writes`."""
+    """A connection that feeds its frames into `read_link`, and is the sink of `write_link`."""
 
     def __init__(self, read_link: ProxyLink | None, write_link: ProxyLink | None) -> None:
         self._read_link = read_link
@@ -61,7 +63,7 @@ class ProxyConnection(asyncio.Protocol):
         try:
             end, count = scan_frames(data)
         except InfrastructureError as error:
-            sys.stderr.write(f"a connection is closed: {error}\n")
+            sys.stderr.write(f"closing a connection: {error}\n")
             self.transport.abort()
             return
         self._buffer = data[end:]
@@ -84,7 +86,7 @@ class ProxyConnection(asyncio.Protocol):
 
 
 class ProxyUpstream:
-    """A node that links lead to, with a connection to it for each link."""
+    """The proxy's connections to one node, one for each link that ends there."""
 
     def __init__(self, secret: bytes, address: str, ports: tuple[int, int]) -> None:
         self._secret = secret
@@ -94,7 +96,10 @@ class ProxyUpstream:
         self._connections: list[ProxyConnection] = []
 
     async def connect(self, links: list[tuple[ProxyLink, ProxyLink | None]]) -> None:
-        """Connect each link (and its way back, for clients); returns when all are."""
+        """Open a connection for each `(link, reverse_link)`, and wait until all are established.
+
+        Only the clients' link has a reverse link. Lost connections are reopened until `close`.
+        """
         ready = [asyncio.Event() for _ in links]
         self._tasks = [
             asyncio.create_task(self._keep_connected(link, reverse_link, event))
@@ -103,7 +108,7 @@ class ProxyUpstream:
         await asyncio.gather(*(event.wait() for event in ready))
 
     def close(self) -> None:
-        """Close all connections: the node is gone."""
+        """Close all connections, and stop reconnecting."""
         for task in self._tasks:
             task.cancel()
         for connection in self._connections:
@@ -126,7 +131,7 @@ class ProxyUpstream:
 
 
 class ProxyServer:
-    """All links, and the controller's orders about them."""
+    """Owns the proxy's links, and serves the controller's requests."""
 
     def __init__(self) -> None:
         self._links: dict[tuple[NodeId, NodeId], ProxyLink] = {}
@@ -139,7 +144,7 @@ class ProxyServer:
         )
 
     async def serve(self) -> None:
-        """Carry out the controller's orders, one after another."""
+        """Handle the controller's requests in order. Never returns."""
         while True:
             request = await self._requests.get()
             if isinstance(request, control_channel.OpenLinks):
@@ -161,7 +166,7 @@ class ProxyServer:
     async def _open_links(
         self, request: control_channel.OpenLinks
     ) -> control_channel.LinksOpened | control_channel.ProcessFailed:
-        """Listen for every link."""
+        """Listen for each link, and return the response to send to the controller."""
         loop = asyncio.get_running_loop()
         rng = random_stream(request.seed, "network")
         self._listener = AuthenticatingListener(request.secret, self._on_rejected)
@@ -186,7 +191,7 @@ class ProxyServer:
     async def _listen(self, source: NodeId, target: NodeId, address: SocketAddress) -> int:
         read_link = self._links[source, target]
         write_link = self._links[target, source] if source == CLIENTS else None
-        purpose = f"the proxy asked for it for the link {source} -> {target}"
+        purpose = f"the proxy needs it for the link {source} -> {target}"
         return await self._listener.listen(
             lambda: ProxyConnection(read_link, write_link), address, purpose
         )
@@ -201,7 +206,8 @@ class ProxyServer:
         target = self._upstreams[request.node] = ProxyUpstream(
             self._listener.secret, request.address, (request.peer_port, request.client_port)
         )
-        with contextlib.suppress(TimeoutError):  # a node that ends just now is news from elsewhere
+        # If the node has just exited, the supervisor reports it.
+        with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(target.connect(links), 5)
 
     def _detach(self, node: NodeId) -> None:
@@ -236,9 +242,11 @@ def main() -> None:
 
 
 class ProxyLink:
-    """One directed link, disturbed by its `rules`. `sink` is the connection to its target; while
-    there is none, or too much waits for it, frames are dropped, as they are on their way to a
-    machine that is gone."""
+    """One directed link, to which the faults in `rules` are applied.
+
+    `sink` is the transport to the link's target. While there is none or its buffer is full, frames
+    are dropped, as if the target machine were down.
+    """
 
     def __init__(
         self, source: NodeId, target: NodeId, rules: LinkRules, rng: Random, loop: AbstractEventLoop
@@ -254,12 +262,12 @@ class ProxyLink:
         self._rules = rules
         self._queue: list[tuple[Nanos, int, bytes]] = []
         self._sequence = 0
-        # latest arrival so far, by the name in the frame
+        # The latest scheduled arrival for each name in the frame header.
         self._last_arrival: dict[bytes, Nanos] = {}
         self._timer: Any = None
 
     def receive_frames(self, data: bytes, count: int) -> None:
-        """Take `count` whole frames from the source."""
+        """Forward, drop or queue `data`, which holds `count` complete frames from the source."""
         if self._rules.drop_faults:
             self._rules.count_dropped(count)
         elif self._rules.shaping_faults or self._queue:
@@ -278,14 +286,14 @@ class ProxyLink:
             self.sink.write(data)
 
     def _enqueue_with_faults(self, frame: bytes) -> None:
-        """Lose a frame, or queue it to arrive once or twice, later, perhaps overtaken."""
+        """Apply loss, delay, duplication and reordering to a frame, and queue its copies."""
         arrival, copy_delays, may_reorder = apply_link_faults(
             self._rules.shaping_faults, self._clock.now(), self._random
         )
         if not copy_delays:
             return
         if not may_reorder:
-            # Nobody is overtaken without `reorder`, as in TCP. Each client has a place of its own.
+            # Without `reorder`, preserve FIFO order as TCP does, separately for each client.
             name = frame[5 : 5 + frame[4]]
             self._last_arrival[name] = arrival = max(arrival, self._last_arrival.get(name, 0))
         for delay in copy_delays:
@@ -294,7 +302,7 @@ class ProxyLink:
         self._deliver_due()
 
     def _deliver_due(self) -> None:
-        """Pass on what is due, and look again when the next is."""
+        """Deliver the queued frames that are due, and set a timer for the next one."""
         now = self._clock.now()
         while self._queue and self._queue[0][0] <= now:
             _, _, frame = heappop(self._queue)

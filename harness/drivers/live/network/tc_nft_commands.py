@@ -1,16 +1,14 @@
-"""The words of ip and tc with which the kernel's netem delays, loses, doubles and reorders packets,
-and those of nft, its packet filter, which cuts links, loses packets, and counts.
+"""Build `ip`, `tc` and `nft` scripts for link faults, and parse the output of these tools.
 
-The packets of a link make a detour: a filter where they come into a host, or leave it, sends them
-through a device of the link's own (an ifb), on which is nothing but a netem, and then they go on.
-So every link can have a delay of its own, what no filter names passes as ever, and the queues that
-a host has are left alone. Kernels of 2025 and later also refuse a netem that doubles packets where
-there is another on the same device.
+netem delays, loses, duplicates and reorders packets. A filter at a host's ingress or egress
+redirects each link's packets through a dedicated ifb device that has only a netem qdisc. Each link
+can thus have a different delay, other traffic is unaffected, and the host's existing qdiscs are
+left alone. Kernels from 2025 on also reject a duplicating netem if the device has another netem.
 
-A rule of nft does not drop a packet itself: it counts and marks it, and what is marked is dropped
-at the end of the chain. So each of several faults that overlap on one link has its own proof. Rules
-carry the fault's number as their comment. Loss is by `numgen random`, for each packet by itself, as
-iptables' statistic match does it.
+nftables implements partitions and plain loss. A rule only counts and marks a packet, and marked
+packets are dropped at the end of the chain. Each of several overlapping faults therefore gets
+separate evidence. A rule's comment is the ID of its fault. Loss uses `numgen random` independently
+for each packet, like the statistic match of iptables.
 """
 
 from __future__ import annotations
@@ -26,44 +24,45 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.nemesis import ShapeLinks
 from weaklink.harness.faults.link_rules import MAX_REORDER_DELAY
 
-NETEM_QUEUE_LIMIT = 1_000_000  # packets that are on their way at once; more would be lost
-NETEM_RATE = "100gbit"  # with any rate netem keeps packets in order whose delays vary
+NETEM_QUEUE_LIMIT = 1_000_000  # Packets in flight. Any more would be dropped.
+NETEM_RATE = "100gbit"  # Setting a rate keeps packets in order despite jitter.
 INBOUND, OUTBOUND = "in", "out"
-DROP_MARK = "0x40000000"  # one bit, so that the others of a packet's mark stay
-LOSS_RESOLUTION = 10_000  # of which a loss is so many
+DROP_MARK = "0x40000000"  # A single bit, so that the rest of a packet's mark is preserved.
+LOSS_RESOLUTION = 10_000  # A loss probability is rounded to a multiple of 1 / LOSS_RESOLUTION.
 
 
 def list_netem_effects(shape: ShapeLinks) -> list[str]:
-    """The parts of a Shape that need netem; loss alone does not, since a packet filter can do
-    it."""
+    """Return the effects of a fault that need netem. Loss does not, since nftables supports it."""
     return [
         effect for effect in ("delay", "jitter", "duplicate", "reorder") if getattr(shape, effect)
     ]
 
 
 def format_route_queries(addresses: Sequence[str]) -> str:
-    """Words of `ip` that ask by which devices packets go there (and come from there)."""
+    """Return the `ip` script that looks up the route to each address."""
     return "".join(f"route get {address}\n" for address in addresses)
 
 
 def parse_route_devices(output: bytes) -> list[str]:
-    """The devices in the output of `ip`, a line for each."""
+    """Return the interface of each route in the output of `format_route_queries`."""
     return [json.loads(line)[0]["dev"] for line in output.splitlines()]
 
 
 def format_add_ifb(device: str) -> str:
-    """Words of `ip` for a link's own device."""
+    """Return the `ip` script that creates an ifb device and brings it up."""
     return f"link add {device} type ifb\nlink set {device} up\n"
 
 
 def format_add_clsact(interface: str) -> str:
-    """Words of `tc` that make room for filters on a host's device."""
+    """Return the `tc` command that adds a clsact qdisc, which holds filters, to an interface."""
     return f"qdisc add dev {interface} clsact\n"
 
 
 def format_redirect(device: str, interface: str, rule: PacketMatch) -> str:
-    """Words of `tc` that send what a rule names, on its way through a host's device, round by a
-    link's own. Nothing happens to it there yet."""
+    """Return the `tc` script that redirects matching packets on `interface` through `device`.
+
+    The device's netem has no effect until `format_change_netem` configures it.
+    """
     direction, local, remote = (
         ("ingress", "dst", "src") if rule.direction == INBOUND else ("egress", "src", "dst")
     )
@@ -82,16 +81,21 @@ def format_redirect(device: str, interface: str, rule: PacketMatch) -> str:
 
 
 def format_change_netem(device: str, shapes: Sequence[ShapeLinks]) -> str:
-    """The words of `tc` that put exactly these shapes in force on a link's device. Packets on their
-    way keep their delay."""
+    """Return the `tc` command that makes a device's netem apply exactly these faults.
+
+    Packets that are already queued keep their delay.
+    """
     return f"qdisc change dev {device} root {_format_netem(shapes)}\n"
 
 
 def _format_netem(shapes: Sequence[ShapeLinks]) -> str:
-    """Delays add up, and each shape hits packets by chance for itself. To be overtaken, a packet
-    must be held back.
+    """Return the netem arguments that combine these faults.
 
-    >>> _format_netem([ShapeLinks("a", (), delay=50_000_000, loss=0.1), ShapeLinks("b", (), delay=1000, loss=0.1)])
+    Delays add up, and probabilities are independent. Reordering needs a minimum delay, because a
+    packet can overtake only those that are held back.
+
+    >>> slow = ShapeLinks("a", (), delay=50_000_000, loss=0.1)
+    >>> _format_netem([slow, ShapeLinks("b", (), delay=1000, loss=0.1)])
     'netem limit 1000000 rate 100gbit delay 50001us 0us loss 19%'
     >>> _format_netem([ShapeLinks("a", (), reorder=0.25)])
     'netem limit 1000000 rate 100gbit delay 2000us 0us reorder 25%'
@@ -114,8 +118,14 @@ def _format_microseconds(duration: Nanos) -> str:
 
 
 class NetemCounters(Struct, frozen=True):
-    """Packets of a link so far: that came to its device, went on from it (or are to), were lost
-    there, and overtook others."""
+    """The packet counters of a link's ifb device.
+
+    Attributes:
+        received: Packets redirected to the device.
+        forwarded: Packets that have left it or are still queued, including duplicates.
+        lost: Packets that it dropped.
+        reordered: Packets that overtook others.
+    """
 
     received: int = 0
     forwarded: int = 0
@@ -123,7 +133,7 @@ class NetemCounters(Struct, frozen=True):
     reordered: int = 0
 
     def compute_evidence(self, shape: ShapeLinks, baseline: NetemCounters) -> dict[str, int]:
-        """The counts since `baseline` of what this shape does, without zeros."""
+        """Return the nonzero packet counts of a fault's effects since `baseline`."""
         lost, reordered = self.lost - baseline.lost, self.reordered - baseline.reordered
         forwarded = self.forwarded - baseline.forwarded
         counts = {
@@ -137,12 +147,12 @@ class NetemCounters(Struct, frozen=True):
         return {name: count for name, count in counts.items() if count > 0}
 
 
-# words of `tc`, whose answer these two read
+# The `tc` script whose output the next two functions parse.
 TC_SHOW_STATS = "qdisc show\nactions list action mirred\n"
 
 
 def parse_netem_counters(output: bytes) -> dict[str, NetemCounters]:
-    """The counts of each link's device on a host, by the device's name."""
+    """Return the counters of each link's ifb device, by device name."""
     qdiscs, filters = map(json.loads, output.splitlines())
     actions = [action for entry in filters for action in entry.get("actions", ())]
     packets = {action.get("to_dev"): action["stats"]["packets"] for action in actions}
@@ -151,7 +161,7 @@ def parse_netem_counters(output: bytes) -> dict[str, NetemCounters]:
             packets[qdisc["dev"]],
             qdisc["packets"] + qdisc["qlen"],
             qdisc["drops"],
-            qdisc["requeues"],  # so netem counts what it puts before the others
+            qdisc["requeues"],  # netem counts reordered packets as requeues.
         )
         for qdisc in qdiscs
         if qdisc["kind"] == "netem" and qdisc["dev"] in packets
@@ -159,15 +169,21 @@ def parse_netem_counters(output: bytes) -> dict[str, NetemCounters]:
 
 
 def parse_filtered_devices(output: bytes) -> list[str]:
-    """The devices of a host on which somebody has filters."""
+    """Return the interfaces that already have a clsact or ingress qdisc."""
     qdiscs = json.loads(output.splitlines()[0])
     return [qdisc["dev"] for qdisc in qdiscs if qdisc["kind"] in ("clsact", "ingress")]
 
 
 class PacketMatch(Struct, frozen=True):
-    """The packets that a fault hits on their way into a host or out of it: from (to) an address, of
-    TCP to (from) the port `port`, or of anything but TCP to (from) `exempt_port`, or all; every one, or
-    a share by chance."""
+    """Selects the packets that a fault affects as they enter or leave a host.
+
+    Attributes:
+        direction: INBOUND or OUTBOUND.
+        address: The remote IP address.
+        port: If nonzero, only TCP packets with this local port match.
+        exempt_port: If nonzero and `port` is 0, packets with this local TCP port do not match.
+        probability: The probability that a matching packet is affected.
+    """
 
     direction: str
     address: str
@@ -176,7 +192,7 @@ class PacketMatch(Struct, frozen=True):
     probability: float = 1.0
 
     def format_nft(self, fault_id: int) -> str:
-        """The rule, as nft wants it.
+        """Return the nft rule that counts matching packets and marks them to be dropped.
 
         >>> PacketMatch(INBOUND, "10.77.0.2", port=7100).format_nft(3)
         'ip saddr 10.77.0.2 tcp dport 7100 counter meta mark set meta mark | 0x40000000 comment "3"'
@@ -196,7 +212,7 @@ class PacketMatch(Struct, frozen=True):
 
 
 class InstalledNftRule(Struct, frozen=True):
-    """A rule in force: its chain, the number by which nft knows it, and the packets it has hit."""
+    """An installed nft rule: its chain, its handle, and how many packets it has matched."""
 
     direction: str
     handle: int
@@ -204,7 +220,7 @@ class InstalledNftRule(Struct, frozen=True):
 
 
 def format_create_table(table: str) -> str:
-    """A table in which nothing is hit yet; in place of one of that name."""
+    """Return the nft script that creates a table without faults, replacing any of that name."""
     chains = []
     for direction in (INBOUND, OUTBOUND):
         hook = f"type filter hook {direction}put priority 0; policy accept;"
@@ -216,26 +232,26 @@ def format_create_table(table: str) -> str:
 
 
 def format_add_rules(table: str, fault_id: int, rules: Sequence[PacketMatch]) -> str:
-    """The words that put these rules of a fault in force, all at once."""
+    """Return the nft script that atomically adds a fault's rules."""
     return "".join(
         f"add rule inet {table} {rule.direction} {rule.format_nft(fault_id)}\n" for rule in rules
     )
 
 
 def format_delete_rules(table: str, rules: Sequence[InstalledNftRule]) -> str:
-    """The words that remove these rules, all at once."""
+    """Return the nft script that atomically deletes these rules."""
     return "".join(
         f"delete rule inet {table} {rule.direction} handle {rule.handle}\n" for rule in rules
     )
 
 
 def build_list_command(table: str) -> list[str]:
-    """The command whose output `parse_installed_rules` reads."""
+    """Return the command that lists a table's rules for `parse_installed_rules`."""
     return ["nft", "--json", "--handle", "list", "table", "inet", table]
 
 
 def parse_installed_rules(output: bytes, fault_id: int) -> list[InstalledNftRule]:
-    """The rules of a fault, from such a listing."""
+    """Return the rules of one fault from the output of `build_list_command`."""
     rules = [item["rule"] for item in json.loads(output)["nftables"] if "rule" in item]
     return [
         InstalledNftRule(rule["chain"], rule["handle"], _count_packets(rule["expr"]))

@@ -1,16 +1,19 @@
-"""Links between programs on one machine, without root: in front of each node's ports are relays of
-the harness, and the plan tells programs the relays' addresses as those of their peers.
+"""A fabric of TCP relays, for external programs on one machine. It does not need root.
 
-A relay passes on a stream of bytes, so it can hold them back, delay them, and break connections; it
-knows no messages that it could double. What is cut waits until the link is mended, as TCP sends it
-again; what is lost takes its connection with it. Connecting through a cut link gets no answer.
+A relay stands in front of each port of each node, and programs are given the relays' addresses for
+their peers. A relay forwards a byte stream, so it can hold back or delay data and reset
+connections, but cannot duplicate or reorder messages. During a partition, data waits until the link
+heals, as if TCP retransmitted it, and connection attempts get no response. Packet loss resets the
+connection.
 
-Each node has relays of its own to every other, so that it is known who connects. Where nodes know
-their peers by address alone, that has to be the same for all: then one relay stands for a node, and
-callers.py says who connects. It cannot say so in time of programs that load no library and share
-this machine's network: through a cut link these can connect, but nothing comes. A program that
-learns the real addresses of its peers goes past the relays: then nothing was held back, and the run
-says that the partition did nothing.
+Each node has separate relays to every other node, so a relay knows the source of a connection. If
+nodes identify their peers by address alone, that address must be the same for all. One relay then
+serves all sources, and peer_identity.py identifies each of them. That happens too late for programs
+that ignore LD_PRELOAD and share the machine's network: they can connect across a partition, but no
+data passes.
+
+A program that learns the real addresses of its peers bypasses the relays. The run then reports that
+the partition had no effect.
 """
 
 from __future__ import annotations
@@ -31,12 +34,12 @@ from weaklink.harness.drivers.live.network.connections import SocketAddress as A
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.history.node_state import NodeId
 
-CHUNK_BYTES = 1 << 16  # bytes that are passed on together
-LISTEN_BACKLOG = 128  # connections that wait to be accepted
+CHUNK_BYTES = 1 << 16
+LISTEN_BACKLOG = 128
 
 
 class TcpRelay:
-    """What listens in front of a port of a node, for those `sources` that come this way."""
+    """A listener in front of one port of `node`, which accepts connections from `sources`."""
 
     def __init__(
         self,
@@ -53,16 +56,16 @@ class TcpRelay:
 
     @property
     def port(self) -> int:
-        """Where it listens, or will."""
+        """The relay's port, which is bound even while it is not listening."""
         return int(self._listener.getsockname()[1])
 
     @property
     def dropped(self) -> int:
-        """How many connections have got no answer since anybody gets none."""
+        """The number of connection attempts dropped since dropping was last enabled."""
         return self._blackhole.dropped
 
     def listen(self, blocked_patterns: Collection[peer_identity.SynPattern] | None) -> None:
-        """Take connections, but leave those with these signs, or all (None), without an answer."""
+        """Accept connections, but drop SYNs that match `blocked_patterns`, or all if it is None."""
         if not self._is_listening:
             self._is_listening = True
             self._listener.listen(LISTEN_BACKLOG)
@@ -70,14 +73,14 @@ class TcpRelay:
         self._blackhole.drop_matching(blocked_patterns)
 
     def refuse_connections(self) -> None:
-        """Refuse whoever connects, and keep the port."""
+        """Stop listening, so that connections are refused, but keep the port bound."""
         if self._is_listening:
             listener = peer_identity.bind_shared_socket(self._listener.getsockname())
             self.close()
             self._listener, self._blackhole = listener, peer_identity.SynBlackhole(listener)
 
     def close(self) -> None:
-        """Let go of the port."""
+        """Stop listening, and release the port."""
         if self._is_listening:
             self._is_listening = False
             asyncio.get_running_loop().remove_reader(self._listener)
@@ -85,15 +88,17 @@ class TcpRelay:
         self._listener.close()
 
     def _accept(self) -> None:
-        with contextlib.suppress(OSError):  # who connected has gone again
+        with contextlib.suppress(OSError):  # The peer has already disconnected.
             sock, _ = self._listener.accept()
             sock.setblocking(False)
             self._on_accept(self, sock)
 
 
 class TcpRelayFabric(NetworkFabric):
-    """A fabric of relays, in the controller's own process and at its `address`: `create_relays` makes them
-    once nodes have ports, and `admit_connections` lets others connect to a node."""
+    """A fabric of relays that run in the controller's process and listen on `address`.
+
+    Call `create_relays` once the nodes have ports, and `admit_connections` when a node is up.
+    """
 
     kind = "relays"
 
@@ -102,11 +107,12 @@ class TcpRelayFabric(NetworkFabric):
         self._address = address
         self._relays: list[TcpRelay] = []
         self._syn_patterns: dict[NodeId, peer_identity.SynPattern] = {}
-        self._admitted: set[tuple[NodeId, bool]] = set()  # for peers, and for clients
+        self._admitted: set[tuple[NodeId, bool]] = set()  # (node, for_clients)
         self._tasks: set[asyncio.Task[None]] = set()
         self._active_faults: dict[str, DropLinks | ShapeLinks] = {}
         self._counts: dict[str, Counter[str]] = {}
-        self._drop_baselines: dict[str, dict[TcpRelay, int]] = {}  # by each relay before a cut
+        # `dropped` at each fault's start.
+        self._drop_baselines: dict[str, dict[TcpRelay, int]] = {}
         self._healed = asyncio.Condition()
         self._forwarded_chunks = 0
 
@@ -117,13 +123,19 @@ class TcpRelayFabric(NetworkFabric):
         *,
         by_name: bool,
     ) -> dict[NodeId, NodeAddresses]:
-        """Make the relays; the places of all nodes, as each of them and the clients are to know
-        them. `by_name`: nodes know one another by more than their addresses. `identify_caller` says which
-        node has made a connection without a sign, "" where it does not know."""
+        """Create the relays, and return the addresses that each node and CLIENTS must use.
+
+        Args:
+            addresses: Where the nodes really listen.
+            identify_caller: Returns the node that opened a connection whose SYN matches no pattern,
+                or "" if it is unknown.
+            by_name: Whether nodes identify their peers by name, so that each can be given different
+                addresses for them.
+        """
         self._syn_patterns = peer_identity.assign_syn_patterns(addresses)
 
         def create_relays_to(target: NodeAddress, *sources: NodeId) -> NodeAddress:
-            """A place of relays before this one's ports."""
+            """Create a relay for each port of `target`, and return the relays' address."""
             ports = {}
             for name, port in target.ports.items():
 
@@ -170,7 +182,7 @@ class TcpRelayFabric(NetworkFabric):
         self._update_relays()
 
     def _update_relays(self) -> None:
-        """Have each relay do what its links and its node are like."""
+        """Make each relay accept, drop or refuse connections, according to the current faults."""
         cut_links = {
             link
             for fault in self._active_faults.values()
@@ -207,7 +219,7 @@ class TcpRelayFabric(NetworkFabric):
     async def _forward_connection(
         self, link: DirectedLink, target: Address, sock: socket.socket
     ) -> None:
-        """Carry one connection, until either end closes it."""
+        """Forward one connection to `target` until it is closed."""
         with contextlib.suppress(OSError), sock:
             reader, writer = await asyncio.open_connection(sock=sock)
             try:
@@ -223,12 +235,12 @@ class TcpRelayFabric(NetworkFabric):
                 finally:
                     upstream_writer.transport.abort()
             finally:
-                writer.transport.abort()  # refused, as nearly as one can say it from here
+                writer.transport.abort()  # The closest equivalent of a refused connection.
 
     async def _forward_stream(
         self, link: DirectedLink, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Pass on what comes one way, in order, each piece when its time has come."""
+        """Forward one direction of a connection in order, applying the link's faults."""
         loop = asyncio.get_running_loop()
         deliver_at = 0.0
         while data := await reader.read(CHUNK_BYTES):
@@ -244,11 +256,11 @@ class TcpRelayFabric(NetworkFabric):
                 await writer.drain()
         await asyncio.sleep(max(0.0, deliver_at - loop.time()))
         await self._wait_until_healed(link)
-        with contextlib.suppress(RuntimeError):  # the other end has gone
+        with contextlib.suppress(RuntimeError):  # The other end has closed.
             writer.write_eof()
 
     async def _wait_until_healed(self, link: DirectedLink) -> None:
-        """Wait while a link is cut."""
+        """Wait until the partitions that now cut `link` are healed, and count this as a drop."""
         cut_tags = [
             tag
             for tag, fault in self._active_faults.items()
@@ -264,7 +276,7 @@ class TcpRelayFabric(NetworkFabric):
             )
 
     def _sample_delay_s(self, link: DirectedLink) -> float:
-        """How long a piece is held back now, in seconds."""
+        """Return the delay for the next chunk in seconds, and count it for each delaying fault."""
         delay = 0
         for tag, fault in self._active_faults.items():
             if (
@@ -277,7 +289,7 @@ class TcpRelayFabric(NetworkFabric):
         return delay / SECOND
 
     def _should_reset(self, link: DirectedLink) -> bool:
-        """Whether a piece is lost now, and with it its connection: TCP would send it again."""
+        """Decide whether the next chunk is lost, which resets its connection."""
         for tag, fault in self._active_faults.items():
             if (
                 isinstance(fault, ShapeLinks)
@@ -289,24 +301,22 @@ class TcpRelayFabric(NetworkFabric):
         return False
 
     async def detach(self, node: NodeId) -> None:
-        """Refuse connections to a node that is gone, as the machine would."""
+        """Refuse connections to a node that is down, as its machine would."""
         self._admitted -= {(node, True), (node, False)}
         self._update_relays()
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
-        """A stream has no messages."""
         if isinstance(action, ShapeLinks) and (action.duplicate or action.reorder):
-            return f"relays cut, delay and break; to double or reorder takes {NETEM_HINT}"
+            return f"TCP relays cannot duplicate or reorder packets; that requires {NETEM_HINT}"
         return ""
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Put it in force."""
         self._active_faults[action.tag], self._counts[action.tag] = action, Counter()
         self._update_relays()
         self._drop_baselines[action.tag] = {relay: relay.dropped for relay in self._relays}
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """End it; how many pieces and connections it held back."""
+        """Heal a fault, and return counts of the chunks and connections that it affected."""
         baselines, action = self._drop_baselines.pop(tag), self._active_faults[tag]
         if isinstance(action, DropLinks):
             for relay, count in baselines.items():
@@ -321,7 +331,7 @@ class TcpRelayFabric(NetworkFabric):
         return dict(self._counts.pop(tag))
 
     async def close(self) -> None:
-        """End all connections."""
+        """Close all relays and their connections."""
         for relay in self._relays:
             relay.close()
         for task in self._tasks:
@@ -329,12 +339,12 @@ class TcpRelayFabric(NetworkFabric):
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def collect_traffic(self) -> dict[str, int]:
-        """How many pieces were passed on."""
+        """Return the number of forwarded chunks."""
         return {"passed": self._forwarded_chunks}
 
 
 def _write_if_open(writer: asyncio.StreamWriter, data: bytes) -> None:
-    """Pass on some bytes, unless the other end has gone, as a killed node has."""
-    with contextlib.suppress(RuntimeError):  # which uvloop raises
+    """Write `data`, unless the connection has closed, for example because a node was killed."""
+    with contextlib.suppress(RuntimeError):  # Raised by uvloop for a closed transport.
         if not writer.transport.is_closing():
             writer.write(data)
