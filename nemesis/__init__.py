@@ -1,7 +1,7 @@
 """The built-in faults, by their names in a plan.
 
 An entry of a plan's `nemesis` list is `{fault: NAME, ...options}`. `REGISTRY[NAME]` takes the
-fault's options struct and returns a `FaultDefinition`, which `package.build_package` then schedules.
+fault's options struct and returns a `FaultDefinition`, which `package.build_package` schedules.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from weaklink.nemesis import (
 )
 from weaklink.nemesis.options import FaultDefinition
 
-if __name__ != "weaklink.nemesis":  # found at a checkout's root: it would be a second copy
+if __name__ != "weaklink.nemesis":  # Imported from a checkout's root, as a second copy.
     raise ModuleNotFoundError("nemesis is imported as weaklink.nemesis", name="nemesis")
 
 REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {

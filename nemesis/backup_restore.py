@@ -1,4 +1,4 @@
-"""A backup, and a cluster that begins anew from it."""
+"""The `restore` fault: take a backup, and later restart the cluster from it."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 
 
 class BackupRestoreNemesis:
-    """backup has one node take a backup; restore ends all nodes, and starts each from that.
+    """Takes a backup on one node (`backup`), and restarts all nodes from it (`restore`).
 
-    It remembers whose backup is to be restored, and which nodes it has ended and not started.
+    Nodes that fail to start are retried by the next `restore`.
     """
 
     required_actions: frozenset[type] = frozenset(
@@ -37,12 +37,12 @@ class BackupRestoreNemesis:
 
     def __init__(self, grace_period: Nanos) -> None:
         self._grace_period = grace_period
-        self._nodes: tuple[NodeId, ...] = ()  # of the backup's service
+        self._nodes: tuple[NodeId, ...] = ()  # The nodes of the service that was backed up.
         self._stopped: tuple[NodeId, ...] = ()
         self._skip_reason = ""
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
-        """Take a backup at one of the targets; or restore it."""
+        """Take a backup on one of the targets, or restore the last backup."""
         if op.f == "backup":
             return self._backup(op, view, rng)
         return self._restore(view)
@@ -71,7 +71,7 @@ class BackupRestoreNemesis:
                 self._stopped = tuple(other for other in self._stopped if other != node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the node that has the backup; healed with those that began anew."""
+        """Report the node that took the backup, or the nodes that restarted from it."""
         pairs = list(zip(actions, results, strict=True))
         nodes = tuple(a.node for a, r in pairs if isinstance(a, Backup | StartNode) and r.applied)
         if op.f == "restore":

@@ -1,4 +1,4 @@
-"""What faults of processes, clocks and disks share: each ends only what it began."""
+"""The base class of process, clock and disk faults. Each heals only what it injected."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from weaklink.nemesis import completion
 
 
 class NodeFaultNemesis:
-    """A fault that hits nodes, and remembers which of them it still holds. `fault` is its kind,
-    `begin` the op that begins it, and `words` are what a report says after the nodes."""
+    """A fault that affects individual nodes, and tracks which ones it has yet to heal.
+
+    `kind` is the fault's name in reports, and `start_f` is the op that starts it. `description`
+    follows the node names in a report.
+    """
 
     required_operations: frozenset[str] = frozenset()
 
@@ -22,11 +25,13 @@ class NodeFaultNemesis:
         self.required_actions = required_actions
         self._kind, self._start_f, self._description = kind, start_f, description
         self._affected: tuple[NodeId, ...] = ()
-        self.skip_reason = ""  # no target was hit
+        self.skip_reason = ""  # Reported if a start op affects no node.
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the nodes that were hit; healed with those that are well again. The next
-        end op tries the others again."""
+        """Report the nodes that were affected or healed.
+
+        Nodes that could not be healed are retried by the next stop op.
+        """
         applied = [
             action for action, result in zip(actions, results, strict=True) if result.applied
         ]
@@ -50,5 +55,4 @@ class NodeFaultNemesis:
 
 
 def get_action_nodes(actions: Sequence[Action]) -> tuple[NodeId, ...]:
-    """The node of each of these actions."""
     return tuple(action.node for action in actions)  # type: ignore[union-attr]

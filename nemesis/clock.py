@@ -1,8 +1,7 @@
-"""Faults of clocks: bump (a jump, as when a wall clock is set) and strobe (there and back, again
-and again).
+"""Clock faults: a bump is a single jump, and a strobe jumps back and forth repeatedly.
 
-What jumps is the time that a node is told; its timers keep true time, as a machine's do. So these
-faults are for what a system believes of its clock: leases, sessions, anything that ends at a time.
+Only a node's wall clock changes. Its timers keep true time, as on a real machine. These faults
+therefore test logic that trusts the clock, such as leases, sessions and other expiry times.
 """
 
 from __future__ import annotations
@@ -28,19 +27,21 @@ from weaklink.nemesis import target
 from weaklink.nemesis.base import NodeFaultNemesis
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 
-# a jump that no option names is of 2^2 to 2^18 ms, as Jepsen's are
+# By default, a jump is between 2^2 and 2^18 ms, as in Jepsen.
 MIN_JUMP_EXPONENT, MAX_JUMP_EXPONENT = (2, 18)
 
 
 class ClockJump(Struct, frozen=True):
-    """How far a bump goes: `delta`, plus or minus up to `jitter`; without a `delta` up to 262 s forward
-    or back, a small jump as likely as a large one."""
+    """The size of a clock bump: `delta`, plus or minus up to `jitter`.
+
+    Without `delta`, the size is log-uniform up to 262 s, forward or backward.
+    """
 
     delta: Nanos | None = None
     jitter: Nanos = 0
 
     def sample(self, rng: Random) -> Nanos:
-        """One jump, in ns; never nothing."""
+        """Return a random, nonzero jump in nanoseconds."""
         if self.delta is None:
             return rng.choice((-1, 1)) * round(
                 2 ** rng.uniform(MIN_JUMP_EXPONENT, MAX_JUMP_EXPONENT) * MS
@@ -49,14 +50,14 @@ class ClockJump(Struct, frozen=True):
 
 
 class ClockStrobe(Struct, frozen=True):
-    """How far a strobe jumps, and how long each turn lasts."""
+    """The size of a strobe's jumps, and the time between them."""
 
     delta: Nanos
     period: Nanos
 
 
 class ClockNemesis(NodeFaultNemesis):
-    """bump-clock or strobe-clock, and reset-clock."""
+    """Bumps or strobes clocks, and resets them on `reset-clock`."""
 
     def __init__(self, change: ClockJump | ClockStrobe) -> None:
         is_jump = isinstance(change, ClockJump)
@@ -65,8 +66,7 @@ class ClockNemesis(NodeFaultNemesis):
         self._change = change
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Move the clocks of the targets, each by a draw of its own; or reset all clocks that this
-        package moved."""
+        """Change each target's clock independently, or reset the clocks this fault changed."""
         if op.f != self._start_f:
             return [ResetClock(node) for node in self._affected]
         skewed = {node for node, fault in view.node_faults if fault == CLOCK_SKEWED}
@@ -86,13 +86,14 @@ class ClockNemesis(NodeFaultNemesis):
 
 def _describe_action(action: Action) -> str:
     if isinstance(action, StrobeClock):
-        return f"{action.node} {_format_offset(action.delta)} every other {format_duration(action.period)}"
+        period = format_duration(action.period)
+        return f"{action.node} {_format_offset(action.delta)} every other {period}"
     assert isinstance(action, BumpClock)
     return f"{action.node} {_format_offset(action.delta)}"
 
 
 def _format_offset(offset: Nanos) -> str:
-    """A jump as people write it.
+    """Format a clock offset with its sign.
 
     >>> _format_offset(-1_500_000_000), _format_offset(20_000_000)
     ('-1.5 s', '+20 ms')

@@ -1,4 +1,4 @@
-"""What a fault's op reports: the outcomes of its actions as one FaultReport."""
+"""Build the completion of a nemesis op: one FaultReport from the results of its actions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from weaklink.harness.history.op import INFO, Op
 
 NOTHING_TO_HEAL = "nothing to heal"
 
-# Proofs of single nodes, as the counts they add up to.
+# Map the evidence of a single action to the counter that it increments.
 _MEMBERSHIP_COUNTERS = {"remove-node": "removed", "add-node": "added"}
 _EVIDENCE_COUNTERS = {
     ("signal", 9): "killed",
@@ -40,8 +40,12 @@ def complete_start(
     evidence: Mapping[str, Any] | None = None,
     blocked: Mapping[NodeId, Sequence[NodeId]] | None = None,
 ) -> Op:
-    """The completion of a start op: installed if any action was done, else skipped and why.
-    `evidence` is given where it is not the outcomes' own."""
+    """Build the completion of an op that starts a fault.
+
+    The state is "installed" if any action was applied. Otherwise it is "skipped", with the actions'
+    reasons or else `skip_reason`. `evidence` defaults to the sum over `results`. `blocked` maps
+    each node to the nodes whose messages it drops.
+    """
     applied = any(result.applied for result in results)
     reasons = [result.reason for result in results if result.reason]
     return _make_completion(
@@ -70,8 +74,11 @@ def complete_stop(
     skip_reason: str = NOTHING_TO_HEAL,
     evidence: Mapping[str, Any] | None = None,
 ) -> Op:
-    """The completion of an end op: healed, with the proof that the fault had happened; skipped
-    and why where nothing was done, which is that this package had nothing in force."""
+    """Build the completion of an op that stops a fault.
+
+    The state is "healed", with evidence that the fault took effect. If there were no actions, it is
+    "skipped" with `skip_reason`. `evidence` defaults to the sum over `results`.
+    """
     reasons = [result.reason for result in results if result.reason]
     return _make_completion(
         op,
@@ -87,18 +94,18 @@ def complete_stop(
 
 
 def get_package_name(op: Op) -> str:
-    """The package that an op belongs to."""
+    """Return the name of the nemesis package that `op` belongs to."""
     return str(op.value["package"])
 
 
 def _reported_package_name(op: Op, fault: str) -> str:
-    """The package's name; none where it says no more than the fault's."""
+    """Return the op's package name, or "" if it is the same as `fault`."""
     name = get_package_name(op)
     return "" if name == fault else name
 
 
 def sum_evidence(results: Sequence[ActionResult]) -> dict[str, Any]:
-    """The proofs of several actions as one: counts are added, other words counted."""
+    """Combine the evidence of `results`: sum counts, and tally all other values."""
     total: dict[str, Any] = {}
     for result in results:
         for name, value in result.evidence.items():
@@ -111,8 +118,10 @@ def sum_evidence(results: Sequence[ActionResult]) -> dict[str, Any]:
 
 
 def count_evidence(actions: Sequence[Action], results: Sequence[ActionResult]) -> dict[str, Any]:
-    """The proofs of several actions where wipes and changes of members are among them: how many of
-    each were done, and how many records, or files of a program's, were lost."""
+    """Combine evidence like `sum_evidence`, also counting wipes and membership changes.
+
+    For wipes, the totals include the number of records or files that were lost.
+    """
     pairs = list(zip(actions, results, strict=True))
     total = sum_evidence([r for a, r in pairs if not isinstance(a, WipeNode | RunAdminOp)])
     for action, result in pairs:
@@ -129,7 +138,7 @@ def count_evidence(actions: Sequence[Action], results: Sequence[ActionResult]) -
 
 
 def replace_evidence(op: Op, evidence: Mapping[str, Any]) -> Op:
-    """The completion with this proof in place of its own, without counts of zero."""
+    """Return the completion `op` with its evidence replaced, omitting zero counts."""
     counts = {name: count for name, count in evidence.items() if count}
     return replace(op, value={**op.value, "proof": counts} if counts else op.value)
 

@@ -1,9 +1,9 @@
-"""Faults of somebody's own: a function of the cluster that says what to do to it.
+"""User-defined faults: functions that return actions, given a view of the cluster.
 
     def kill_two(view, rng):
-        return [Kill(node) for node in rng.sample(view.nodes, 2)]
+        return [KillNode(node) for node in rng.sample(view.nodes, 2)]
 
-What undoes it follows from what was done.
+The actions that heal the fault are derived automatically.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from weaklink.nemesis.package import NemesisPackage, schedule_fault
 FaultFunction = Callable[[ClusterView, Random], Iterable[Action]]
 
 START_FAULT, STOP_FAULT = "start-fault", "stop-fault"
-# by node; what is not here, such as Wipe and Administer, has no opposite
+# Each takes a node. Other actions, such as WipeNode and RunAdminOp, cannot be undone.
 INVERSE_ACTIONS: dict[type, Callable[[str], Action]] = {
     KillNode: StartNode,
     PowerFailure: StartNode,
@@ -61,8 +61,11 @@ INVERSE_ACTIONS: dict[type, Callable[[str], Action]] = {
 
 
 class CustomNemesis:
-    """The nemesis of such a function: it remembers what was done, until that is undone. `required_actions` are
-    the actions that a driver has to be made ready for: BumpClock and StrobeClock."""
+    """Runs a user-defined fault function, and undoes its actions when the fault stops.
+
+    `required_actions` lists the actions that a driver must prepare for in advance, which are
+    BumpClock and StrobeClock.
+    """
 
     required_operations: frozenset[str] = frozenset()
 
@@ -71,14 +74,14 @@ class CustomNemesis:
     ) -> None:
         self.required_actions = frozenset(required_actions)
         self._fault_fn, self._name = fault_fn, name
-        self._undo_actions: list[Action] = []  # what undoes what was done, the last first
+        self._undo_actions: list[Action] = []  # In reverse order of application.
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """What the function says; or what undoes all that was done."""
+        """Return the fault function's actions, or on a stop the actions that undo them."""
         return list(self._undo_actions) if op.f == STOP_FAULT else list(self._fault_fn(view, rng))
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the nodes that were hit; healed with those that are right again."""
+        """Report the nodes that were affected or healed, and update the undo actions."""
         applied = [
             action for action, result in zip(actions, results, strict=True) if result.applied
         ]
@@ -87,7 +90,10 @@ class CustomNemesis:
             self._undo_actions = [action for action in self._undo_actions if action not in applied]
             return completion.complete_stop(op, CUSTOM_FAULT, results, targets=nodes)
         self._undo_actions = [*_invert_actions(reversed(applied)), *self._undo_actions]
-        description, skip_reason = " ".join((self._name, *nodes)), "it found nothing to do"
+        description, skip_reason = (
+            " ".join((self._name, *nodes)),
+            "the fault function returned no actions",
+        )
         return completion.complete_start(
             op,
             CUSTOM_FAULT,
@@ -104,7 +110,7 @@ def _invert_actions(actions: Iterable[Action]) -> Iterable[Action]:
             yield HealLinks(action.tag)
         elif undo := INVERSE_ACTIONS.get(type(action)):
             yield undo(action.node)  # type: ignore[union-attr]
-            if isinstance(action, FillDisk):  # a node that found no room has ended
+            if isinstance(action, FillDisk):  # A node may have crashed on the full disk.
                 yield StartNode(action.node)
 
 

@@ -1,8 +1,8 @@
-"""Faults of disks: slow syncs, no room, and kills that lose or tear what was not synced.
+"""Disk faults: slow syncs, full disks, corruption, and lost or torn unsynced writes.
 
-A kill (SIGKILL) takes a process away, and leaves what it had written to the machine, synced or not.
-`lose-unsynced` and `torn-write` take away from the node's file what was not synced, which is a
-model of a power cut: the harness knows up to where it was synced, and cuts the file there.
+SIGKILL ends a process, but the operating system keeps what it wrote, synced or not. `lose-unsynced`
+and `torn-write` model a power failure instead: the harness knows how much of the node's file was
+synced, and truncates the rest.
 """
 
 from __future__ import annotations
@@ -39,8 +39,7 @@ HEAL_DISK = "mend-disk"
 
 
 class DiskNemesis(NodeFaultNemesis):
-    """slow-disk or fill-disk, and mend-disk: which mends each disk that it broke, and starts a node
-    that has ended since its disk was full."""
+    """Slows down or fills disks. Healing also restarts nodes that crashed on a full disk."""
 
     def __init__(
         self,
@@ -57,7 +56,7 @@ class DiskNemesis(NodeFaultNemesis):
         self._crashed: tuple[NodeId, ...] = ()
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Break the disks of the targets; or mend all that it broke."""
+        """Inject the fault on the targets' disks, or heal all disks that it affects."""
         if op.f != self._start_f:
             return self._heal(view)
         faulty = {node for node, fault in view.node_faults if fault == self._disk_fault}
@@ -75,7 +74,7 @@ class DiskNemesis(NodeFaultNemesis):
             yield StartNode(node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed; healed with what the disks counted, once the nodes are up again."""
+        """Report the affected nodes, or on healing the counts that their disks recorded."""
         if op.f == self._start_f:
             return super().complete_op(op, actions, results)
         pairs = list(zip(actions, results, strict=True))
@@ -87,7 +86,7 @@ class DiskNemesis(NodeFaultNemesis):
 
 
 def make_slow_disk_nemesis(delay: Nanos) -> DiskNemesis:
-    """The fault that delays each sync."""
+    """Return a nemesis that delays each sync by `delay`."""
     return DiskNemesis(
         "slow-disk",
         DISK_SLOW,
@@ -97,39 +96,35 @@ def make_slow_disk_nemesis(delay: Nanos) -> DiskNemesis:
 
 
 def make_fill_disk_nemesis() -> DiskNemesis:
-    """The fault that fills a disk: a node that has to write then ends."""
+    """Return a nemesis that fills disks, so that a node crashes on its next write."""
     return DiskNemesis("fill-disk", DISK_FULL, FillDisk, "full")
 
 
 def make_lose_unsynced_nemesis() -> ProcessNemesis:
-    """A kill that loses what was not synced; the nodes start when the disk is mended."""
-    return ProcessNemesis(
-        "disk", "lose-unsynced", PowerFailure, StartNode, "lost what was not synced"
-    )
+    """Return a nemesis that kills nodes and discards their unsynced writes."""
+    return ProcessNemesis("disk", "lose-unsynced", PowerFailure, StartNode, "lost unsynced writes")
 
 
 def make_torn_write_nemesis() -> ProcessNemesis:
-    """A kill that leaves a part of what was not synced, which ends within a record."""
+    """Return a nemesis that kills nodes and truncates their unsynced writes mid-record."""
     return ProcessNemesis(
         "disk", "torn-write", lambda node: PowerFailure(node, torn=True), StartNode, "torn"
     )
 
 
 class CorruptionNemesis:
-    """corrupt: kill a node, damage a record, and see it refuse to start; and mend-disk, which
-    brings it back with an empty disk, or (with `last`) as it is.
+    """Kills a node and corrupts one of its stored records.
 
-    A node finds that out when it starts, by the record's checksum, and must not start then. To
-    start from the intact records before it would not be sound: the damaged one, and all behind it,
-    hold votes and entries that the node has told others of; it would vote twice, or take back what
-    a majority has counted on. So the disk is mended as a lost one is (KillAndWipe): the node is
-    removed, its disk wiped, and it comes in again as a new member.
+    The node detects the corruption by a checksum when it starts, and must refuse to start. Starting
+    from the intact prefix would be unsafe: the corrupt record and those after it hold votes and
+    entries that the node has acknowledged, so it could vote twice or retract an entry that a
+    majority relies on. The fault is therefore healed like a lost disk (KillAndWipeNemesis): the
+    node is removed, wiped, and added again as a new member.
 
-    The last record is another matter: a checksum cannot tell a record that was damaged from one
-    that was torn when the node was killed, and which nobody was told of. It is dropped, and the
-    node starts. With `last` this is what happens: no replicated log that believes its disk survives
-    that for certain (Alagappan et al., Protocol-Aware Recovery for Consensus-Based Storage, FAST
-    2018).
+    With `last_record`, the last record is corrupted instead. A checksum cannot distinguish that
+    from a torn write that was never acknowledged, so the node drops the record and restarts with
+    its disk. No replicated log that trusts its disk is certain to survive this (Alagappan et al.,
+    "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
     """
 
     def __init__(self, *, reconfigure: bool = True, last_record: bool = False) -> None:
@@ -148,8 +143,10 @@ class CorruptionNemesis:
         self.required_actions: frozenset[type] = required_actions | {CorruptRecord}
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Kill the targets; then damage a record on each node that is down. A node whose damaged
-        record is not the last one tries to start, in vain."""
+        """Kill the targets and corrupt a record on each, or heal them.
+
+        Unless the last record is corrupted, each node is then started, and is expected to refuse.
+        """
         if op.f == HEAL_DISK:
             return (
                 self._kill_nemesis.plan_actions(op, view, rng)
@@ -163,18 +160,22 @@ class CorruptionNemesis:
         )
 
     def _limit_to_minority(self, nodes: Sequence[NodeId], view: ClusterView) -> Sequence[NodeId]:
-        """The replicas among these nodes, but so few that a majority of the others runs: a damaged
-        node can only come back if that majority takes it in."""
+        """Return as many replicas from `nodes` as can fail while a majority keeps running.
+
+        A corrupted node can rejoin only if a majority adds it back.
+        """
         replicas = [node for node in nodes if node in view.nodes]
         tolerated_failures = (len(view.nodes) - 1) // 2 - sum(
             node not in view.up for node in view.nodes
         )
         if nodes and not replicas:
             self._kill_nemesis.skip_reason = (
-                f"{' '.join(nodes)} is no replica: it could not come in again"
+                f"{' '.join(nodes)} is not a replica, so it could not rejoin"
             )
         elif replicas and tolerated_failures <= 0:
-            self._kill_nemesis.skip_reason = "too few others run, which have to take it in again"
+            self._kill_nemesis.skip_reason = (
+                "too few other nodes are running for a corrupted node to rejoin"
+            )
         return replicas[: max(0, tolerated_failures)]
 
     def _corrupt(self, nodes: Sequence[NodeId], rng: Random) -> ActionGenerator:
@@ -186,8 +187,10 @@ class CorruptionNemesis:
                 yield StartNode(node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed where a record was damaged, with counts of damaged nodes and of nodes that
-        would not start; healed as after a lost disk."""
+        """Report the nodes that were corrupted or healed.
+
+        The evidence of a start counts the corrupted nodes, and those that refused to start.
+        """
         if op.f == HEAL_DISK:
             inner = self._kill_nemesis if self._last_record else self._wipe_nemesis
             return inner.complete_op(op, actions, results)
@@ -197,15 +200,21 @@ class CorruptionNemesis:
         kills = [
             (a, r) for a, r in pairs if isinstance(a, KillNode) and r.applied and a.node not in up
         ]
-        # it holds these now
+        # Tell the kill nemesis which nodes it must restart later.
         self._kill_nemesis.complete_op(op, [a for a, _ in kills], [r for _, r in kills])
         evidence = completion.sum_evidence(results)
         reported = [r for a, r in pairs if isinstance(a, CorruptRecord)] or [r for _, r in pairs]
         suffix = "last record damaged" if self._last_record else "record damaged"
         description = " ".join((*damaged, suffix))
         return completion.complete_start(
-            op, "disk", reported, targets=damaged, description=description, skip_reason=self._kill_nemesis.skip_reason, evidence=evidence
-        )  # fmt: skip
+            op,
+            "disk",
+            reported,
+            targets=damaged,
+            description=description,
+            skip_reason=self._kill_nemesis.skip_reason,
+            evidence=evidence,
+        )
 
 
 class SlowDiskOptions(TargetedOptions):

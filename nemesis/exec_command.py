@@ -1,4 +1,4 @@
-"""A command that an operator runs while clients go on, such as a migration."""
+"""The `exec` fault: run an operator's command, such as a migration, during the workload."""
 
 from __future__ import annotations
 
@@ -25,25 +25,25 @@ from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 
 class ExecNemesis:
-    """run begins the command, ran waits for its end. Other faults may come while it runs."""
+    """Starts a command (`run`) and collects its result (`ran`). Other faults may overlap."""
 
     required_actions: frozenset[type] = frozenset({StartCommand, AwaitCommand})
     required_operations: frozenset[str] = frozenset()
-    default_duration: Nanos = 0  # as long as it takes
+    default_duration: Nanos = 0  # The fault lasts until the command exits.
 
     def __init__(self, command: tuple[str, ...], timeout: Nanos) -> None:
         self._command, self._timeout = command, timeout
         self._is_running = False
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
-        """Begin, and end when the command has ended."""
+        """Return the ops that start the command, wait for its exit or timeout, and stop."""
         wait_for_exit = gen.when(
             lambda event: event.value == command_ended_state(start_op.value["package"])
         )
         return start_op, gen.time_limit(self._timeout, wait_for_exit), stop_op
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Begin the command, unless it runs; or wait for it, if it does."""
+        """Start the command if it is not running, or wait for it if it is."""
         package = completion.get_package_name(op)
         if op.f == "run":
             return (
@@ -52,14 +52,19 @@ class ExecNemesis:
         return (AwaitCommand(package),) if self._is_running else ()
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the command; healed with how it ended."""
+        """Report the command on a start, and how it exited on a stop."""
         if op.f == "ran":
             self._is_running = False
             return completion.complete_stop(op, "run", results, targets=())
         self._is_running = True
         description = " ".join(self._command)
         return completion.complete_start(
-            op, "run", results, targets=(), description=description, skip_reason="it runs already"
+            op,
+            "run",
+            results,
+            targets=(),
+            description=description,
+            skip_reason="the command is already running",
         )
 
 

@@ -1,5 +1,4 @@
-"""Faults that take the cluster's help: members leave and come again, killed nodes come back with an
-empty disk, ranges of keys move."""
+"""Faults that need the cluster's cooperation: membership changes, wipes and shard moves."""
 
 from __future__ import annotations
 
@@ -27,30 +26,30 @@ from weaklink.nemesis.process import ProcessNemesis, make_kill_nemesis
 
 REMOVE_NODE, ADD_NODE = "remove-node", "add-node"
 MEMBERSHIP_OPS = frozenset({REMOVE_NODE, ADD_NODE})
-MAX_ATTEMPTS = 3  # to take a node in again, each as long as the system's client tries
+MAX_ATTEMPTS = 3  # Per administrative operation. Each attempt includes the client's own retries.
 
 ActionGenerator = Generator[Action, ActionResult, None]
 
 
 def make_remove_action(node: NodeId) -> RunAdminOp:
-    """The action that removes a node from the cluster."""
+    """Return the action that removes `node` from the cluster."""
     return RunAdminOp(invoke(REMOVE_NODE, node, process=NEMESIS))
 
 
 def make_add_action(node: NodeId) -> RunAdminOp:
-    """The action that adds a node to the cluster."""
+    """Return the action that adds `node` to the cluster."""
     return RunAdminOp(invoke(ADD_NODE, node, process=NEMESIS))
 
 
 def is_possibly_applied(result: ActionResult) -> bool:
-    """Whether what was asked for took effect, or may yet."""
+    """Return whether an action was applied, or is indeterminate and may yet take effect."""
     return result.applied or result.evidence.get("type") == INFO
 
 
 def retry_action(
     action: RunAdminOp, max_attempts: int = MAX_ATTEMPTS
 ) -> Generator[Action, ActionResult, ActionResult]:
-    """Ask for something until it is done, or so many times; what became of the last."""
+    """Yield `action` until it is applied, up to `max_attempts` times; return the last result."""
     result = yield action
     for _ in range(max_attempts - 1):
         if result.applied:
@@ -60,10 +59,10 @@ def retry_action(
 
 
 class MembershipNemesis:
-    """shrink removes members, but never leaves fewer than `min_members`, nor so few of them running
-    that they are no majority; grow adds what this package has removed and is running.
+    """Removes members (`shrink`) and adds them back (`grow`).
 
-    It remembers which nodes it has out: those whose removal was done, or may have been.
+    A removal never leaves fewer than `min_members` members, or no running majority. `grow` adds
+    only running nodes that this fault removed or may have removed.
     """
 
     required_actions: frozenset[type] = frozenset({RunAdminOp})
@@ -75,7 +74,7 @@ class MembershipNemesis:
         self._skip_reason = ""
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
-        """Remove the targets, one after another; or add all that this package has out."""
+        """Remove the targets one at a time, or add back the nodes that this fault removed."""
         if op.f == "shrink":
             return self._shrink(op, view, rng)
         return self._grow(view)
@@ -83,7 +82,9 @@ class MembershipNemesis:
     def _shrink(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
         members = [n for n in view.members or view.nodes if n not in self._removed]
         nodes, _ = target.select_nodes(op, view, rng, lambda n: n in members and view.is_running(n))
-        self._skip_reason = "" if nodes else f"no member is {op.value['targets']} now"
+        self._skip_reason = (
+            "" if nodes else f"no running member matches the target {op.value['targets']}"
+        )
         for node in nodes:
             remaining = [member for member in members if member != node]
             self._skip_reason = self._check_removal(node, members, remaining, view)
@@ -98,30 +99,35 @@ class MembershipNemesis:
         remaining: Sequence[NodeId],
         view: ClusterView,
     ) -> str:
-        """Why a node should not be removed now; "" if it may be."""
+        """Return why `node` must not be removed now, or "" if it may be."""
         if node not in members:
-            return f"{node} is no member"
+            return f"{node} is not a member"
         if len(remaining) < self._min_members:
-            return f"without {node} {len(remaining)} would be left, fewer than {self._min_members}"
+            return (
+                f"removing {node} would leave {len(remaining)} member(s), fewer than "
+                f"{self._min_members}"
+            )
         running = sum(view.is_running(member) for member in remaining)
         if running < len(remaining) // 2 + 1:
-            return f"without {node} only {running} of {len(remaining)} members would run"
+            return f"removing {node} would leave only {running} of {len(remaining)} members running"
         return ""
 
     def _grow(self, view: ClusterView) -> ActionGenerator:
         self._skip_reason = completion.NOTHING_TO_HEAL
         for node in self._removed:
             if not view.is_running(node):
-                self._skip_reason = f"{node} does not run"
+                self._skip_reason = f"{node} is not running"
             elif (yield from retry_action(make_add_action(node))).applied:
                 self._removed = tuple(n for n in self._removed if n != node)
-            else:  # whatever stands in the way of this one stands in the way of all
+            else:  # Whatever blocks this node blocks the others too.
                 return
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the nodes that were removed, and who is left; healed with those that were
-        added. What could not be added is still out, and tried again by the next grow: no other
-        fault begins or ends meanwhile, perhaps the one that stands in its way."""
+        """Report the nodes that were removed and the remaining members, or the nodes added.
+
+        A node that could not be added is left for the next `grow`. Waiting here would block all
+        other faults, including any whose healing would let the addition succeed.
+        """
         pairs = zip(actions, results, strict=True)
         nodes = tuple(
             action.op.value
@@ -148,22 +154,22 @@ class MembershipNemesis:
         )
 
 
-PENDING_WIPES = "to be wiped"  # counted at a kill, for the checker to hold against what was wiped
+# Counted at each kill, so that the checker can compare it with the actual wipes.
+PENDING_WIPES = "to be wiped"
 
 
 class KillAndWipeNemesis:
-    """kill; and start, by way of a removal, a wipe and an addition.
+    """Kills nodes, and restarts them with empty disks.
 
-    It remembers which nodes it has out of the cluster: those whose removal was done or may have
-    been, and which have not been added since. `kills` are kill and start under other names;
-    `tries` is how often a removal is asked for.
+    A member that forgets its votes and acknowledgments violates the assumptions of every replicated
+    log, so even a correct one would lose writes. A killed node is therefore removed from the
+    cluster, wiped, started, and added again. A node that cannot be removed restarts with its data.
 
-    A member that forgets its votes and what it has acknowledged breaks what every replicated log
-    relies on, so that even a correct one would lose writes. So a killed node is first removed from
-    the cluster, then its disk is wiped, then it is started, and then added again. A node that
-    cannot be removed is started with all that it had persisted.
-
-    A system may see to this by itself: with `announced` false nobody is told that a disk is lost.
+    Args:
+        reconfigure: If false, wipe nodes without changing the membership. This tests systems that
+            detect a lost disk themselves.
+        kill_nemesis: Replaces the default nemesis that kills and starts nodes.
+        max_attempts: How many times a removal is attempted.
     """
 
     required_actions: frozenset[type] = frozenset({KillNode, StartNode, WipeNode, RunAdminOp})
@@ -187,7 +193,7 @@ class KillAndWipeNemesis:
         self._removed: tuple[NodeId, ...] = ()
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Kill the targets; or bring back all that this package holds, one after another."""
+        """Kill the targets, or wipe and restart the killed nodes one at a time."""
         planned = self._kill_nemesis.plan_actions(op, view, rng)
         if op.f == "kill":
             return planned
@@ -199,11 +205,11 @@ class KillAndWipeNemesis:
     def _wipe_and_rejoin(self, killed: Sequence[NodeId], view: ClusterView) -> ActionGenerator:
         waiting = [node for node in self._removed if node in view.up]
         for node in killed:
-            # also where it seems to be none: it may be, by now
+            # Remove it even if it does not appear to be a member, since the view may be stale.
             removal = yield from retry_action(make_remove_action(node), self._max_attempts)
             was_member = node in (view.members or view.nodes)
             if was_member and node not in self._removed and is_possibly_applied(removal):
-                # else another package has it out, and adds it
+                # If it was not a member, another package removed it and will add it back.
                 self._removed = (*self._removed, node)
             if removal.applied:
                 yield WipeNode(node)
@@ -217,8 +223,7 @@ class KillAndWipeNemesis:
             self._removed = tuple(n for n in self._removed if n != node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report what was killed; for a healed fault, how many nodes were removed, wiped and
-        added."""
+        """Report the killed nodes, or on healing how many were removed, wiped and added."""
         pairs = [
             (action, result)
             for action, result in zip(actions, results, strict=True)
@@ -238,13 +243,15 @@ class KillAndWipeNemesis:
 
 
 BEGIN_MOVE, FINISH_MOVE = "begin-move", "move-range"
-SLOT_COUNT = 64  # what keys are hashed into; a move is of some that follow one another
+SLOT_COUNT = 64  # Keys hash into slots, and a move transfers a contiguous range of them.
 
 
 class ShardMoveNemesis:
-    """start-move has a range begin to move, so that other faults may come while it is under way;
-    stop-move waits until all of it is there, and has the rest of it follow if it began in several
-    places. A range has at least `slots` slots, and goes to one of `shards`."""
+    """Moves a range of at least `min_slots` slots to a random shard.
+
+    `start-move` only begins the move, so that other faults can overlap with it. `stop-move` waits
+    for it to finish, and also moves the rest of a range that spanned several shards.
+    """
 
     required_actions: frozenset[type] = frozenset({RunAdminOp})
     required_operations = frozenset({BEGIN_MOVE, FINISH_MOVE})
@@ -252,15 +259,15 @@ class ShardMoveNemesis:
     def __init__(self, *, shards: int = 2, min_slots: int = 8) -> None:
         self._shards = shards
         self._min_slots = min_slots
-        self._moving: tuple[int, int, int] | None = None  # first slot, last slot, where to
+        self._moving: tuple[int, int, int] | None = None  # (first slot, last slot, target shard)
         self._skip_reason = ""
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
-        """Begin a move, or finish the move that this package has begun."""
+        """Begin a move, or finish the one that this fault began."""
         return self._begin_move(rng) if op.f == "start-move" else self._finish_move()
 
     def _begin_move(self, rng: Random) -> ActionGenerator:
-        self._skip_reason = "the last one is not finished"
+        self._skip_reason = "the previous move has not finished"
         size = rng.randint(self._min_slots, max(self._min_slots, SLOT_COUNT // 2))
         first = rng.randint(0, SLOT_COUNT - size)
         for shard in rng.sample(range(self._shards), self._shards):
@@ -269,7 +276,7 @@ class ShardMoveNemesis:
             move = (first, first + size - 1, shard)
             result = yield _make_move_action(BEGIN_MOVE, move)
             self._skip_reason = f"slots {first} to {move[1]} are in shard {shard} already"
-            if result.evidence.get("value") != []:  # it has begun, or may have, or begins later
+            if result.evidence.get("value") != []:  # The move has begun, or still may.
                 self._moving = move
 
     def _finish_move(self) -> ActionGenerator:
@@ -281,8 +288,10 @@ class ShardMoveNemesis:
             self._moving = None
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the slots that are moving, from where and to where; healed when they are
-        there. A move that could not be finished is tried again by the next stop-move."""
+        """Report the slots that are moving, with source and target, or that the move finished.
+
+        A move that could not be finished is retried by the next `stop-move`.
+        """
         begun = [r.evidence["value"] for r in results if r.applied and r.evidence.get("value")]
         if op.f == "stop-move":
             evidence = {"moved": 1} if any(r.applied for r in results) else {}

@@ -1,4 +1,4 @@
-"""Faults of links: partition, and packet (slow, lossy, doubling or reordering links)."""
+"""Network faults: partitions, and delayed, lost, duplicated or reordered packets."""
 
 from __future__ import annotations
 
@@ -33,10 +33,7 @@ PARTITION_SHAPES = ("majorities-ring", "bridge", "one-way")
 
 
 class _LinkNemesis:
-    """A fault that is one Cut or Shape under its package's tag.
-
-    What it remembers between start and end is whether its tag is in force, and whom it hit.
-    """
+    """A fault that is one DropLinks or ShapeLinks action, tagged with its package name."""
 
     kind: str
     required_operations: frozenset[str] = frozenset()
@@ -48,12 +45,12 @@ class _LinkNemesis:
         self._blocked: Mapping[NodeId, Sequence[NodeId]] = {}
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """One Cut or Shape; nothing where nobody has the role; at the end one Mend."""
+        """Return the action that starts or heals the fault, or none if it does not apply."""
         tag = completion.get_package_name(op)
         if op.f.startswith("stop"):
             return [HealLinks(tag)] if self._is_active else []
         if self._is_active:
-            self._skip_reason = f"the last {self.kind} is still in force"
+            self._skip_reason = f"the previous {self.kind} fault is still active"
             return []
         self._skip_reason = _explain_no_links(op.value.get("targets"), view)
         return self._plan_start(op, tag, view, rng)
@@ -62,7 +59,7 @@ class _LinkNemesis:
         raise NotImplementedError
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed, in words; healed, with the count of what was dropped or disturbed."""
+        """Report the affected links, or on healing the counts of affected messages."""
         applied = any(result.applied for result in results)
         if op.f.startswith("stop"):
             self._is_active = self._is_active and not applied
@@ -81,7 +78,7 @@ class _LinkNemesis:
 
 
 def _explain_no_links(spec: Any, view: ClusterView) -> str:
-    """Why a well-formed target names no link."""
+    """Return why the valid target `spec` currently selects no link."""
     if spec in ROLE_TARGETS or spec == "primaries" or target.is_symbolic_group(spec):
         return target.explain_no_match(spec)
     n = len(view.nodes)
@@ -89,9 +86,10 @@ def _explain_no_links(spec: Any, view: ClusterView) -> str:
 
 
 class PartitionNemesis(_LinkNemesis):
-    """start-partition cuts links by a grudge; stop-partition mends them. With `clients` the
-    isolated side (the smaller one) loses its links with the clients too. With `links` only those
-    are cut."""
+    """Partitions the network according to a grudge, or cuts exactly the given `links`.
+
+    With `clients`, the isolated side is also cut off from the clients.
+    """
 
     kind = "partition"
     required_actions: frozenset[type] = frozenset({DropLinks, HealLinks})
@@ -120,8 +118,10 @@ class PartitionNemesis(_LinkNemesis):
 
 
 def cuts_any_link(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bool:
-    """Whether a partition with this target cuts any link while all nodes are up; a role counts as
-    one node."""
+    """Return whether a partition with the target `spec` cuts a link in a healthy cluster.
+
+    A role counts as one node.
+    """
     all_nodes = frozenset((*nodes, *managers))
     view = ClusterView(tuple(nodes), tuple(managers), all_nodes, frozenset(), {})
     if target.is_symbolic_group(spec):
@@ -134,7 +134,7 @@ def cuts_any_link(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]
 def _build_grudge(
     spec: Any, view: ClusterView, rng: Random
 ) -> tuple[Mapping[NodeId, Sequence[NodeId]], tuple[NodeId, ...]]:
-    """The grudge of a drawn target, and the nodes of its smaller side."""
+    """Return the grudge for the target `spec`, and the nodes that it isolates, if any."""
     if isinstance(spec, dict):
         return {node: tuple(blocked) for node, blocked in spec.items()}, tuple(sorted(spec))
     all_nodes = (*view.nodes, *view.managers)
@@ -148,7 +148,7 @@ def _build_grudge(
     if spec == "primaries":
         return _isolate_each(target.resolve_nodes(spec, view, rng), all_nodes)
     if spec == "majority":
-        spec = "minority"  # the same cut, named from its larger side
+        spec = "minority"  # The same partition, named after its other side.
     inside = target.resolve_nodes(spec, view, rng)
     outside = [node for node in all_nodes if node not in inside]
     return (split_grudge(inside, outside) if inside and outside else {}), inside
@@ -157,7 +157,7 @@ def _build_grudge(
 def _isolate_each(
     nodes: Sequence[NodeId], all_nodes: Sequence[NodeId]
 ) -> tuple[Mapping[NodeId, Sequence[NodeId]], tuple[NodeId, ...]]:
-    """A grudge that cuts each of these nodes off from all others, also from one another."""
+    """Return a grudge that isolates each of `nodes` from every other node, and `nodes`."""
     blocked: dict[NodeId, set[NodeId]] = {node: set() for node in all_nodes}
     for node in nodes:
         for other in all_nodes:
@@ -168,8 +168,7 @@ def _isolate_each(
 
 
 class PacketNemesis(_LinkNemesis):
-    """start-packet disturbs links by a Shape; stop-packet mends them. The links are those named,
-    or else all to and from the targets."""
+    """Applies packet faults to the given `links`, or else to all links of the targets."""
 
     kind = "packet"
     required_actions: frozenset[type] = frozenset({ShapeLinks, HealLinks})
@@ -201,7 +200,7 @@ class PacketNemesis(_LinkNemesis):
         return [ShapeLinks(tag, tuple(links), **self._effects)]
 
     def _incident_links(self, nodes: Sequence[NodeId], view: ClusterView) -> list[DirectedLink]:
-        """All links to and from these nodes, in a fixed order."""
+        """Return all links to and from `nodes`, in a deterministic order."""
         endpoints = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
         links: dict[DirectedLink, None] = {}
         for node in nodes:
@@ -213,7 +212,7 @@ class PacketNemesis(_LinkNemesis):
 
 
 def _describe_effects(effects: Mapping[str, Any]) -> str:
-    """A behaviour as people write it: "delay 50 ms ± 10 ms, loss 10 %"."""
+    """Describe packet effects for a report, such as "delay 50 ms ± 10 ms, loss 10%"."""
     parts = []
     delay, jitter = effects.get("delay", 0), effects.get("jitter", 0)
     if delay or jitter:
@@ -265,7 +264,7 @@ class PartitionOptions(LinkFaultOptions):
     """Partition the network.
 
     Attributes:
-        targets: The nodes to isolate, as for other faults; a shape (`majorities-ring`, `bridge_grudge`,
+        targets: The nodes to isolate, as for other faults; a shape (`majorities-ring`, `bridge`,
             `one-way`); or a grudge, which maps each node to the nodes whose messages it drops.
             Each injection picks one entry of a list.
     """
@@ -348,16 +347,14 @@ def packet_fault(options: PacketOptions) -> FaultDefinition:
     return FaultDefinition(nemesis, "start-packet", "stop-packet")
 
 
-# Grudges
-#
-# Shapes are Jepsen's (jepsen.nemesis). Managers stand with the larger side of a split, and keep all
-# their links in a ring or a bridge, unless they are the target.
+# Grudges. The shapes are those of `jepsen.nemesis`. Unless they are targeted, managers join the
+# larger side of a split, and keep all their links in a ring or a bridge.
 
-Grudge = dict[NodeId, tuple[NodeId, ...]]  # node: nodes it refuses to hear
+Grudge = dict[NodeId, tuple[NodeId, ...]]  # Maps a node to the nodes whose messages it drops.
 
 
 def split_grudge(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
-    """The grudge in which neither side hears the other."""
+    """Return a grudge that cuts all links between `left` and `right`, in both directions."""
     return {
         **{node: tuple(right) for node in left},
         **{node: tuple(left) for node in right},
@@ -365,21 +362,21 @@ def split_grudge(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
 
 
 def one_way_grudge(node: NodeId, others: Sequence[NodeId], rng: Random) -> Grudge:
-    """The node hears nobody, or nobody hears the node."""
+    """Return a grudge that cuts either all links to `node` or all links from it, at random."""
     if rng.random() < 0.5:
         return {node: tuple(others)}
     return dict.fromkeys(others, (node,))
 
 
 def bridge_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
-    """Two halves that do not hear one another, and one node that hears both."""
+    """Return a grudge that splits `nodes` in half, with one node connected to both halves."""
     order = rng.sample(nodes, len(nodes))
     half = len(order) // 2
     return split_grudge(sorted(order[:half]), sorted(order[half + 1 :]))
 
 
 def majorities_ring_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
-    """Each node hears a majority, itself included, and no two hear the same one."""
+    """Return a grudge in which each node receives from a different majority of `nodes`."""
     order = rng.sample(nodes, len(nodes))
     n = len(order)
     size = n // 2 + 1
@@ -391,12 +388,12 @@ def majorities_ring_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
 
 
 def grudge_to_links(grudge: Mapping[NodeId, Sequence[NodeId]]) -> tuple[DirectedLink, ...]:
-    """The directed links that a grudge cuts: from whom is refused to who refuses."""
+    """Return the `(source, destination)` links that `grudge` cuts."""
     return tuple((source, node) for node in sorted(grudge) for source in grudge[node])
 
 
 def client_links(nodes: Sequence[NodeId]) -> tuple[DirectedLink, ...]:
-    """The links between the clients and these nodes, in both directions."""
+    """Return the links between the clients and `nodes`, in both directions."""
     return tuple(link for node in nodes for link in ((CLIENTS, node), (node, CLIENTS)))
 
 
@@ -413,7 +410,7 @@ def _find_two_sides(
 
 
 def describe_grudge(grudge: Mapping[NodeId, Sequence[NodeId]], all_nodes: Sequence[NodeId]) -> str:
-    """A grudge as people write it: "[n1] | [n2 n3]", or who does not hear whom.
+    """Describe a grudge as two sides if it is a complete partition, or else node by node.
 
     >>> describe_grudge(split_grudge(["n1"], ["n2", "n3"]), ["n1", "n2", "n3"])
     '[n1] | [n2 n3]'

@@ -1,4 +1,4 @@
-"""A package: a fault with its schedule and its end; and several as one."""
+"""Nemesis packages, which combine a fault with its schedule, and their composition."""
 
 from __future__ import annotations
 
@@ -35,9 +35,10 @@ from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 
 class NemesisPackage(Struct, frozen=True):
-    """What a plan's entry under `nemesis` becomes.
+    """A fault with its schedule, built from one entry of a plan's `nemesis` list.
 
-    `generator` says when the fault begins and ends, `final_generator` ends it for good.
+    `generator` emits the ops that start and stop the fault. `final_generator` heals it at the end
+    of the run.
     """
 
     name: str
@@ -46,11 +47,12 @@ class NemesisPackage(Struct, frozen=True):
     final_generator: Any
 
 
-FaultCycle = Callable[[Op, Nanos, Op], Iterable[Any]]  # a start op, how long it lasts, its stop op
+# Returns the ops of one injection, given its start op, duration and stop op.
+FaultCycle = Callable[[Op, Nanos, Op], Iterable[Any]]
 
 
 def default_fault_cycle(start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
-    """Start, and stop `duration` after the start was done."""
+    """Return the ops that start a fault, and stop it `duration` after the start completes."""
     return start_op, gen.sleep(duration), stop_op
 
 
@@ -92,8 +94,8 @@ def schedule_fault(
 ) -> NemesisPackage:
     """Return a package whose start and stop operations follow `schedule`.
 
-    Each start operation carries one of `targets`. A nemesis may define `fault_cycle`, its own sequence
-    of operations for one injection, and `default_duration`, its default duration.
+    Each start operation carries one of `targets`. A nemesis may define `fault_cycle`, which returns
+    the operations of one injection, and `default_duration`, which applies if the plan gives none.
 
     Raises:
         OptionError: If the schedule lacks an option that this fault needs.
@@ -152,9 +154,11 @@ def _schedule_on_trigger(
     rng: Random,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Start after one of the moments has come, stop `duration` after the start was done. Moments that
-    come meanwhile are not waited for. The start op says which one it was, and when."""
+    """Yield a schedule that injects the fault for `duration` after each trigger.
 
+    Triggers that occur while the fault is active are ignored. The start op records the trigger and
+    its time.
+    """
     triggers, not_before = schedule.trigger_names(), schedule.not_before
 
     def get_trigger(event: Op) -> str:
@@ -174,8 +178,9 @@ def _schedule_on_trigger(
             "moment": f"{node} {description}",
             "moment_at": event.time,
         }
-        # A nanosecond later, so that the same fault at a fixed time also comes after the moment.
-        # A simulated program stands still for its fault, and must not wait for a timer.
+        # Wait at least a nanosecond, so that the same fault at a fixed time also follows the
+        # trigger. A simulated program is suspended until its fault is injected, so it must not wait
+        # for a timer.
         delay = schedule.trigger_delay or int(trigger_verb(trigger) not in PROGRAM_VERBS)
         start_op = replace(start_op, value=start_op.value | trigger_fields)
         return gen.sleep(delay), *cycle(start_op, duration, stop_op)
@@ -196,7 +201,7 @@ def _schedule_at_fixed_times(
     every: Nanos | None,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Start at fixed times after the run's start, stop `duration` after the start was done."""
+    """Yield a schedule that injects the fault at `at`, and repeats it if `every` is set."""
     for start_op in start_ops:
         yield from (gen.until(at), *cycle(start_op, duration, stop_op))
         if every is None:
@@ -212,7 +217,10 @@ def _schedule_randomly(
     max_duration: Nanos,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Start and stop in turn, without end, with a gap before each, before a stop of `max_duration` ns."""
+    """Yield an endless schedule whose gaps and fault durations are random around `mean_gap`.
+
+    Durations are capped at `max_duration`.
+    """
     for start_op in start_ops:
         gap, duration = (round(mean_gap * rng.uniform(0.5, 1.5)) for _ in range(2))
         yield from (gen.sleep(gap), *cycle(start_op, min(duration, max_duration), stop_op))
@@ -221,7 +229,7 @@ def _schedule_randomly(
 def find_isolated_nodes(
     nodes: Sequence[NodeId], dropped_links: Collection[DirectedLink]
 ) -> frozenset[NodeId]:
-    """The nodes that talk with fewer than a majority, themselves included, without these links.
+    """Return the nodes that cannot exchange messages with a majority, counting themselves.
 
     >>> find_isolated_nodes(["n1", "n2", "n3"], [("n1", "n2"), ("n1", "n3")])
     frozenset({'n1'})
@@ -234,8 +242,10 @@ def find_isolated_nodes(
 
 
 class CompositeNemesis:
-    """Several nemeses as one: each op goes to the package that it names. It remembers which links
-    are cut, so that each package sees whom the others have cut off."""
+    """Combines several nemeses, and routes each op to the package that it names.
+
+    It tracks the dropped links, so that each package sees the nodes that the others have isolated.
+    """
 
     def __init__(self, nemeses: Mapping[str, Nemesis]) -> None:
         self._nemeses = nemeses
@@ -249,10 +259,10 @@ class CompositeNemesis:
             getattr(nemesis, "disturbs", frozenset()) for nemesis in nemeses.values()
         ]
         self.disturbs: frozenset[str] = frozenset().union(*link_effects)
-        self._dropped_links: dict[str, Sequence[DirectedLink]] = {}  # in force, by tag
+        self._dropped_links: dict[str, Sequence[DirectedLink]] = {}  # Active partitions, by tag.
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """The actions that the op's own package plans."""
+        """Delegate to the op's package, with the view narrowed to the targeted service."""
         service, local_target = target.split_service(op.value.get("targets"))
         if service:
             view, op = (
@@ -264,7 +274,7 @@ class CompositeNemesis:
         return self._nemeses[op.value["package"]].plan_actions(op, view, rng)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """The completion that the op's own package makes."""
+        """Update the dropped links, and delegate to the op's package."""
         for action, result in zip(actions, results, strict=True):
             if isinstance(action, DropLinks) and result.applied:
                 self._dropped_links[action.tag] = action.links
@@ -279,12 +289,14 @@ def _heal_order(package: NemesisPackage) -> tuple[bool, bool]:
 
 
 def compose_packages(packages: Sequence[NemesisPackage]) -> NemesisPackage:
-    """Several packages as one, whose faults may overlap. Their names must differ. What takes the
-    system's help to heal is healed last, when nothing else hinders it, and nodes that are down
-    before members."""
+    """Combine packages with distinct names into one, in which their faults may overlap.
+
+    Faults that need the system's cooperation to heal are healed last, when no other fault can block
+    them. Nodes are restarted before members are added back.
+    """
     heal_order = sorted(packages, key=_heal_order)
     nemeses = {package.name: package.nemesis for package in packages}
-    assert len(nemeses) == len(packages), "two packages of one name"
+    assert len(nemeses) == len(packages), "package names must be unique"
     return NemesisPackage(
         "+".join(nemeses),
         CompositeNemesis(nemeses),

@@ -1,8 +1,8 @@
-"""Faults of nodes as processes: kill and start, pause and resume.
+"""Process faults: kill and start, pause and resume.
 
-A package ends only what it began: `start` starts the nodes that this package's `make_kill_nemesis` ended, and
-leaves a node alone that another package holds down. A node that was paused and then killed by
-another package is not resumed: whoever killed it starts it.
+A package heals only what it injected. `start` restarts the nodes that the same package killed, and
+leaves others down. A paused node that another package then kills is not resumed; that package
+restarts it.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 
 
 class ProcessNemesis(NodeFaultNemesis):
-    """Kill and start, or pause and resume, by the actions it is made with."""
+    """Applies an action such as kill or pause to nodes, and later its inverse."""
 
     def __init__(
         self,
@@ -45,28 +45,30 @@ class ProcessNemesis(NodeFaultNemesis):
         self._make_action, self._make_undo_action = make_action, make_undo_action
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Strike the targets that this package does not hold yet; or undo all that it holds."""
+        """Apply the fault to the targets that it does not affect yet, or undo it everywhere."""
         self._affected = tuple(
             node for node in self._affected if self._is_still_affected(node, view)
         )
         if op.f != self._start_f:
             return [self._make_undo_action(node) for node in self._affected]
         nodes, no_target_reason = target.select_nodes(op, view, rng, view.is_running)
-        self.skip_reason = f"{' '.join(nodes)} is hit already" if nodes else no_target_reason
+        self.skip_reason = (
+            f"the fault already affects {' '.join(nodes)}" if nodes else no_target_reason
+        )
         return [self._make_action(node) for node in nodes if node not in self._affected]
 
     def _is_still_affected(self, node: NodeId, view: ClusterView) -> bool:
-        """Whether a node is still as this package left it."""
+        """Return whether `node` is still paused or down, as this fault left it."""
         return node in view.paused if self._kind == "pause" else node not in view.up
 
 
 def make_kill_nemesis() -> ProcessNemesis:
-    """SIGKILL, and a start from what was persisted."""
+    """Return a nemesis that kills nodes with SIGKILL, and restarts them with their data."""
     return ProcessNemesis("kill", "kill", KillNode, StartNode)
 
 
 def make_pause_nemesis() -> ProcessNemesis:
-    """The fault that pauses nodes by SIGSTOP, and resumes them by SIGCONT."""
+    """Return a nemesis that pauses nodes with SIGSTOP, and resumes them with SIGCONT."""
     return ProcessNemesis("pause", "pause", PauseNode, ResumeNode)
 
 

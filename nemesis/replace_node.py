@@ -1,4 +1,4 @@
-"""Members that are exchanged for new ones, as when a machine is given up."""
+"""The `replace` fault: swap members for new ones, as when a machine is retired."""
 
 from __future__ import annotations
 
@@ -32,9 +32,11 @@ from weaklink.nemesis.rolling_restart import (
 
 
 class ReplaceNemesis:
-    """replace ends nodes; replaced has the cluster exchange each for a new member of its name,
-    which starts with an empty disk. One that could not be exchanged stays down until the next end:
-    perhaps another fault stands in the way."""
+    """Stops nodes (`replace`), and swaps each for a new member (`replaced`).
+
+    The new member has the same name and an empty disk. If the cluster rejects the replacement,
+    perhaps because of another fault, the node stays down until the next stop op.
+    """
 
     required_actions: frozenset[type] = frozenset({TerminateNode, RunAdminOp, WipeNode, StartNode})
     required_operations = frozenset({REPLACE_NODE})
@@ -43,7 +45,7 @@ class ReplaceNemesis:
         self._restart = make_restart_nemesis(grace_period, "replace")
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """End the targets; or bring new members in their place."""
+        """Stop the targets, or start new members in their place."""
         planned = self._restart.plan_actions(op, view, rng)
         if op.f == "replace":
             return planned
@@ -58,8 +60,7 @@ class ReplaceNemesis:
                 yield StartNode(node, wait_until_ready=True)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the nodes that ended; healed with the new ones, and how many files the old
-        ones had."""
+        """Report the stopped nodes, or the new members and how many files were wiped."""
         pairs = zip(actions, results, strict=True)
         restart_pairs = [(a, r) for a, r in pairs if isinstance(a, TerminateNode | StartNode)]
         inner_completion = self._restart.complete_op(

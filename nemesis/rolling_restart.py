@@ -1,4 +1,4 @@
-"""What operators do to nodes, one after another: restart them, upgrade them, and go back."""
+"""Rolling faults, which restart, upgrade or roll back one node at a time."""
 
 from __future__ import annotations
 
@@ -32,16 +32,19 @@ from weaklink.nemesis.membership import ActionGenerator
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
 
-DEFAULT_DOWNTIME = 100 * MS  # of each node, unless the plan gives a `duration`
-NEXT_NODE = "next"  # the target of an op that undoes a fault of one node more
+DEFAULT_DOWNTIME = 100 * MS  # Per node, unless the plan gives a `duration`.
+NEXT_NODE = "next"  # As the target of a stop op: roll back only the next node.
 
 
 class RollingNemesis:
-    """A fault that hits its targets one after another, in a random order, `each` ns apart: each op
-    that begins it hits the next one. None is hit any more once a node has not come back.
+    """Applies a fault to its targets one at a time, in random order.
 
-    A node is well again before the next is hit; or where there is a way `back`, that begins when
-    all are hit, and leads one after another, too. `default_duration` is how long one is hit, or all are.
+    Each start op affects the next node, `node_interval` after the previous one. The rollout stops
+    if a node fails to come back.
+
+    Without `rollback`, each node is healed before the next is affected, and the duration applies to
+    each node. With it, all nodes are affected first, and after the duration they are rolled back
+    one at a time.
     """
 
     def __init__(
@@ -63,10 +66,10 @@ class RollingNemesis:
             node_interval,
             rollback,
         )
-        self._remaining: tuple[NodeId, ...] = ()  # whose turn is to come
+        self._remaining: tuple[NodeId, ...] = ()  # The nodes that the rollout has not reached.
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
-        """All that happens from the first start to the last stop (nemesis.package)."""
+        """Return the ops of one whole rollout; see `package.FaultCycle`."""
         wait, hold, rollback = gen.sleep(self._node_interval), gen.sleep(duration), self._rollback
         if rollback is None:
             cycle = (start_op, hold, stop_op)
@@ -82,7 +85,7 @@ class RollingNemesis:
         )
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Begin with the next node, or with the first of new targets; or undo."""
+        """Delegate to the inner nemesis, pointing each start op at the rollout's next node."""
         if op.f == self._start_f:
             if not self._remaining:
                 nodes, _ = target.select_nodes(op, view, rng, view.is_running)
@@ -94,7 +97,7 @@ class RollingNemesis:
         return self._inner.plan_actions(op, view, rng)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """What the fault itself reports."""
+        """Delegate to the inner nemesis, and abort the rollout if a node did not come back."""
         failed = [a for a, r in zip(actions, results, strict=True) if not r.applied]
         admin_op_failed = (
             bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], RunAdminOp)
@@ -105,7 +108,7 @@ class RollingNemesis:
 
 
 def make_restart_nemesis(grace_period: Nanos, start_f: str = "restart") -> ProcessNemesis:
-    """SIGTERM, and a start from what was persisted, after which the node serves."""
+    """Return a nemesis that stops nodes with SIGTERM, and restarts them until ready."""
     return ProcessNemesis(
         start_f,
         start_f,
@@ -115,12 +118,10 @@ def make_restart_nemesis(grace_period: Nanos, start_f: str = "restart") -> Proce
 
 
 class UpgradeNemesis:
-    """upgrade restarts a node with other options of the system; roll-back restarts it, or all that
-    this package has upgraded, as the plan has them. A node that does not come up gets back what it
-    ran with before, and nobody else is changed in that direction. Where an upgrade `stays`, nothing
-    is rolled back.
+    """Restarts nodes with new options (`upgrade`), and with the original ones (`roll-back`).
 
-    It remembers who is upgraded, and who does not run because of it.
+    A node that fails to start gets its previous options back, and no further node is changed in
+    that direction. If `is_permanent` is true, nothing is rolled back.
     """
 
     required_actions: frozenset[type] = frozenset({Reconfigure, TerminateNode, StartNode})
@@ -140,11 +141,11 @@ class UpgradeNemesis:
 
     @property
     def rollback_nodes(self) -> tuple[NodeId, ...]:
-        """Who is to be rolled back."""
+        """The nodes that still have to be rolled back."""
         return () if self._is_permanent else self._upgraded
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
-        """Restart the targets under other options; or under the plan's."""
+        """Restart the targets with the new options, or upgraded nodes with the original ones."""
         if op.f == "upgrade":
             nodes, no_target_reason = target.select_nodes(op, view, rng)
             self._skip_reason = "" if nodes else no_target_reason
@@ -153,7 +154,10 @@ class UpgradeNemesis:
         return self._restart(self.rollback_nodes[:1] if is_single_node else self.rollback_nodes, {})
 
     def _restart(self, nodes: Sequence[NodeId], options: Mapping[str, Any]) -> ActionGenerator:
-        """Restart nodes; one that another fault holds down is changed when that starts it."""
+        """Restart `nodes` with `options`.
+
+        A node that another fault keeps down gets the options when that fault restarts it.
+        """
         for node in self._down:
             yield from self._start(node)
         for node in nodes:
@@ -185,8 +189,10 @@ class UpgradeNemesis:
         return is_up
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Installed with the nodes that were upgraded, healed with those that were rolled back. The
-        proof has how they ended, and their versions before and after."""
+        """Report the nodes that were upgraded or rolled back.
+
+        The evidence says how they exited, and gives their versions before and after.
+        """
         pairs = zip(actions, results, strict=True)
         changed = dict.fromkeys(
             a.node for a, r in pairs if isinstance(a, Reconfigure) and r.applied

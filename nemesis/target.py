@@ -1,7 +1,7 @@
-"""Whom a fault hits: a node, a list, a role or a count becomes names of nodes.
+"""Validate a fault's `targets`, and resolve nodes, roles and counts to node names.
 
-A plan's `targets` are checked (`check`), one is drawn for each start (`cycle_targets`), and when the fault
-begins that one is turned into nodes (`select_nodes`).
+`find_errors` validates the targets, `cycle_targets` picks one for each injection, and
+`select_nodes` resolves it when the fault starts.
 """
 
 from __future__ import annotations
@@ -32,19 +32,22 @@ ROLE_SYNONYMS = {
     "replica": "follower",
     "backup": "follower",
 }
-SINGLE_NODE_TARGETS = (*ROLE_TARGETS, "one")  # words for one node: twice they mean two
+# Each selects one node, so repeating it selects another.
+SINGLE_NODE_TARGETS = (*ROLE_TARGETS, "one")
 
 
 def get_targets(options: Mapping[str, Any]) -> Any:
-    """A fault's `targets`: by default one node, or the node where its moment comes."""
+    """Return a fault's `targets`; by default the trigger's node, or else one random node."""
     return options.get("targets", TRIGGER_NODE if "trigger" in options else "one")
 
 
 def select_nodes(
     op: Op, view: ClusterView, rng: Random, is_eligible: Callable[[NodeId], bool] | None = None
 ) -> tuple[tuple[NodeId, ...], str]:
-    """The nodes that a start op hits now, and what to say if there are none. A count is drawn from
-    the nodes that are fit."""
+    """Return the nodes that a start op targets, and the skip reason to use if there are none.
+
+    A count such as `minority` is sampled from the nodes that satisfy `is_eligible`.
+    """
     eligible = [*filter(is_eligible, view.nodes)] if is_eligible else None
     return resolve_nodes(op.value["targets"], view, rng, eligible), explain_no_match(
         op.value["targets"]
@@ -71,9 +74,9 @@ def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionErro
             yield from _check_keyword(path, split_service(target)[1], (*keywords, *shapes))
         if is_choice and isinstance(targets[index], str) and target in targets[:index]:
             message = (
-                f"{target} is named twice, in a list of which each start picks one entry. "
-                f"To hit several nodes together, write [[{target}, ...]]. "
-                f"To have it picked more often, write [{target}, [{target}], ...]"
+                f"{target} appears twice in a list from which each injection picks one entry. To "
+                f"target several nodes together, write [[{target}, ...]]. To have it picked more "
+                f"often, write [{target}, [{target}], ...]"
             )
             yield OptionError(path, message)
 
@@ -100,11 +103,15 @@ def _check_group(
         _, keyword = split_service(target)
         entry_path = (*path, index)
         if keyword in (QUORUM_SAFE, *shapes):
-            yield OptionError(entry_path, f"{keyword} cannot be hit together with others")
+            yield OptionError(
+                entry_path, f"{keyword} cannot be combined with other targets in a group"
+            )
         elif target not in group[:index]:
             yield from _check_keyword(entry_path, keyword, keywords)
         elif keyword not in SINGLE_NODE_TARGETS:
-            yield OptionError(entry_path, f"{target} is named twice: only a role or `one` can be")
+            yield OptionError(
+                entry_path, f"{target} appears twice: only a role or `one` may be repeated"
+            )
 
 
 def _check_grudge(path: OptionPath, grudge: Mapping[str, Sequence[str]]) -> Iterator[OptionError]:
@@ -118,7 +125,7 @@ def _check_grudge(path: OptionPath, grudge: Mapping[str, Sequence[str]]) -> Iter
 
 def _check_nodes(path: OptionPath, names: Sequence[str]) -> Iterator[OptionError]:
     if not names:
-        yield OptionError(path, "no node is named")
+        yield OptionError(path, "expected at least one node")
     for name in names:
         if not is_node_name(name):
             message = f"expected a node's name such as n1, got {name!r}"
@@ -128,19 +135,19 @@ def _check_nodes(path: OptionPath, names: Sequence[str]) -> Iterator[OptionError
 
 
 def is_node_name(name: Any) -> bool:
-    """Whether a word is a node's name (n3, api1) or a manager's (m1), and no role nor count."""
+    """Return whether `name` looks like the name of a node (n3, api1) or a manager (m1)."""
     return (
         isinstance(name, str) and re.fullmatch(r"[a-z][\w-]*?(?<!\d)(0|[1-9]\d*)", name) is not None
     )
 
 
 def is_symbolic_group(target: Any) -> bool:
-    """Whether a target is a list with a role or a count in it."""
+    """Return whether `target` is a list that contains a role or a count."""
     return isinstance(target, list) and not all(map(is_node_name, target))
 
 
 def split_service(target: Any) -> tuple[str, Any]:
-    """The service that a target is of, "" where none is named, and the target within it.
+    """Split a target into its service, or "" if it has none, and the rest.
 
     >>> split_service("db.leader"), split_service("leader")
     (('db', 'leader'), ('', 'leader'))
@@ -154,10 +161,13 @@ def split_service(target: Any) -> tuple[str, Any]:
 def expand_services(
     options: Mapping[str, Any], services: Mapping[str, Sequence[NodeId]]
 ) -> Mapping[str, Any]:
-    """A fault's options in which names of services stand for their nodes: as a target for all of
-    them, as the end of a link for each.
+    """Return a fault's options with service names expanded to their nodes.
 
-    >>> expand_services({"targets": "api", "links": [["api", "db"]]}, {"api": ["api1"], "db": ["db1"]})
+    As a target, a service means all its nodes. As an endpoint of a link, it produces one link for
+    each node.
+
+    >>> services = {"api": ["api1"], "db": ["db1"]}
+    >>> expand_services({"targets": "api", "links": [["api", "db"]]}, services)
     {'targets': 'api.all', 'links': [['api1', 'db1']]}
     """
 
@@ -197,8 +207,9 @@ def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[Opti
 
 
 def list_alternatives(targets: Any) -> list[Any]:
-    """The targets one of which is drawn at each start. A list of node names is one target, and so
-    is a list of one word several times.
+    """Return the alternative targets, of which each injection picks one.
+
+    A list of node names is a single target, and so is a list that repeats one keyword.
 
     >>> list_alternatives(["leader", ["one"]]), list_alternatives(["follower", "follower"])
     (['leader', 'one'], [['follower', 'follower']])
@@ -215,7 +226,7 @@ def list_alternatives(targets: Any) -> list[Any]:
 
 
 def find_first_node(options: Mapping[str, Any], system: System) -> NodeId:
-    """The first node of the service that a fault aims at; "" where there is no such service."""
+    """Return the first node of the service that a fault targets, or "" if it is unknown."""
     service, _ = split_service(list_alternatives(get_targets(options))[0])
     nodes = system.services.get(service, ()) if service else system.nodes
     return next(iter(nodes), "")
@@ -228,12 +239,12 @@ def _is_group(targets: list[Any]) -> bool:
 
 
 def has_trigger_node(targets: Any) -> bool:
-    """Whether targets name the node at which a moment came."""
+    """Return whether `targets` contains `trigger-node`."""
     return bool(bind_trigger_node(targets, "") != targets)
 
 
 def bind_trigger_node(targets: Any, node: NodeId) -> Any:
-    """The targets for a moment that came at this node.
+    """Replace `trigger-node` in `targets` with `node`.
 
     >>> bind_trigger_node(["trigger-node", "leader"], "n2")
     ['n2', 'leader']
@@ -244,8 +255,10 @@ def bind_trigger_node(targets: Any, node: NodeId) -> Any:
 
 
 def cycle_targets(targets: Any, rng: Random) -> Iterator[Any]:
-    """A target for each start, without end: all alternatives in a random order, then again, so
-    that each comes up even in a short run."""
+    """Yield the alternative targets forever, reshuffling them on each pass.
+
+    Unlike independent sampling, this covers every alternative even in a short run.
+    """
     while True:
         order = list_alternatives(targets)
         yield from rng.sample(order, len(order))
@@ -254,12 +267,12 @@ def cycle_targets(targets: Any, rng: Random) -> Iterator[Any]:
 def resolve_nodes(
     target: Any, view: ClusterView, rng: Random, eligible: Sequence[NodeId] | None = None
 ) -> tuple[NodeId, ...]:
-    """The nodes that a target names now, in name order; empty where nobody has the role.
+    """Return the nodes that `target` currently selects; empty if no node has the role.
 
-    Counts are of all replicas, drawn from those that are `eligible` (all, if not given): managers are
-    hit only by role or name. A majority is the smallest one, a minority the largest that is none;
-    `quorum-safe` is one without which a majority is still up and connected; `primaries` are all
-    that take themselves for a leader or head, under whatever epoch.
+    Counts are relative to all replicas, but nodes are sampled from `eligible` (default: all).
+    Managers are selected only by role or by name. `majority` is the smallest majority, and
+    `minority` is the largest minority. `quorum-safe` is one node whose failure leaves a majority
+    running and connected. `primaries` are all nodes that claim to be leader or head, in any epoch.
     """
     if isinstance(target, list):
         return _resolve_group(target, view, rng, eligible)
@@ -285,10 +298,10 @@ def resolve_nodes(
 def _resolve_group(
     group: Sequence[str], view: ClusterView, rng: Random, eligible: Sequence[NodeId] | None
 ) -> tuple[NodeId, ...]:
-    """Other nodes for each word of a list; empty unless there are some for each."""
+    """Select distinct nodes for each entry of `group`; empty if any entry has no match."""
     selected: set[NodeId] = {*filter(is_node_name, group)}
     symbolic = [split_service(target) for target in group if not is_node_name(target)]
-    # which can take any
+    # Resolve counts last, because they can use any node that is left.
     for service, keyword in sorted(symbolic, key=lambda pair: pair[1] in COUNT_TARGETS):
         service_view = view.for_service(service) if service else view
         if keyword in ROLE_TARGETS:
@@ -313,23 +326,25 @@ def _resolve_group(
 
 
 def explain_no_match(target: Any) -> str:
-    """Why a target names no node now: nobody has the role, or of those that are counted none is
-    fit.
+    """Return the skip reason for a target that currently selects no node.
 
     >>> explain_no_match("tail"), explain_no_match("one")
-    ('no node is tail now', 'no node is left to be hit')
+    ('no node has the role tail', 'no eligible node is left')
     """
     if target in ROLE_TARGETS:
-        return f"no node is {target} now"
+        return f"no node has the role {target}"
     if isinstance(target, list):
         return f"there are too few nodes for {' and '.join(target)} now"
-    return "no node is primary now" if target == "primaries" else "no node is left to be hit"
+    return "no node is a primary" if target == "primaries" else "no eligible node is left"
 
 
 def _find_role_holders(role: str, view: ClusterView) -> Sequence[NodeId]:
-    """The nodes that have a role now. A follower is any replica that is up and does not lead; a
-    manager is one that manages, or else any. Where several services have the role, it is that of
-    the service whose nodes these are."""
+    """Return the nodes that currently have `role`.
+
+    A follower is any replica that is up and is not a leader. If no manager reports the role
+    `manager`, all managers match. If several services have the role, the view's own service takes
+    precedence.
+    """
     if role == "follower":
         leaders = set(view.nodes_with_role("leader"))
         return [n for n in view.nodes if n in view.up and n not in leaders]
@@ -339,7 +354,7 @@ def _find_role_holders(role: str, view: ClusterView) -> Sequence[NodeId]:
 
 
 def _resolve_count(keyword: str, n: int) -> int:
-    """How many of n nodes a count means; at least one."""
+    """Return how many of `n` nodes a count such as "majority" selects; at least one."""
     return {
         "one": 1,
         QUORUM_SAFE: 1,

@@ -1,7 +1,7 @@
-"""Injection: a nemesis op becomes actions, their outcomes, and the op's completion. Pure.
+"""Turn a nemesis op into actions, and their results into the op's completion.
 
-Both drivers use it. So there is one rule for which actions make sense (`skip_reason`), one for what a
-cluster does for each (`apply_action`), and one for who has which role.
+All drivers share this module, so they agree on which actions are applicable (`skip_reason`), how an
+action is dispatched (`apply_action`), and which node has which role. It performs no I/O.
 """
 
 from __future__ import annotations
@@ -58,8 +58,12 @@ from weaklink.harness.history.op import NO_TERM, OK, Op, observation
 T_co = TypeVar("T_co", covariant=True)
 
 FAULT_KIND_BY_ACTION: dict[type, str] = {
-    BumpClock: CLOCK_SKEWED, StrobeClock: CLOCK_SKEWED, SlowDisk: DISK_SLOW, FillDisk: DISK_FULL, CorruptRecord: DISK_CORRUPTED
-}  # fmt: skip
+    BumpClock: CLOCK_SKEWED,
+    StrobeClock: CLOCK_SKEWED,
+    SlowDisk: DISK_SLOW,
+    FillDisk: DISK_FULL,
+    CorruptRecord: DISK_CORRUPTED,
+}
 FAULT_STATES = {  # The affected part of a node, and its state while the fault is active.
     CLOCK_SKEWED: ("clock", "off"),
     DISK_SLOW: ("disk", "slow"),
@@ -69,8 +73,13 @@ FAULT_STATES = {  # The affected part of a node, and its state while the fault i
 
 
 class RoleTracker:
-    """The role that each node last reported. A node's own highest epoch wins; a kill clears it.
-    `on_observation` takes a line for the history when a node reports a new role or epoch."""
+    """Tracks the role that each node last reported.
+
+    For each node, the report with the highest epoch wins. Killing a node clears its role.
+
+    Attributes:
+        on_observation: Called with an op for the history when a node reports a new role or epoch.
+    """
 
     def __init__(self) -> None:
         self._roles: dict[NodeId, Role] = {}
@@ -78,14 +87,20 @@ class RoleTracker:
         self.on_observation: Callable[[Op], object] = id
 
     def on_role_report(self, node: NodeId, data: Mapping[str, Any]) -> None:
-        """Take in the data of a Note("role", ...) of this node's present incarnation."""
+        """Handle the data of a "role" report from the node's current incarnation."""
         self.set_role(node, Role(str(data["role"]), int(data["epoch"]), int(data.get("group", 0))))
 
     def set_role(
         self, node: NodeId, role: Role, *, is_confirmed: bool = True, is_term: bool = True
     ) -> None:
-        """Take in a node's role. Faults aim by it at once; the history has it if it `is_confirmed`, and
-        says of a leader whether its epoch `is_term`."""
+        """Record a node's role, so that faults can target it immediately.
+
+        Args:
+            node: The node.
+            role: Its role and epoch.
+            is_confirmed: Whether to record the role in the history as well.
+            is_term: Whether a leader's epoch is an election term. If not, the op is marked NO_TERM.
+        """
         old = self._roles.get(node)
         if old is None or role.epoch >= old.epoch:
             self._roles[node] = role
@@ -94,12 +109,11 @@ class RoleTracker:
             self.on_observation(op)
 
     def report_trigger(self, node: NodeId, trigger: str, description: str = "") -> None:
-        """Take in the state of a Note("state", ...), or another moment and what happened in
-        `description`."""
+        """Report that a trigger occurred at `node`, with an optional description of the event."""
         self.on_observation(observation("state", trigger, node=node, observed=description or UNSET))
 
     def start_reporting(self, on_observation: Callable[[Op], object]) -> None:
-        """Report changes of role to `on_observation` from now on, beginning with the roles known already."""
+        """Replay the known roles to `on_observation`, and send it all later role changes."""
         self.on_observation = on_observation
         for op in self._reported.values():
             on_observation(op)
@@ -109,7 +123,7 @@ class RoleTracker:
         self._roles.pop(node, None)
 
     def snapshot(self) -> dict[NodeId, Role]:
-        """The roles now, by node."""
+        """Return a copy of the current role of each node."""
         return dict(self._roles)
 
 
@@ -122,13 +136,13 @@ def _make_role_op(node: NodeId, role: Role, is_term: bool) -> Op:
 
 
 class NodeFaults:
-    """The faults of nodes' clocks and disks that are in force."""
+    """The active clock and disk faults, as a set of `(node, fault kind)` pairs."""
 
     def __init__(self) -> None:
         self.active: frozenset[tuple[NodeId, str]] = frozenset()
 
     def record(self, action: Action) -> None:
-        """Take in an action that was carried out."""
+        """Update the active faults after `action` was applied."""
         if type(action) in FAULT_KIND_BY_ACTION:
             self.active |= {(action.node, FAULT_KIND_BY_ACTION[type(action)])}  # type: ignore[union-attr]
         elif isinstance(action, ResetClock):
@@ -140,9 +154,11 @@ class NodeFaults:
 
 
 class MembershipTracker:
-    """The nodes that vote, as nodes report it: the configuration of the highest epoch wins,
-    whichever node is killed. Only reports of `nodes` count, not those of other servers. Each
-    change is a moment that may be `awaited`."""
+    """Tracks the voting members of the cluster, as the nodes report them.
+
+    The configuration with the highest epoch wins, even if the node that reported it is killed.
+    Reports that name servers outside `nodes` are ignored. Each change is passed to `triggers`.
+    """
 
     def __init__(self, nodes: Collection[NodeId], triggers: TriggerSet | None = None) -> None:
         self.current: tuple[NodeId, ...] = ()
@@ -151,7 +167,7 @@ class MembershipTracker:
         self._triggers = triggers
 
     def on_membership_report(self, data: Mapping[str, Any]) -> None:
-        """Take in the data of a Note("members", ...)."""
+        """Handle the data of a "members" report from a node."""
         if int(data["epoch"]) >= self._epoch and self._nodes.issuperset(data["members"]):
             self._epoch = int(data["epoch"])
             before = {*self.current} or self._nodes
@@ -166,12 +182,19 @@ class MembershipTracker:
 def skip_reason(
     action: Action, view: ClusterView, active_tags: Collection[str], supports: Collection[str] = ()
 ) -> str:
-    """Why this action makes no sense now, or "" if it does. `active_tags` are those in force, `supports`
-    the system's operations."""
+    """Return why `action` cannot be applied now, or "" if it can.
+
+    `active_tags` are the tags of the active link faults. `supports` names the operations that the
+    system supports.
+    """
     if isinstance(action, RunAdminOp):
-        return "" if action.op.f in supports else f"the system has no {action.op.f}"
+        return "" if action.op.f in supports else f"the system does not support {action.op.f}"
     if isinstance(action, HealLinks):
-        return "" if action.tag in active_tags else f"nothing is in force under {action.tag!r}"
+        return (
+            ""
+            if action.tag in active_tags
+            else f"no link fault with the tag {action.tag!r} is active"
+        )
     if isinstance(action, StartCommand | AwaitCommand):
         return ""
     all_nodes = {*view.nodes, *view.managers}
@@ -199,8 +222,11 @@ def skip_reason(
 
 
 def _node_fault_skip_reason(action: Any, view: ClusterView) -> str:
-    """Why a fault of a node makes no sense now: of each kind only one is in force at a time, and
-    whoever begins it ends it."""
+    """Return why a clock or disk action cannot be applied now, or "" if it can.
+
+    A node has at most one active fault of each kind, so only the package that started a fault heals
+    it.
+    """
     node = action.node
     is_healing = isinstance(action, ResetClock | HealDisk)
     kind = FAULT_KIND_BY_ACTION.get(type(action)) or (
@@ -216,15 +242,18 @@ def _link_fault_skip_reason(
     action: DropLinks | ShapeLinks, all_nodes: set[NodeId], active_tags: Collection[str]
 ) -> str:
     if action.tag in active_tags:
-        return f"{action.tag!r} is in force already"
+        return f"a link fault with the tag {action.tag!r} is already active"
     if not action.links:
-        return "no link is named"
+        return "the fault has no links"
     unknown = {end for link in action.links for end in link} - all_nodes - {CLIENTS}
     return f"there is no node {min(unknown)}" if unknown else ""
 
 
 class FaultTarget(Protocol[T_co]):
-    """A driver's cluster, as actions see it. Each method gives an Outcome, at once or awaited."""
+    """The interface through which actions are applied to a driver's cluster.
+
+    Each method returns an ActionResult, or an awaitable of one.
+    """
 
     def start(self, node: NodeId, /, *, wait_until_ready: bool) -> T_co: ...
     def kill(self, node: NodeId, /) -> T_co: ...
@@ -241,7 +270,11 @@ class FaultTarget(Protocol[T_co]):
 
 
 def apply_action(action: Action, cluster: FaultTarget[T_co]) -> T_co:
-    """Have a cluster do an action that makes sense now. An Administer is for a client to do."""
+    """Apply `action` by calling the matching method of `cluster`.
+
+    The caller must have checked `skip_reason`. RunAdminOp is not accepted, because a client
+    executes it.
+    """
     match action:
         case StartNode(node, serves):
             return cluster.start(node, wait_until_ready=serves)
@@ -265,12 +298,12 @@ def apply_action(action: Action, cluster: FaultTarget[T_co]) -> T_co:
         return cluster.set_clock(action)
     if isinstance(action, DiskAction):
         return cluster.apply_disk_fault(action)
-    assert isinstance(action, ExternalSystemAction), f"no cluster can do {action!r}"
+    assert isinstance(action, ExternalSystemAction), f"{action!r} is not a cluster action"
     return cluster.run_admin_action(action)
 
 
 def admin_op_result(op: Op) -> ActionResult:
-    """The outcome of an Administer, from its operation's completion."""
+    """Convert the completion of an administrative operation to an ActionResult."""
     evidence = {"type": op.type, "value": op.value}
     if op.type == OK:
         return ActionResult(True, "", evidence)
@@ -280,8 +313,10 @@ def admin_op_result(op: Op) -> ActionResult:
 
 
 def choose_admin_node(view: ClusterView) -> NodeId:
-    """The node that an administrator's client turns to first: the leader, where one is known, else
-    a member that runs."""
+    """Return the node that an administrative client contacts first.
+
+    Prefer a running leader, then any running member, and finally the first node.
+    """
     running = [node for node in view.members or view.nodes if view.is_running(node)]
     return next(
         (n for n in view.nodes_with_role("leader") if n in running), (*running, *view.nodes)[0]
@@ -291,9 +326,12 @@ def choose_admin_node(view: ClusterView) -> NodeId:
 def run_nemesis_op(
     op: Op, nemesis: Nemesis, view: ClusterView, rng: Random
 ) -> Generator[Sequence[Action], Sequence[ActionResult], Op]:
-    """One nemesis op: yields its actions, is sent what became of each, and returns the op's
-    completion. Those that it yields at once are carried out together: nodes that start may have to
-    wait for one another."""
+    """Execute one nemesis op as a coroutine, and return the op's completion.
+
+    Yields batches of actions. The driver applies the actions of a batch concurrently, and sends
+    back their results. Only node starts are batched, because starting nodes may wait for each
+    other.
+    """
     planned = nemesis.plan_actions(op, view, rng)
     actions: list[Action] = []
     results: list[ActionResult] = []

@@ -1,5 +1,6 @@
-"""What disturbs links, and what becomes of the messages on them: one rule for the simulator, the
-proxy and the controller, who each carry messages of their own.
+"""Link faults and their effect on messages.
+
+The simulator, the proxy and the controller each deliver messages, and share these rules.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.contracts.nemesis import DirectedLink, DropLinks, ShapeLinks
 from weaklink.harness.history.node_state import NodeId
 
-# a reordered message comes up to this much later, over and above its delay
+# The maximum extra delay of a reordered message.
 MAX_REORDER_DELAY = 2 * MS
 
 
 class LinkFault:
-    """A Cut or Shape in force, and what it has done so far."""
+    """An active DropLinks or ShapeLinks action, with counts of the messages that it affected."""
 
     __slots__ = ("action", "delayed", "dropped", "duplicated", "lost", "reordered")
 
@@ -24,13 +25,13 @@ class LinkFault:
         self.dropped = self.delayed = self.lost = self.duplicated = self.reordered = 0
 
     def evidence(self) -> dict[str, int]:
-        """The counts that are not zero."""
+        """Return the nonzero message counts, by name."""
         names = ("dropped", "delayed", "lost", "duplicated", "reordered")
         return {name: getattr(self, name) for name in names if getattr(self, name)}
 
 
 class LinkRules:
-    """What is in force on a directed link; `is_healthy` while nothing is."""
+    """The active faults on one directed link."""
 
     __slots__ = ("drop_faults", "is_healthy", "shaping_faults")
 
@@ -40,24 +41,24 @@ class LinkRules:
         self.shaping_faults: list[LinkFault] = []
 
     def count_dropped(self, count: int = 1) -> None:
-        """Count messages that a cut swallowed, on every cut in force."""
+        """Add `count` dropped messages to every drop fault on this link."""
         for fault in self.drop_faults:
             fault.dropped += count
 
 
 class LinkFaults:
-    """All Cuts and Shapes in force, by tag, and the rules that they make for each link."""
+    """All active link faults, indexed by tag and by link."""
 
     def __init__(self) -> None:
         self.active: dict[str, LinkFault] = {}
         self._rules: dict[DirectedLink, LinkRules] = {}
 
     def rules_for(self, source: NodeId, target: NodeId) -> LinkRules:
-        """The rules between two ends; CLIENTS for any client."""
+        """Return the rules of the link from `source` to `target`. CLIENTS stands for any client."""
         return self._rules.setdefault((source, target), LinkRules())
 
     def add(self, action: DropLinks | ShapeLinks) -> None:
-        """Put a Cut or Shape in force."""
+        """Activate a link fault."""
         fault = self.active[action.tag] = LinkFault(action)
         for link in dict.fromkeys(action.links):
             rules = self.rules_for(*link)
@@ -67,8 +68,10 @@ class LinkFaults:
             rules.is_healthy = False
 
     def heal(self, tag: str) -> dict[str, int]:
-        """End what is in force under this tag; others stay, and what is late arrives when it was
-        to. Returns the proof."""
+        """Remove the link fault with this tag, and return its message counts as evidence.
+
+        Other faults stay active, and messages that are already delayed keep their arrival times.
+        """
         fault = self.active.pop(tag)
         for link in dict.fromkeys(fault.action.links):
             rules = self.rules_for(*link)
@@ -81,9 +84,20 @@ class LinkFaults:
 def apply_link_faults(
     faults: Sequence[LinkFault], arrival: Nanos, random: Callable[[], float]
 ) -> tuple[Nanos, Sequence[Nanos], bool]:
-    """What these Shapes make of a message that would arrive at `arrival`: when it arrives, how much
-    later each of its copies does (the first is the message itself; none: it is lost), and whether
-    it may be overtaken. They count what they do."""
+    """Apply loss, delay, duplication and reordering to one message.
+
+    Updates the counters of each fault that affects the message.
+
+    Args:
+        faults: The active ShapeLinks faults on the message's link.
+        arrival: The arrival time without faults.
+        random: Returns a uniform value in [0, 1).
+
+    Returns:
+        `(arrival, copy_delays, may_reorder)`. `copy_delays` has one offset from the new arrival
+            time for each copy, starting with the original, and is empty if the message is lost.
+            `may_reorder` is true if later messages may overtake this one.
+    """
     copy_delays, may_reorder = [0], False
     for fault in faults:
         shape = fault.action

@@ -1,8 +1,9 @@
-"""Moments: what a fault's `trigger` can wait for. Pure.
+"""Triggers: the events that a fault can wait for.
 
-A moment is a text: a role ("leader"), a state that a node begins ("joining"), a change of members
-("member-added"), or a verb and what it is about ("sends installsnapshot", "creates *.snap"). Drivers look
-only for those that a plan names, and tell the generator by a line of f "state".
+A trigger is a string. It names a role ("leader"), a state that a node enters ("joining"), a
+membership change ("member-added"), or a verb and its subject ("sends installsnapshot", "creates
+*.snap"). Drivers watch only for the triggers that the plan names, and report them to the generator
+as observations with f "state".
 """
 
 from __future__ import annotations
@@ -38,22 +39,24 @@ from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import StateMachineSystem, System, union_members
 from weaklink.harness.history.node_state import NodeId
 
-SENDS, RECEIVES, PERSISTS = "sends", "receives", "persists"  # a type of message or record
-LOGS, CREATES, WRITES = "logs", "creates", "writes"  # a regular expression, or a glob of files
+# The subject is a message or record type.
+SENDS, RECEIVES, PERSISTS = "sends", "receives", "persists"
+# The subject is a regular expression or a glob.
+LOGS, CREATES, WRITES = "logs", "creates", "writes"
 STATE_MACHINE_VERBS, PROGRAM_VERBS = (SENDS, RECEIVES, PERSISTS), (LOGS, CREATES, WRITES)
 MEMBER_ADDED, MEMBER_REMOVED = "member-added", "member-removed"
-SNAPSHOT = "Snapshot"  # is persisted by any Snapshot or Compact, whatever its record
-# any type, when it comes for the 1st, 2nd, ... time
+SNAPSHOT = "Snapshot"  # Matches every PersistSnapshot and CompactWal, whatever its record type.
+# The subject `rare` matches the 1st, 2nd, 4th, 8th and 16th occurrence of each type.
 RARE, RARE_OCCURRENCES = ("rare", (1, 2, 4, 8, 16))
 
-# What programs usually log at such moments.
+# Typical log lines for snapshots, elections and membership changes.
 COMMON_LOG_PATTERNS = (
     r"(?i)snapshot|compact|checkpoint|rewrit|\bsaving\b",
     r"(?i)\belect|leader|primary|master|promot|failover",
     r"(?i)\bjoin|member|\b(re)?sync|catch.?up|recover",
 )
-MAX_EXCERPT_LENGTH = 80  # characters that are kept of a file's name, or of what a pattern matched
-MAX_LINE_BYTES = 1 << 16  # bytes that are kept of a line that does not end, such as a progress bar
+MAX_EXCERPT_LENGTH = 80  # Longer file names and log matches are truncated in descriptions.
+MAX_LINE_BYTES = 1 << 16  # Bounds the buffer for an unterminated line, such as a progress bar.
 
 
 EventPattern = Annotated[str, Meta(min_length=1)]
@@ -80,7 +83,10 @@ class TriggerEvent(Options):
 
     def find_errors(self) -> Iterator[OptionError]:
         if len(events := self.specified_events()) != 1:
-            message = "expected exactly one event, such as {sends: InstallSnapshot}; use a list for several"
+            message = (
+                "expected exactly one event, such as {sends: InstallSnapshot}; "
+                "use a list for several"
+            )
             yield OptionError((), message)
         for verb, pattern in events:
             yield from _check_pattern(verb, pattern, (verb,))
@@ -117,7 +123,8 @@ class ScheduleOptions(Options):
         duration: How long the fault lasts once it is applied. Requires `at` or `trigger`.
         every: The time between the starts of two injections. Requires `at`.
         trigger: The event that starts the fault: a node takes a role (`leader`), enters a state
-            (`joining`) or does something (`{sends: InstallSnapshot}`). A list means any of its entries.
+            (`joining`) or does something (`{sends: InstallSnapshot}`). A list means any of its
+            entries.
         trigger_delay: The time between the trigger and the injection.
         not_before: Inject only once, on the first trigger at or after this time.
     """
@@ -191,7 +198,7 @@ def parse_triggers(options: Mapping[str, Any]) -> list[str]:
 
 
 def trigger_verb(trigger: str) -> str:
-    """The verb that a moment begins with; "" for a role, a state or a change of members."""
+    """Return the trigger's verb, or "" if it names a role, a state or a membership change."""
     verb, _, subject = trigger.partition(" ")
     return verb if subject and verb in (*STATE_MACHINE_VERBS, *PROGRAM_VERBS) else ""
 
@@ -206,7 +213,7 @@ def check_triggers(options: Mapping[str, Any], system: System) -> Iterator[Optio
 
 
 def impossible_trigger_reason(trigger: str, system: System) -> str:
-    """Why this moment cannot come in this system; "" where it can."""
+    """Return why `trigger` can never occur in `system`, or "" if it can."""
     verb, names = trigger_verb(trigger), _type_names_by_verb(system)
     if not verb:
         reportable = {
@@ -225,23 +232,30 @@ def impossible_trigger_reason(trigger: str, system: System) -> str:
             if trigger.lower() in map(str.lower, type_names):
                 hint = f"did you mean {{{verb}: {trigger}}}?"
                 break
-        return f"no node of {system.name!r} ever says {trigger!r}: {hint}"
+        return f"no node of {system.name!r} reports the role or state {trigger!r}: {hint}"
     supported_verbs = (
         (SENDS, RECEIVES, *PROGRAM_VERBS)
         if isinstance(system, StdioSystem)
         else (*names,) or PROGRAM_VERBS
     )
     if verb not in supported_verbs:
-        return f"`{verb}` cannot be seen in {system.name!r}: use {suggest_spelling('', supported_verbs)}"
+        return (
+            f"`{verb}` triggers are not supported for {system.name!r}: use "
+            f"{suggest_spelling('', supported_verbs)}"
+        )
     subject = trigger.removeprefix(f"{verb} ")
     if names and subject.lower() not in (RARE, *map(str.lower, names[verb])):
-        return f"no node of {system.name!r} ever {trigger}: {suggest_spelling(subject.title(), names[verb])}"
+        hint = suggest_spelling(subject.title(), names[verb])
+        return f"no node of {system.name!r} ever {trigger}: {hint}"
     return ""
 
 
 def candidate_triggers(system: System) -> list[Any]:
-    """The values for `trigger` that are worth drawing for this system. Some come several times, so
-    that a few roles are drawn as often as many types of messages."""
+    """Return the `trigger` values that the fuzzer samples from for `system`.
+
+    Entries of small groups are repeated, so that the few roles are sampled about as often as the
+    many message types.
+    """
     groups: list[Sequence[Any]] = [
         sorted(_changeable_roles(system)),
         sorted(system.capabilities.states),
@@ -262,7 +276,7 @@ def candidate_triggers(system: System) -> list[Any]:
 
 
 def rare_triggers(system: System) -> list[Any]:
-    """The values for `trigger` that stand for whatever the nodes of this system seldom do."""
+    """Return the `trigger` values that match rare message and record types in `system`."""
     names = _type_names_by_verb(system)
     return [{verb: RARE} for verb, types in names.items() if types]
 
@@ -279,7 +293,7 @@ def _type_names_by_verb(system: System) -> dict[str, list[str]]:
 
 
 def _changeable_roles(system: System) -> set[str]:
-    """The roles that nodes may come to have. The only node of a service always has the same."""
+    """Return the roles that nodes can acquire, ignoring services that have a single node."""
     if not (isinstance(system, ExternalSystem) and system.services):
         return {*system.roles}
     replicated = [nodes[0] for nodes in system.services.values() if len(nodes) > 1]
@@ -287,32 +301,38 @@ def _changeable_roles(system: System) -> set[str]:
 
 
 class TriggerSet:
-    """The moments that a run's faults wait for, for whoever watches nodes. Each one that comes goes
-    to `tell`: the node, the moment, and what happened in words ("creates 7.snap")."""
+    """Matches events at nodes against the triggers that a run's faults wait for.
+
+    On each match, `on_trigger` is called with the node, the trigger, and a description of the
+    event, such as "creates 7.snap".
+    """
 
     def __init__(
         self, triggers: Iterable[str], on_trigger: Callable[[NodeId, str, str], object]
     ) -> None:
         self._triggers, self._on_trigger = dict.fromkeys(triggers), on_trigger
-        # of each type, where a fault waits for rare ones
+        # The number of events of each type. Only counted for `rare` triggers.
         self._occurrences = Counter[tuple[str, str]]()
-        # the type of the last message that each node received
+        # The type of the last message that each node received.
         self._last_received: dict[NodeId, str] = {}
-        self._partial_lines: dict[NodeId, bytes] = {}  # the last line of each log
+        self._partial_lines: dict[NodeId, bytes] = {}  # The unterminated last line of each log.
         self._patterns: dict[str, LogPattern] = {}
 
     def has_verb(self, *verbs: str) -> bool:
-        """Whether a fault waits for a moment with one of these verbs."""
+        """Return whether any trigger uses one of `verbs`."""
         return any(trigger_verb(trigger) in verbs for trigger in self._triggers)
 
     def on_membership_change(self, node: NodeId, change: str) -> None:
-        """A node was ADDED to the members, or REMOVED."""
+        """Handle a membership change; `change` is MEMBER_ADDED or MEMBER_REMOVED."""
         if change in self._triggers:
             self._on_trigger(node, change, f"is {change.removeprefix('member-')} as a member")
 
     def on_typed_event(self, node: NodeId, verb: str, type_name: str) -> None:
-        """A node SENDS, RECEIVES or PERSISTS something of the type with this name. A record is
-        rare also where it seldom follows the last message: a snapshot from another node, say."""
+        """Handle a node sending, receiving or persisting a value of type `type_name`.
+
+        For `rare` triggers, records are counted separately for each type of preceding message. A
+        snapshot received from another node is therefore rare even if local snapshots are common.
+        """
         if verb == RECEIVES:
             self._last_received[node] = type_name
         if (trigger := f"{verb} {type_name.lower()}") in self._triggers:
@@ -324,7 +344,7 @@ class TriggerSet:
                 self._on_trigger(node, rare, f"{verb} {type_name}")
 
     def on_effect(self, node: NodeId, effect: Effect) -> None:
-        """A node carries out an effect."""
+        """Match an effect of a state machine against the `sends` and `persists` triggers."""
         if isinstance(effect, Send):
             self.on_typed_event(node, SENDS, type(effect.message).__name__)
         elif isinstance(effect, Persist | PersistSnapshot | CompactWal):
@@ -333,8 +353,11 @@ class TriggerSet:
                 self.on_typed_event(node, PERSISTS, SNAPSHOT)
 
     def on_file_change(self, node: NodeId, path: str, *, is_new: bool) -> None:
-        """A file has changed, at this path from the node's data folder. One that `is_new` was
-        created or renamed into place. A glob fits the whole path, or the file's name."""
+        """Match a changed file against the `creates` and `writes` triggers.
+
+        `path` is relative to the node's data directory. `is_new` means that the file was created or
+        renamed into place. A glob may match the whole path or only the file name.
+        """
         for trigger, verb, glob in self._triggers_with_verbs(
             (CREATES, WRITES) if is_new else (WRITES,)
         ):
@@ -344,7 +367,11 @@ class TriggerSet:
                 )
 
     def on_log_output(self, node: NodeId, data: bytes) -> None:
-        """A node's log has grown by these bytes. Only whole lines count. Raises PatternTimeout."""
+        """Match the complete lines in new log output against the `logs` triggers.
+
+        Raises:
+            PatternTimeoutError: If matching a pattern takes too long.
+        """
         *lines, partial = (self._partial_lines.get(node, b"") + data).split(b"\n")
         self._partial_lines[node] = partial[:MAX_LINE_BYTES]
         for trigger, _, pattern in self._triggers_with_verbs((LOGS,)):

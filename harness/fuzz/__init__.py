@@ -1,10 +1,12 @@
-"""Plans that are drawn: each run holds other things fixed.
+"""Generate random test plans.
 
-A plan finds what it was made for. Here each run takes the system and the workload of a plan that
-expects nothing to go wrong, so that it is known what is promised, and draws the rest: which faults,
-whom they hit and when, how many nodes and clients there are, and how the system is set up. A run
-that leaves out most of what could be finds more than one with all of it (swarm testing: Groce and
-others, ISSTA 2012). Values are drawn near where something changes (edges.py).
+A handwritten plan finds only the bugs that it was designed for. A generated plan takes its system
+and workload from a base plan that expects valid results, so the guarantees are known. It randomizes
+the rest: the faults, their targets and timing, the numbers of nodes and clients, and the system's
+configuration.
+
+Runs that each omit most features find more bugs than runs that enable all of them (Groce et al.,
+"Swarm Testing", ISSTA 2012). Values are sampled near boundaries; see `boundary_values`.
 """
 
 from __future__ import annotations
@@ -25,8 +27,8 @@ from weaklink.harness.plan.schema import NO_THRESHOLDS, ComponentSpec, Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.runner import plan_info
 
-# A run STAYS what its plan was made for, or is CROSSED with the cluster and faults of another, or
-# has one node ISOLATED while all else is well, or has faults of all kinds MIXED.
+# The strategies: keep the base plan, take the cluster and faults of another plan, isolate one node
+# of an otherwise healthy cluster, or mix faults of all kinds.
 KEEP_BASE, CROSSOVER, ISOLATE_NODE, MIXED_FAULTS = "stays", "crossed", "isolated", "mixed"
 WEIGHTED_STRATEGIES = (
     CROSSOVER,
@@ -38,17 +40,20 @@ WEIGHTED_STRATEGIES = (
     MIXED_FAULTS,
     MIXED_FAULTS,
 )
-KEEP_BASE_PERIOD = 4  # over all plans, after which what is drawn begins anew
-# of the runs of simulated programs: those in which threads and messages are held
+KEEP_BASE_PERIOD = 4  # Each base plan uses KEEP_BASE once in this many rounds.
+# The fraction of process-sim runs that delay threads and messages to search for schedules.
 SCHEDULE_SEARCH_PROBABILITY = 0.3
-# so that a failure is still there when `shrink` leaves something out
+# Periodic reseeding keeps a failure reproducible when the shrinker removes earlier events.
 RESEED_OPTIONS = {"reseed": "25ms"}
-MAX_FAULT_ATTEMPTS = 20  # for the faults: some systems cannot have every one
+MAX_FAULT_ATTEMPTS = 20  # Sampled faults are retried, because some systems reject some faults.
 
 
 def select_base_plans(plans: Sequence[Plan]) -> list[Plan]:
-    """The plans that expect nothing to go wrong. Where some of them have faults, those without are
-    left out: what they expect may hold only while nothing is broken."""
+    """Return the plans that expect every check to be valid.
+
+    If any of them has faults, those without faults are excluded, because their expectations may
+    hold only in a healthy cluster.
+    """
     expected_valid = [
         plan for plan in plans if all(verdict == Verdict.VALID for verdict in plan.expect.values())
     ]
@@ -56,7 +61,7 @@ def select_base_plans(plans: Sequence[Plan]) -> list[Plan]:
 
 
 def list_fuzzable_settings(plan: Plan) -> list[str]:
-    """The names of the settings that may get other values in plans drawn from this one."""
+    """Return the names of the settings that the fuzzer may change for this base plan."""
     return [
         name
         for name in boundary_values.list_fuzzable(plan_info.tunable_settings(plan))
@@ -65,16 +70,18 @@ def list_fuzzable_settings(plan: Plan) -> list[str]:
 
 
 def generate_plan(plans: Sequence[Plan], seed: int) -> Plan:
-    """The plan of this seed, for the system and workload of one of `plans`. It has no file. Seeds
-    that follow one another take the plans in turn, and once in ROUNDS times around each stays what
-    it was made for, but for a fault or two."""
+    """Generate the random plan for `seed`, based on one of `plans`.
+
+    Consecutive seeds cycle through the base plans. Once every KEEP_BASE_PERIOD rounds, a base plan
+    keeps its configuration and faults, and only gains a few more faults.
+    """
     rng = Random(seed)
     round_number, base_index = divmod(seed, len(plans))
     base, keeps_base = plans[base_index], (round_number + base_index) % KEEP_BASE_PERIOD == 0
     plan = replace(
         base,
         name=_generated_plan_name(base),
-        title=f"Drawn from {base.name}",
+        title=f"Generated from {base.name}",
         description="",
         nemesis=(),
         thresholds=NO_THRESHOLDS,
@@ -98,7 +105,7 @@ def generate_plan(plans: Sequence[Plan], seed: int) -> Plan:
         )
     if driver is DriverKind.SIM:
         plan = replace(plan, driver_options={**RESEED_OPTIONS, **plan.driver_options})
-    # of its own faults
+    # The probability of keeping each fault of the base plan.
     keep_probability = {ISOLATE_NODE: 0, MIXED_FAULTS: rng.choice((0, 0.5))}.get(strategy, 1)
     has_base_cluster = (
         plan.system == base.system and plan.nodes >= base.nodes and plan.overrides == base.overrides
@@ -112,7 +119,7 @@ def generate_plan(plans: Sequence[Plan], seed: int) -> Plan:
 
 
 def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, SettingValue]:
-    """The settings and the number of nodes that were drawn for a plan from these `plans`."""
+    """Return the node count and overrides in which a generated plan differs from its base."""
     values = {"nodes": plan.nodes, **plan.overrides}
     bases = [base for base in plans if plan.name == _generated_plan_name(base)] or [plan]
     base_values = [{"nodes": base.nodes, **base.overrides} for base in bases]
@@ -124,12 +131,12 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Setting
 
 
 def _generated_plan_name(base: Plan) -> str:
-    """What a plan drawn from `base` is called. Nothing else in its file says where it came from."""
+    """Return the name for plans generated from `base`, which is how their base is found again."""
     return f"explore-{base.name}"
 
 
 def _add_random_faults(plan: Plan, strategy: str, sampler: FaultSampler, rng: Random) -> Plan:
-    """The plan with the faults that are drawn for it."""
+    """Return `plan` with randomly sampled faults added, as `strategy` prescribes."""
     if strategy == ISOLATE_NODE:
         for fault in (sampler.sample_isolation(), sampler.sample_triggered_kill())[
             : rng.choice((1, 2))
@@ -157,8 +164,11 @@ def _add_random_faults(plan: Plan, strategy: str, sampler: FaultSampler, rng: Ra
 def _cross_with_other_plan(
     plan: Plan, plans: Sequence[Plan], rng: Random
 ) -> tuple[Plan, Sequence[ComponentSpec]]:
-    """The plan on the cluster of another, and that one's faults. Every kind of fault is as likely
-    to be among them, however few plans have it."""
+    """Return `plan` with the cluster of another plan, and the faults of that other plan.
+
+    A fault kind is chosen first and then a plan that has it, so that kinds that appear in few plans
+    are as likely as the others.
+    """
     kinds = sorted(
         {
             fault.name

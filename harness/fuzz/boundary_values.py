@@ -1,7 +1,7 @@
-"""Values near where something changes: the smallest, just past a multiple, just over another time.
+"""Sample boundary values: the smallest, just past a multiple, or just over another duration.
 
-Mistakes sit at such edges, and usual values keep away from them. A snapshot every 10,000 entries is
-never taken in a short run. A lease of exactly six pings always ends on a ping.
+Bugs cluster at boundaries, which default values avoid. A snapshot every 10,000 entries is never
+taken in a short run, and a lease of exactly six heartbeats always ends on a heartbeat.
 """
 
 from __future__ import annotations
@@ -32,22 +32,23 @@ from weaklink.harness.store.run_directory import safe_read_bytes
 
 SettingValues = Mapping[str, SettingValue]
 
-MIN_CLUSTER_SIZE = 2  # nodes that still have something to agree on
-LOW_THRESHOLDS = (1, 2, 3, 5, 8, 13, 30)  # entries between two snapshots, and the like
-MIN_FUZZED_THRESHOLD = 10  # a threshold below this is reached anyway, or is no threshold
-MAX_DURATION_GROWTH = 0.03  # the most by which a time of others' systems grows
+MIN_CLUSTER_SIZE = 2  # The smallest cluster that still needs agreement.
+LOW_THRESHOLDS = (1, 2, 3, 5, 8, 13, 30)  # For example, log entries between snapshots.
+MIN_FUZZED_THRESHOLD = 10  # A smaller value is reached anyway, or is not a threshold.
+MAX_DURATION_GROWTH = 0.03  # The maximum relative increase of a duration in `perturb_durations`.
 # Time limits of the harness, not of the system.
 HARNESS_TIMEOUTS = frozenset({"timeout", "startup_timeout"})
 
 
 def list_fuzzable(settings: SettingValues) -> list[str]:
-    """The settings that are thresholds, or times of the system itself."""
+    """Return the names of the settings that are thresholds or durations of the system."""
     return [*sample_low_thresholds(settings, Random(0)), *_select_durations(settings)]
 
 
 def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Values with which housekeeping is done all the time. Two that were equal stay equal, and
-    the smaller of two does not become the larger.
+    """Return lowered thresholds, so that maintenance such as snapshotting runs frequently.
+
+    Equal thresholds stay equal, and the order of unequal ones is never reversed.
 
     >>> sample_low_thresholds({"snapshot_every": 10_000, "quorum": 2, "compact": 1}, Random(1))
     {'snapshot_every': 2}
@@ -56,7 +57,7 @@ def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, Set
     counts: dict[str, int] = {}
     for name, value in ((name, value) for name, value in settings.items() if is_threshold(name)):
         time = infer_duration(name, value)
-        if isinstance(value, str) or is_in_ms(name) or time == value:  # surely a time
+        if isinstance(value, str) or is_in_ms(name) or time == value:  # Certainly a duration.
             if time > 2 * SECOND:
                 lowered_durations[name] = (
                     "1s" if isinstance(value, str) else 1000 if time > value else SECOND
@@ -73,9 +74,10 @@ def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, Set
 
 
 def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Times that are no multiples of one another. Each grows a little, and a longer one by a larger
-    share, so no margin between two of them gets smaller. One that is close below a time that cannot
-    grow stays as it is.
+    """Return slightly increased durations, so that they are no longer multiples of each other.
+
+    Longer durations grow by a larger fraction, so no margin between two of them shrinks. A duration
+    that is just below one that cannot grow is left unchanged.
 
     >>> perturb_durations({"ping": "100ms", "--lease-ms": 600, "--port": 7000}, Random(0))
     {'--lease-ms': 616}
@@ -88,7 +90,7 @@ def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, Setting
     }
     scaled = {name: _scale_value(settings[name], 1 + fraction) for name, fraction in growth.items()}
     grown: dict[str, SettingValue] = {}
-    # the shortest time so far that cannot be written a little longer, such as "2s"
+    # The shortest duration so far whose format cannot express a small increase, such as "2s".
     shortest_fixed = inf
     for name in sorted(
         durations, key=lambda name: (-durations[name], scaled[name] != settings[name])
@@ -104,11 +106,12 @@ def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, Setting
 
 
 def resample_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Times in quite other ratios, for a system that refuses those with which it is not safe.
+    """Return durations with very different ratios, for systems that reject unsafe combinations.
 
-    Either some get shorter, or most move close to one of them, so that margins are as small as the
-    system allows. None grows beyond a second, so the system recovers in time, and one that was far
-    below another stays below it. Clients may wait much longer, to get the answers after a fault.
+    Either some durations are shortened, or most move close to one of them, so that margins are as
+    small as the system allows. None grows much beyond a second, so the system still recovers in
+    time, and one that was far below another stays below it. The client timeout may grow much more,
+    so that clients receive responses after a fault.
     """
     durations = _select_durations(settings)
     short = [time for time in durations.values() if time <= SECOND]
@@ -145,7 +148,7 @@ def resample_durations(settings: SettingValues, rng: Random) -> dict[str, Settin
 
 
 def _select_durations(settings: SettingValues) -> dict[str, Nanos]:
-    """The settings that are times of the system itself."""
+    """Return the settings that are durations, except thresholds and the harness's timeouts."""
     return {
         name: time
         for name, value in settings.items()
@@ -155,14 +158,16 @@ def _select_durations(settings: SettingValues) -> dict[str, Nanos]:
 
 
 def _scale_value(value: SettingValue, factor: float) -> SettingValue:
-    """Written as it was, since a program may read nothing else."""
+    """Multiply `value` by `factor`, keeping its format because the program may accept no other."""
     if isinstance(value, str):
         return f"{round(float(value[:-2]) * factor)}ms" if re.fullmatch(r"\d+ms", value) else value
     return round(value * factor) if isinstance(value, int) else max(value, round(value * factor, 4))
 
 
 def may_have_node_count(settings: SettingValues, nodes: SettingValue) -> bool:
-    """Whether a setting may be a number of nodes, such as a quorum: it is small, and nothing else.
+    """Return whether any setting might be a node count, such as a quorum size.
+
+    That is assumed for an integer from 1 to `nodes` that is not a duration.
 
     >>> may_have_node_count({"--faults": 1}, 3), may_have_node_count({"--tick": 1, "--port": 80}, 3)
     (True, False)
@@ -174,7 +179,7 @@ def may_have_node_count(settings: SettingValues, nodes: SettingValue) -> bool:
 
 
 def find_system_durations(plan: Plan, settings: SettingValues) -> list[Nanos]:
-    """The times that a system goes by: its settings, and the constants in the user's own source."""
+    """Return the sorted durations found in `settings` and in the user's source code."""
     durations = {infer_duration(name, value) for name, value in settings.items()}
     durations |= {
         time for source in _read_user_sources(plan) for time in find_source_durations(source)
@@ -183,7 +188,7 @@ def find_system_durations(plan: Plan, settings: SettingValues) -> list[Nanos]:
 
 
 def _read_user_sources(plan: Plan) -> Iterator[str]:
-    """The module of a system of the user's own, and the scripts of programs."""
+    """Yield the source text of a user-defined system's module, or of the plan's scripts."""
     options: Mapping[str, Any] = plan.system.options
     paths: list[Any] = []
     if is_import_path(plan.system.name):
@@ -204,8 +209,11 @@ def _read_user_sources(plan: Plan) -> Iterator[str]:
 def sample_near_boundary(
     boundaries: Sequence[float], low: float, high: float, rng: Random
 ) -> float:
-    """A length from `low` to about `high`. Half of them are next to one of these `boundaries`: just
-    under it, just over it, or over twice as long, since a timeout is often drawn up to that."""
+    """Sample a value from `low` to roughly `high`, half of the time near one of `boundaries`.
+
+    "Near" means just under a boundary, or up to a little over twice it, because randomized timeouts
+    often range up to twice their setting.
+    """
     near = [time for time in boundaries if low <= 0.9 * time and time <= high]
     if not near or rng.random() < 0.5:
         return log_uniform(rng, low, high)
@@ -213,5 +221,5 @@ def sample_near_boundary(
 
 
 def log_uniform(rng: Random, low: float, high: float) -> float:
-    """Any order of magnitude as often as another."""
+    """Sample from `low` to `high` so that each order of magnitude is equally likely."""
     return exp(rng.uniform(log(low), log(high)))

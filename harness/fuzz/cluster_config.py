@@ -1,4 +1,4 @@
-"""What is drawn beside the faults: the cluster, its settings, its machines and its clients."""
+"""Randomize everything in a plan except its faults: cluster, settings, simulator and clients."""
 
 from __future__ import annotations
 
@@ -22,26 +22,32 @@ from weaklink.harness.plan.tunables import REPLICAS, strip_service_prefix
 from weaklink.harness.runner import build, components, plan_info
 from weaklink.harness.runner.system_config import effective_traits
 
-MIN_TIME_LIMIT = 4 * SECOND  # of a run that is drawn shorter
-MAX_DURATION_ATTEMPTS = 20  # for times that go together
+MIN_TIME_LIMIT = 4 * SECOND  # Time limits are never shortened below this.
+MAX_DURATION_ATTEMPTS = 20  # Attempts to sample durations that the system accepts.
 
 
 def runnable_or(plan: Plan, fallback: Plan) -> Plan:
-    """The plan, unless something is wrong with it."""
+    """Return `plan` if it is valid and can run, and `fallback` otherwise."""
     return fallback if not build.is_runnable(plan) else plan
 
 
 def can_resize_cluster(plan: Plan) -> bool:
-    """Whether the system is sure to promise the same with more or fewer nodes: an option of the
-    user's own may say how many are a quorum, and each of several services says how many it has."""
-    if is_import_path(plan.system.name) and not plan.system.options:  # but it has their defaults
+    """Return whether the system's guarantees are certain to hold for another number of nodes.
+
+    They may not if a user-defined option could be a quorum size. A system with services cannot be
+    resized either, because each service sets its replica count.
+    """
+    if is_import_path(plan.system.name) and not plan.system.options:  # Defaults still apply.
         return not boundary_values.may_have_node_count(plan_info.tunable_settings(plan), plan.nodes)
     return not effective_traits(plan).has_services and not is_import_path(plan.system.name)
 
 
 def _vary_node_count(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Mostly the smallest cluster. Only cores may also have one node, or more than they had: fewer
-    nodes than a program expects make its quorums overlap more, and more nodes less."""
+    """Change the number of nodes, preferring small clusters.
+
+    Only state machine systems may grow or have a single node. With fewer nodes than a program
+    expects, its quorums overlap more, which is safe. With more nodes they may not overlap.
+    """
     system = plan_info.build_plan_system(plan)
     if not isinstance(system, ExternalSystem) and can_resize_cluster(plan):
         return replace(plan, nodes=rng.choice((1, 2, 2, 2, 3, 3, 4, 4, 5, 5)))
@@ -74,7 +80,11 @@ def _vary_thresholds(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _vary_durations(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Bundled cores refuse times that do not go together, so these may be far from the usual."""
+    """Randomize the system's durations.
+
+    Simulated bundled systems reject unsafe combinations, so their durations may change a lot. Other
+    systems get only small changes.
+    """
     system, settings = plan.system.name, plan_info.tunable_settings(plan)
     is_bundled = not (
         isinstance(plan_info.build_plan_system(plan), ExternalSystem) or is_import_path(system)
@@ -89,12 +99,12 @@ def _vary_durations(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _add_overrides(plan: Plan, overrides: Mapping[str, Any]) -> Plan:
-    """What the plan tunes itself stays."""
+    """Add `overrides` to the plan, giving precedence to those that it already has."""
     return replace(plan, overrides={**overrides, **plan.overrides})
 
 
 def _shorten_time_limit(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Several short runs meet more than one long run."""
+    """Shorten the run, because several short runs cover more than one long run."""
     limit = max(
         MIN_TIME_LIMIT, round(plan.time_limit * log_uniform(rng, 0.2, 0.7)) // SECOND * SECOND
     )
@@ -102,9 +112,12 @@ def _shorten_time_limit(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _add_pinned_clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """More clients, that stay where something goes wrong. Readers only where a read promises the
-    same at every node. Readers see an old value soonest among few keys. Writers need many: a write
-    that is never answered excuses much of what happens to its key."""
+    """Add clients that are pinned to faulty nodes.
+
+    Readers are added only if reads have the same guarantee at every node. They see stale values
+    soonest with few keys. Writers need many keys, because an indeterminate write can explain many
+    anomalies on its key.
+    """
     system = plan_info.build_plan_system(plan)
     has_slow_clients = isinstance(system, ExternalSystem) and system.client_settings.slow_start
     readers, writers = rng.choice(((2, 0), (4, 0), (0, 4), (0, 12), (2, 4), (3, 8), (3, 16)))
@@ -132,16 +145,19 @@ def _enable_bursts(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _multiply_clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """So many clients, at the same rate, that some go on while others wait for an answer."""
+    """Add clients at the same total rate, so that some stay active while others are blocked."""
     if not plan.rate:
         return plan
     return replace(plan, concurrency=plan.concurrency * rng.choice((2, 3, 6)))
 
 
 def _vary_system_options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Some of the system's options as other plans have them. One that the plan has is only changed
-    as in plans that judge by the same checkers: its promise may rest on it. Which options go
-    together in a system of the user's own, nobody knows."""
+    """Copy the values of some system options from other plans.
+
+    The plan's guarantees may depend on an option that it already sets, so such an option is copied
+    only from plans with the same checkers. User-defined systems are left unchanged, because it is
+    unknown which of their options are compatible.
+    """
     if is_import_path(plan.system.name):
         return plan
     workload = components.build_workload(plan)
@@ -176,20 +192,22 @@ def _enable_round_robin_reads(plan: Plan, plans: Sequence[Plan], rng: Random) ->
 
 
 def _vary_driver_options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Clocks that differ, as far as a bundled system's setting `drift` allows; slower disks and
-    links; a closer look at the invariants."""
+    """Randomize clock drift and skew, disk and link latency, and how often invariants are checked.
+
+    Clock drift stays within what a bundled system's `drift` setting tolerates.
+    """
     settings = {**plan_info.tunable_settings(plan), **plan.overrides}
     skew = serialize_duration(round(log_uniform(rng, 100, 10_000)) * MS)
     options: dict[str, Any] = {}
     if not is_import_path(plan.system.name):
-        max_drift = float(settings.get("drift", 0))  # between two clocks
+        max_drift = float(settings.get("drift", 0))  # Between two clocks.
         options = {
             "clock_drift": floor(1000 * max_drift / (2 + max_drift)) / 1000,
             "clock_skew": skew,
         }
     options["check_every"] = 20
     shortest = min([SECOND, *boundary_values.find_system_durations(plan, settings)]) / US
-    # In that time, a disk has to get through the requests of all clients.
+    # A disk must be able to serve all clients within the system's shortest duration.
     for name, max_us in (("latency", shortest / 4), ("fsync", shortest / plan.concurrency)):
         options[name] = serialize_duration(round(log_uniform(rng, 50, min(max_us, 10_000))) * US)
     chosen = {
@@ -209,8 +227,8 @@ def _set_workload_option(plan: Plan, name: str, value: Any) -> Plan:
 FUZZABLE_WORKLOAD_OPTIONS = frozenset(
     {"keys", "read_ratio", "round_robin_reads", "random_node_ratio", "readers"}
 )
-# In which share of the runs each is drawn, and whether only for simulated cores: a database
-# promises what it does with its own options, and for reads at some nodes.
+# Each entry is (probability, variation, whether it is limited to the `sim` driver). A real
+# database's guarantees depend on its options, and on which nodes serve reads.
 CONFIG_VARIATIONS: tuple[
     tuple[float, Callable[[Plan, Sequence[Plan], Random], Plan], bool], ...
 ] = (
@@ -233,7 +251,10 @@ CONFIG_VARIATIONS: tuple[
 def randomize_config(
     plan: Plan, plans: Sequence[Plan], rng: Random, *, maximize_observation: bool
 ) -> Plan:
-    """The plan with some of the CHANGES. One that `maximize_observation` gets all that let clients see more."""
+    """Apply a random subset of CONFIG_VARIATIONS to `plan`.
+
+    With `maximize_observation`, the variations that let clients observe more are always selected.
+    """
     driver = plan_info.driver_kind(plan)
     for probability, vary, sim_only in CONFIG_VARIATIONS:
         is_forced = maximize_observation and vary in (

@@ -1,4 +1,4 @@
-"""Faults that are drawn: their kinds, whom they hit, when, and for how long."""
+"""Sample random faults: their kinds, targets, timing and duration."""
 
 from __future__ import annotations
 
@@ -20,13 +20,15 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import plan_info
 from weaklink.harness.runner.validation import fault_kind
 
-# What these do to a promise depends on the system's options, so only plans that have them do.
+# Whether guarantees survive these faults depends on the system's options, so they are used only
+# with the plan that declares them.
 CLUSTER_SPECIFIC_KINDS = frozenset({"clock", "disk"})
 STANDARD_KINDS = ("partition", "kill", "pause", "packet", "restart")
-FAVORED_KINDS = ("partition", "partition", "kill", "membership")  # drawn more often than others
-# kinds of a plan's faults that may be rescheduled
+# Sampled more often than the others.
+FAVORED_KINDS = ("partition", "partition", "kill", "membership")
+# The kinds of base plan faults that may be given a new schedule.
 RESCHEDULABLE_KINDS = frozenset({*STANDARD_KINDS, "member", "move"})
-# How long a fault lasts, in ms. Programs need longer than cores to get going, and to time out.
+# The range of fault durations. Programs take longer than state machines to start and to time out.
 FAULT_DURATIONS_MS = {
     DriverKind.SIM: (20, 3000),
     DriverKind.PROCESS_SIM: (300, 8000),
@@ -36,17 +38,17 @@ WEIGHTED_PARTITION_SHAPES = ("one-way", "one-way", "bridge", "majorities-ring")
 
 
 def get_excluded_faults(plan: Plan) -> Mapping[str, str]:
-    """Kinds of faults that are not drawn for a plan, and why: its database promises less then."""
+    """Return the fault kinds that the system's guarantees do not cover, each with the reason."""
     return plan_info.build_plan_system(plan).capabilities.excluded_faults
 
 
 def is_cluster_specific(fault: ComponentSpec) -> bool:
-    """Whether a fault may only be used with the cluster of the plan that has it."""
+    """Return whether a fault may be used only with the cluster of the plan that declares it."""
     return fault_kind(fault.name) in CLUSTER_SPECIFIC_KINDS or bool(fault.options.get("wipe"))
 
 
 def _list_targets(system: System) -> list[str]:
-    """Whom a fault may aim at: nodes and roles, or services, their nodes and one of them."""
+    """Return the possible fault targets: nodes and roles, or services and their nodes."""
     if services := system.services:
         one_of_service = [f"{name}.one" for name, nodes in services.items() if len(nodes) > 1]
         return [*services, *one_of_service, *all_node_ids(system)]
@@ -54,8 +56,10 @@ def _list_targets(system: System) -> list[str]:
 
 
 class FaultSampler:
-    """Draws faults for a plan: of the usual kinds, and as `plans` have them. Many of them are at
-    one node or role, so that they meet."""
+    """Samples faults for a plan, from the standard kinds and from the faults of `plans`.
+
+    Many of the faults target the same node or role, so that they interact.
+    """
 
     def __init__(self, plan: Plan, plans: Sequence[Plan], rng: Random) -> None:
         self._plan, self._rng = plan, rng
@@ -66,7 +70,7 @@ class FaultSampler:
             plan, {**plan_info.tunable_settings(plan), **plan.overrides}
         )
         self._system_durations_ms = [time / MS for time in times]
-        # by the clock: begin, end, every
+        # (start, end, period) in milliseconds of the last fault that was scheduled with `at`.
         self._last_fixed_schedule: tuple[float, float, float] | None = None
         self._focus_target, self._focus_probability = (
             rng.choice(_list_targets(system)),
@@ -88,7 +92,7 @@ class FaultSampler:
         ]
 
     def sample_any(self) -> ComponentSpec:
-        """A fault of any kind. One that a plan has mostly gets another schedule."""
+        """Sample a fault of any kind. Faults from base plans usually get a new schedule."""
         rng, kind = self._rng, self._rng.choice(self._kinds)
         if kind == "kill" and rng.random() < 0.2:
             return self.sample_triggered_kill()
@@ -104,8 +108,10 @@ class FaultSampler:
         return ComponentSpec(kind, options | self._sample_schedule())
 
     def sample_isolation(self) -> ComponentSpec:
-        """One node after another is out of reach, for so long that the others go on without it.
-        Clients still reach it."""
+        """Sample a fault that repeatedly isolates one node for long enough to cause a failover.
+
+        Clients can still reach a partitioned node.
+        """
         rng, system = self._rng, self._system
         if "partition" not in self._kinds:
             return self.sample_any()
@@ -133,13 +139,16 @@ class FaultSampler:
         return ComponentSpec(kind, {"targets": targets, **schedule})
 
     def sample_triggered_kill(self) -> ComponentSpec:
-        """A node is killed at a moment of its own or of another's. Or each node is killed in the
-        middle of whatever it seldom does, and is back in time for the next such moment."""
+        """Sample a kill fault that fires on a trigger.
+
+        One variant kills a node on an event at any node. The other kills each node during a rare
+        event, and restarts it in time for the next one.
+        """
         rng, (low, high) = self._rng, self._duration_range_ms
         if "kill" not in self._kinds:
             return self.sample_any()
         if (candidate_triggers := rare_triggers(self._system)) and rng.random() < 0.5:
-            # most often while it writes
+            # Favor the last trigger, which is on a disk write.
             trigger = rng.choice((*candidate_triggers, candidate_triggers[-1]))
             downtime = _format_ms(log_uniform(rng, low, 3 * low))
             return ComponentSpec(
@@ -154,15 +163,17 @@ class FaultSampler:
         )
 
     def sample_duplication(self) -> ComponentSpec:
-        """Some of all messages come again, perhaps when much has changed. This hinders nobody, so
-        it goes on beside all else."""
+        """Sample a fault that duplicates some messages on all links, possibly much later.
+
+        It does not block progress, so it lasts for the whole run.
+        """
         duplicate_delay = _format_ms(self._sample_duration_ms(1, 3000))
         return self._make_permanent_packet_fault(
             duplicate=0.1, duplicate_delay=duplicate_delay, clients=self._rng.random() < 0.5
         )
 
     def sample_slow_network(self) -> ComponentSpec:
-        """All links are slow and uneven, so that the other faults find messages on their way."""
+        """Sample a delay with jitter for all links, so that other faults hit messages in flight."""
         delay = log_uniform(self._rng, 2, max(3, min([80, *self._system_durations_ms])))
         return self._make_permanent_packet_fault(
             delay=_format_ms(delay), jitter=_format_ms(delay), clients=False
@@ -181,7 +192,7 @@ class FaultSampler:
             self._focus_target if is_focused else rng.choice([*_list_targets(system), *counts])
         )
         options: dict[str, Any] = {"targets": targets}
-        if counts and not is_focused and rng.random() < 0.5:  # another one each time
+        if counts and not is_focused and rng.random() < 0.5:  # Each injection picks one of the two.
             options["targets"] = rng.sample([*sorted(system.roles), *counts], 2)
         if name == "partition" and len(services) > 1 and rng.random() < 0.5:
             return ComponentSpec(
@@ -189,7 +200,8 @@ class FaultSampler:
             )
         if name == "partition":
             if targets == "all" or rng.random() < (0.2 if is_focused else 0.6):
-                grudges = [_sample_grudge(system, rng) for _ in range(5)]  # another one each time
+                # Each injection picks one.
+                grudges = [_sample_grudge(system, rng) for _ in range(5)]
                 with_role = [[[role, "one"]] for role in sorted(system.roles & {*LEADING_ROLES})]
                 options["targets"] = rng.choice(
                     (*WEIGHTED_PARTITION_SHAPES, *with_role, grudges[0], grudges, grudges)
@@ -202,11 +214,11 @@ class FaultSampler:
         return ComponentSpec(name, options | self._sample_schedule())
 
     def _sample_loss(self) -> dict[str, Any]:
-        """What can be done to the links of real processes on every machine: not all have netem."""
+        """Sample packet loss, the only packet fault that works in live runs without netem."""
         return {"loss": self._rng.choice((0.05, 0.3, 0.8))}
 
     def _sample_packet_options(self) -> dict[str, Any]:
-        """Links that are slow, lose most of what they carry, or bring it again much later."""
+        """Sample the options of a packet fault: delay, loss, late duplicates, or all three."""
         rng, delay, duplicate_delay = (
             self._rng,
             self._sample_duration_ms(1, 1000),
@@ -226,7 +238,7 @@ class FaultSampler:
         return {**options, "clients": rng.random() < 0.2}
 
     def _sample_schedule(self) -> dict[str, Any]:
-        """By chance, by the clock, or at a moment of the system's own."""
+        """Sample a fault's schedule: random intervals, fixed times, or a trigger."""
         rng, duration_ms = self._rng, self._sample_duration_ms(*self._duration_range_ms)
         mode = rng.choice(("interval", "at", "trigger"))
         if mode == "at" and self._last_fixed_schedule and rng.random() < 0.6:
@@ -257,7 +269,6 @@ class FaultSampler:
 
     def _sample_trigger(self, duration_ms: float) -> dict[str, Any]:
         rng, system = self._rng, self._system
-        # of one write
         fsync_time = parse_duration(
             self._plan.driver_options.get("fsync", serialize_duration(SimOptions().fsync))
         )
@@ -281,13 +292,16 @@ class FaultSampler:
         return {**trigger, "duration": _format_ms(duration_ms), **targets, **interval}
 
     def _sample_duration_ms(self, low: float, high: float) -> float:
-        """A time from `low` to about `high` ms, often next to one of the system's own."""
+        """Sample `low` to roughly `high` milliseconds, often near a duration of the system."""
         return boundary_values.sample_near_boundary(self._system_durations_ms, low, high, self._rng)
 
 
 def _sample_grudge(system: System, rng: Random) -> str | dict[str, list[str]]:
-    """Some nodes that do not hear some others, and mostly are not heard by them. Often these are
-    all the nodes; otherwise the rest hear both sides."""
+    """Sample a partition between two groups of nodes, which is usually symmetric.
+
+    The result maps each node to the nodes whose messages it drops. Nodes in neither group stay
+    connected to both. With fewer than two nodes, the result is the shape "one-way".
+    """
     nodes = [*system.nodes, *rng.choice(((), system.managers))]
     if len(nodes) < 2:
         return "one-way"

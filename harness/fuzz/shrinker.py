@@ -1,14 +1,16 @@
-"""A plan whose run shows something, made smaller as long as it still shows it.
+"""Shrink a failing plan to a smaller one that still reproduces the failure.
 
-The idea is delta debugging (Zeller and Hildebrandt 2002): leave something out, and run it again.
-But what is left out may change the timing of all that follows, so one miss proves little. Hence the
-ways to be smaller take turns, the one with the fewest misses first, and each is tried many times.
+This is delta debugging (Zeller and Hildebrandt 2002): remove something and run again. A removal can
+change the timing of everything after it, so one miss (a candidate that does not reproduce the
+failure) proves little. The passes therefore take turns, the one with the fewest misses first, and
+each is tried many times.
 
-1. Faults get their times and targets, and the run ends with its failure. This changes nothing that
-   came before it.
-2. The beginning goes, which makes all further runs cheaper.
-3. The plan lists its operations (`ops`), so that they stay as they are while faults go.
-4. Operations go, too. They are the last, since busy clients meet most moments.
+1. Give faults explicit times and targets, and end the run at the failure.
+2. Remove the start of the run, which makes all later attempts cheaper.
+3. List the operations in the plan (`ops`), so that they stay fixed while faults are removed.
+4. Remove operations. This comes last, because busy clients hit more race windows.
+
+Step 1 does not change anything that happens before the failure.
 """
 
 from __future__ import annotations
@@ -57,19 +59,25 @@ from weaklink.harness.plan.schema import (
 from weaklink.harness.runner import build, components, plan_info
 
 MIN_TIME_LIMIT = SECOND // 2
-MAX_SCHEDULE_CHOICES = 60  # that a plan may list, and still be read
-MAX_SCHEDULED_OPS = 3_000  # that a plan lists
+MAX_SCHEDULE_CHOICES = 60  # A plan that lists more is too long to read.
+MAX_SCHEDULED_OPS = 3_000  # The most operations that a plan may list.
 READ_OPS = ("read", "exists", "getData", "getChildren")
 MERGEABLE_FAULTS, MAX_MERGED_DURATION = ("partition", "packet", "pause", "kill"), 3 * SECOND
-WARMUP_TIME = SECOND  # before the first fault, for a cluster to come up
-FAILURE_SLACK = SECOND // 2  # after a failure: in the next run it may come later
-TIME_PHASE_END, FAULT_PHASE_END = 0.15, 0.4  # shares of the time by which steps 2 and 3 are over
+WARMUP_TIME = SECOND  # Time for the cluster to start before the first fault.
+FAILURE_SLACK = SECOND // 2  # Kept after a failure, which may occur later in the next run.
+TIME_PHASE_END, FAULT_PHASE_END = 0.15, 0.4  # Budget fractions at which steps 2 and 3 end.
 
 
 class FailingRun(Struct, frozen=True):
-    """A run that shows the failure, and how many `fault_count` took hold in it. Where that is known, the
-    failure was complete at the time `failure_time`, and the `counterexample` are the operations that prove it, by
-    their places among the history's calls."""
+    """A run that reproduces the failure.
+
+    Attributes:
+        plan: The plan that was run.
+        history: The recorded history.
+        fault_count: The number of faults that were applied.
+        failure_time: The time by which the failure had fully occurred, if known.
+        counterexample: The indexes in `history.calls` of the operations that prove the failure.
+    """
 
     plan: Plan
     history: History
@@ -79,27 +87,33 @@ class FailingRun(Struct, frozen=True):
 
     @property
     def op_count(self) -> int:
-        """All operations of clients, final reads included."""
+        """The number of client operations, including final reads."""
         return len(self.history.calls)
 
     @property
     def size(self) -> int:
-        """What is to become less. Half of the operations are worth as much as half of the faults,
-        until there are so few that one more hardly matters."""
+        """The cost that the shrinker minimizes.
+
+        Halving the operations is worth about as much as halving the faults, until few operations
+        remain.
+        """
         return (self.fault_count + 1) * (self.op_count + 20)
 
 
-# runs a plan; None where the failure is not in that run
+# Runs a plan. Returns None if the run does not reproduce the failure.
 Reproducer = Callable[[Plan], FailingRun | None]
-# a smaller plan, after so many misses
+# Proposes a smaller plan, given the best run and the pass's number of consecutive misses.
 ShrinkPass = Callable[[FailingRun, int, Random], Plan | None]
 
 
 def make_failing_run(
     plan: Plan, history: History, result: CheckResult | None, stop_time: Nanos | None
 ) -> FailingRun:
-    """A run with the `result` of the check that failed, or the time when a broken invariant
-    `stop_time` it."""
+    """Build a FailingRun, locating the failure in the history.
+
+    `result` is the result of the failed check, if any. `stop_time` is the time at which an
+    invariant violation stopped the run, if one did.
+    """
     fault_count = len(extract_applied_faults(plan, history))
     if result is None or not result.anomalies:
         log_time = result.quotes[0].time if result and result.quotes else stop_time
@@ -124,8 +138,12 @@ def make_failing_run(
 def shrink_run(
     original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
 ) -> FailingRun:
-    """The smallest run that was found before all of the time was `budget_used` (a share): with no more
-    faults than the `original`, and no more operations. The first itself, where none was found."""
+    """Return the smallest failing run that is found within the time budget.
+
+    The result has no more faults and no more operations than `original`, and is `original` itself
+    if no candidate reproduced the failure. `budget_used` returns the fraction of the budget that
+    has been spent.
+    """
     plan = replace(
         original.plan, description="", test_count=1, stop_on="", thresholds=NO_THRESHOLDS
     )
@@ -162,7 +180,7 @@ def shrink_run(
         shrinker.run_passes(passes, 1, lambda run: run.op_count <= MAX_SCHEDULED_OPS)
         shrinker.try_explicit_ops()
     previous_best = None
-    while budget_used() < 1 and shrinker.best is not previous_best:  # what missed before may do now
+    while budget_used() < 1 and shrinker.best is not previous_best:  # Retry earlier misses.
         previous_best = shrinker.best
         shrinker.run_passes(passes, 1, lambda run: False)
         shrinker.try_explicit_ops()
@@ -170,7 +188,7 @@ def shrink_run(
 
 
 class _Shrinker:
-    """Tries plans, and keeps the `best` run."""
+    """Tries candidate plans, and keeps the smallest failing run in `best`."""
 
     def __init__(
         self, original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
@@ -181,7 +199,7 @@ class _Shrinker:
         self._tried: set[int] = set()
 
     def try_plans(self, *plans: Plan | None) -> bool:
-        """Try these until one is no larger than the best; whether one was."""
+        """Run `plans` until one fails and is no larger than `best`; return whether one did."""
         for plan in filter(None, plans):
             self._tried.add(hash(repr(plan)))
             run, original = self._reproduce(plan), self._original
@@ -198,7 +216,7 @@ class _Shrinker:
         return False
 
     def try_explicit_ops(self) -> None:
-        """Go on with a plan that lists the operations of the best run, if it shows the same."""
+        """Try a plan that lists the operations of the best run explicitly."""
         if (
             self.best.plan.ops is None
             and self._budget_used() < 1
@@ -214,9 +232,12 @@ class _Shrinker:
         budget_limit: float,
         is_done: Callable[[FailingRun], bool],
     ) -> None:
-        """Let the ways take turns until that share of the time is spent, or until each has missed
-        many times in a row: the more, the larger the run still is."""
-        # which is cheaper on a small run
+        """Run the passes in turn until `is_done` holds or the fraction `budget_limit` is spent.
+
+        Also stop once every pass has missed many times in a row. Larger runs are allowed more
+        misses.
+        """
+        # Delay `_simplify_config`, which is cheaper once the run is small.
         misses = {shrink_pass: 8 * (shrink_pass is _simplify_config) for shrink_pass in passes}
         while self._budget_used() < budget_limit and not is_done(self.best):
             shrink_pass = min(passes, key=misses.__getitem__)
@@ -229,6 +250,7 @@ class _Shrinker:
 
 
 def _is_short(run: FailingRun) -> bool:
+    """Return whether the run is too short and simple to benefit from step 2."""
     plan = run.plan
     return (
         plan.time_limit <= 2 * SECOND
@@ -238,8 +260,10 @@ def _is_short(run: FailingRun) -> bool:
 
 
 def _perturb_randomness(plan: Plan, rng: Random) -> Plan:
-    """The plan with another seed; or a little later, so that the same node leads at first, and the
-    same clocks are off."""
+    """Vary a plan that was already tried, by changing its seed or delaying its events slightly.
+
+    A delay keeps the initial leader and the clock offsets, which a new seed would change.
+    """
     plan = _enable_reseeding(_duplicate_all_messages(plan) if rng.random() < 0.5 else plan)
     if rng.random() < 0.3 or not (plan.ops or any("at" in fault.options for fault in plan.nemesis)):
         return replace(plan, seed=plan.seed + rng.randrange(1, 1000))
@@ -248,7 +272,7 @@ def _perturb_randomness(plan: Plan, rng: Random) -> Plan:
 
 
 def _duplicate_all_messages(plan: Plan) -> Plan:
-    """Where some messages come twice, now all do: so also the one that matters."""
+    """Make each duplication fault duplicate every message, including the one that matters."""
     faults = (
         ComponentSpec(fault.name, {**fault.options, "duplicate": 1})
         if fault.options.get("duplicate")
@@ -264,8 +288,11 @@ def shrink_schedule_choices(
     reproduce: Callable[[Plan], object],
     has_time_left: Callable[[], bool],
 ) -> Plan:
-    """The plan of simulated programs with a list of the choices that it takes, of those that its
-    run has `choices`: all others are ordinary. The plan itself, where too many are left."""
+    """Return a process-sim plan that lists only the schedule choices needed for the failure.
+
+    `choices` are those of the failing run. Choices that are not listed take their default. If more
+    than MAX_SCHEDULE_CHOICES remain, return `plan` unchanged.
+    """
     options = {
         name: value for name, value in plan.driver_options.items() if name != "schedule_depth"
     }
@@ -287,7 +314,7 @@ def shrink_schedule_choices(
     size = len(remaining)
     while size > 1 and has_time_left():
         size, names = (size + 1) // 2, list(remaining)
-        for start in reversed(range(0, len(names), size)):  # what comes last changes least
+        for start in reversed(range(0, len(names), size)):  # Later choices affect less of the run.
             if len(chunk := set(names[start : start + size])) < len(remaining):
                 try_removing(chunk)
         size = min(size, len(remaining))
@@ -299,7 +326,7 @@ def shrink_schedule_choices(
 
 
 def describe_removals(original: Plan, shrunk_plan: Plan) -> tuple[str, ...]:
-    """In words, what a plan has that a smaller one does without."""
+    """Describe what shrinking removed, in phrases such as "2 of 3 kill faults"."""
     old_counts, new_counts = (
         Counter(fault.name for fault in p.nemesis) for p in (original, shrunk_plan)
     )
@@ -320,16 +347,16 @@ def describe_removals(original: Plan, shrunk_plan: Plan) -> tuple[str, ...]:
     return (*removals, *(f"the option {name}" for name in sorted(options)))
 
 
-# Ways to be smaller. Each begins with its boldest step.
+# Shrink passes. Each tries its largest reduction first, and returns None if it has no candidate.
 
 
 def _removal_fraction(misses: int) -> float:
-    """How much to leave out."""
+    """Return the fraction to remove after this many consecutive misses."""
     return (0.9, 0.5, 0.75, 0.25, 0.5, 0.1)[misses % 6]
 
 
 def _truncate_after_failure(run: FailingRun, slack: Nanos) -> Plan | None:
-    """Without what came after the failure."""
+    """Return the plan cut off `slack` after the failure, or None if that changes nothing."""
     if run.failure_time is None or run.failure_time >= run.plan.time_limit:
         return None
     truncated = _truncate_plan(
@@ -345,20 +372,20 @@ def _truncate_plan(plan: Plan, limit: Nanos) -> Plan:
 
 
 def _trim_end(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """With an earlier end."""
+    """Propose a plan that ends earlier."""
     plan = run.plan
     if not misses and (
         truncated := _truncate_after_failure(run, FAILURE_SLACK if plan.ops is None else 0)
     ):
         return truncated
     if run.failure_time is not None and run.failure_time < plan.time_limit and plan.nemesis:
-        return None  # the run is no longer than its failure takes
+        return None  # The failure needs the whole run.
     limit = _floor_to_ms(round(plan.time_limit * (1 - _removal_fraction(misses))))
     return _truncate_plan(plan, limit) if limit >= MIN_TIME_LIMIT else None
 
 
 def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Without the beginning: one of the last faults is now the first, and comes soon."""
+    """Propose a plan without the start of the run, so that a late event follows the warm-up."""
     plan = run.plan
     end = _failure_time(run)
     event_times = {
@@ -391,7 +418,7 @@ def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """With lower thresholds, so that fewer operations lead to a snapshot; and so with fewer."""
+    """Propose a plan with lower thresholds, and fewer operations to reach them."""
     plan, lowered = run.plan, sample_low_thresholds(_find_reachable_thresholds(run), rng)
     if not lowered:
         return None
@@ -401,7 +428,7 @@ def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _find_reachable_thresholds(run: FailingRun) -> dict[str, int]:
-    """The system's thresholds that can be lower, and that the run may have reached."""
+    """Return the thresholds that can be lowered and that the run may have reached."""
     settings = {**plan_info.tunable_settings(run.plan), **run.plan.overrides}
     counts = {
         name: value
@@ -412,28 +439,30 @@ def _find_reachable_thresholds(run: FailingRun) -> dict[str, int]:
 
 
 class _ProbabilisticDeletion:
-    """Leaves out some of a plan's faults or `ops`, and learns from each miss which are needed
-    (Wang and others, "Probabilistic Delta Debugging", 2021). `odds` guesses at first how likely
-    each is to be needed."""
+    """A pass that deletes faults or ops, and learns from each miss which ones are needed.
+
+    See Wang et al., "Probabilistic Delta Debugging" (2021). `field` names the plan's list to
+    shrink. `estimate_priors` returns the initial probability that each of its items is needed.
+    """
 
     def __init__(self, field: str, estimate_priors: Callable[[FailingRun], list[float]]) -> None:
         self._field, self._estimate_priors = field, estimate_priors
         self._posteriors: dict[str, float] = {}
-        self._last_deleted: dict[str, float] = {}  # what was left out, with its odds
+        self._last_deleted: dict[str, float] = {}  # Each item's probability of being needed.
 
     def __call__(self, run: FailingRun, misses: int, rng: Random) -> Plan | None:
         items = getattr(run.plan, self._field)
         if not items:
             return None
         names = [repr(item) for item in items]
-        if self._last_deleted and self._last_deleted.keys() <= {*names}:  # so one of them is needed
+        if self._last_deleted and self._last_deleted.keys() <= {*names}:  # The last attempt missed.
             p_any_needed = 1 - prod(1 - p_needed for p_needed in self._last_deleted.values())
             self._posteriors |= {
                 name: p_needed / p_any_needed for name, p_needed in self._last_deleted.items()
             }
         priors = self._estimate_priors(run)
         p_needed = [self._posteriors.get(*pair) for pair in zip(names, priors, strict=True)]
-        if min(p_needed) > 0.99:  # but chance may have been against us
+        if min(p_needed) > 0.99:  # The misses may have been due to timing, so start over.
             self._posteriors.clear()
             p_needed = priors
         order = sorted(range(len(items)), key=p_needed.__getitem__)
@@ -446,7 +475,7 @@ class _ProbabilisticDeletion:
 
 
 def _estimate_fault_priors(run: FailingRun) -> list[float]:
-    """The nearer a fault is to the failure, the more likely it is needed."""
+    """Estimate the probability that each fault is needed, favoring those near the failure."""
     end = _failure_time(run)
     gaps = [
         max(0, end - _fault_end(fault)) if "at" in fault.options else 0
@@ -456,7 +485,11 @@ def _estimate_fault_priors(run: FailingRun) -> list[float]:
 
 
 def _estimate_op_priors(run: FailingRun) -> list[float]:
-    """The core is needed; after that, rather what has its key, and what is no read."""
+    """Estimate the probability that each listed operation is needed.
+
+    Operations in the counterexample almost certainly are. Of the others, those on the same keys and
+    those that are not reads are more likely.
+    """
     ops, counterexample = run.plan.ops or (), _find_counterexample_ops(run)
     keys = [ops[i].key for i in counterexample]
     weights = [(5 if op.key in keys else 1) * (1 if op.f in READ_OPS else 3) for op in ops]
@@ -472,8 +505,11 @@ def _normalize_weights(weights: Sequence[float], expected_count: float) -> list[
 
 
 def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """With one longer fault in place of several of its kind. Only for cores, and only as long as
-    `fuzz` might draw it: a program may promise less during a longer fault."""
+    """Propose a plan with one longer fault in place of several faults of the same kind.
+
+    This applies only to the `sim` driver, and only up to durations that the fuzzer could generate,
+    because a program may guarantee less during a longer fault.
+    """
     faults = run.plan.nemesis
     timed = [f for f in faults if f.name in MERGEABLE_FAULTS and "at" in f.options]
     kinds = Counter(fault.name for fault in timed)
@@ -500,12 +536,13 @@ def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _stabilize_randomness(run: FailingRun, misses: int, rng: Random) -> Plan | None:
+    """Propose the plan with periodic reseeding enabled, or None if that changes nothing."""
     plan = _enable_reseeding(run.plan)
     return None if plan == run.plan else _round_times(plan)
 
 
 def _enable_reseeding(plan: Plan) -> Plan:
-    """A plan of simulated cores in which a change at one time leaves later chance as it is."""
+    """Make a `sim` plan reseed periodically, so that a change does not affect later randomness."""
     return (
         replace(plan, driver_options={**RESEED_OPTIONS, **plan.driver_options})
         if plan_info.driver_kind(plan) is DriverKind.SIM
@@ -514,7 +551,7 @@ def _enable_reseeding(plan: Plan) -> Plan:
 
 
 def _lower_rate(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """At a lower rate, where the operations cannot be listed."""
+    """Propose a lower request rate for a plan that does not list its operations."""
     plan = run.plan
     rate = min(plan.rate or inf, run.op_count * SECOND / plan.time_limit)
     if plan.ops is not None or rate <= 1:
@@ -523,16 +560,19 @@ def _lower_rate(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """One of the plans that are easier to read."""
+    """Propose the next plan from `_generate_simpler_plans`, if it is runnable."""
     plans = [plan for plan in _generate_simpler_plans(run.plan) if plan != run.plan]
     plan = plans[misses % len(plans)] if plans else None
     return plan if plan and build.is_runnable(plan) else None
 
 
 def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
-    """Times in whole ms, fewer clients and nodes, and settings, links, disks and readers as they
-    are by themselves. What else the plan gives to system and workload stays: the promise may rest
-    on it."""
+    """Yield variants of `plan` that are easier to read.
+
+    They round times to milliseconds, use fewer keys, clients or nodes, or reset options to their
+    defaults. System options and non-fuzzable workload options are kept, because the guarantees may
+    depend on them.
+    """
     workload = plan.workload
     fuzzable = sorted(workload.options.keys() & FUZZABLE_WORKLOAD_OPTIONS - {"keys"})
     yield _round_times(plan)
@@ -544,7 +584,7 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
     )
     for names in dict.fromkeys((tuple(plan.overrides), *((name,) for name in plan.overrides))):
         yield replace(plan, overrides=_omit_keys(plan.overrides, *names))
-    if _has_explicit_ops(plan):  # so these have no say
+    if _has_explicit_ops(plan):  # These options then have no effect.
         yield replace(
             plan,
             workload=ComponentSpec(workload.name, _omit_keys(workload.options, *fuzzable)),
@@ -575,11 +615,11 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
         )
 
 
-# Times
+# Time helpers.
 
 
 def _failure_time(run: FailingRun) -> Nanos:
-    """When the failure was there, or else the clients' time was over."""
+    """Return the time of the failure, or the time limit if the failure is later or has no time."""
     return min(run.plan.time_limit, run.failure_time or run.plan.time_limit)
 
 
@@ -600,11 +640,12 @@ def _round_times(plan: Plan) -> Plan:
 
 
 def _shift_times(plan: Plan, offset: Nanos, earliest: Nanos = 0) -> Plan:
+    """Shift all faults and operations by `offset`, but not back past `earliest`."""
     return _map_times(plan, lambda time: max(min(time, earliest), time + offset))
 
 
 def _map_times(plan: Plan, map_time: Callable[[Nanos], Nanos]) -> Plan:
-    """The plan with each time of its faults and operations changed."""
+    """Return the plan with `map_time` applied to the times of its faults and operations."""
 
     def retime_fault(fault: ComponentSpec) -> ComponentSpec:
         at = map_time(_fault_start(fault))
@@ -631,12 +672,15 @@ def _omit_keys(options: Mapping[str, Any], *names: str) -> dict[str, Any]:
     return {name: value for name, value in options.items() if name not in names}
 
 
-# Operations as they came.
+# Explicit operations.
 
 
 def _make_ops_explicit(run: FailingRun) -> Plan | None:
-    """The plan with the operations of its run. Where the workload allows it they are spelled out,
-    the final reads among them; otherwise only their times are listed."""
+    """Return a plan that lists the run's operations, or None if there are too many.
+
+    If the workload supports it, the operations are listed in full, including final reads. Otherwise
+    only their times are listed.
+    """
     plan, invoked = run.plan, [call.invoke for call in run.history.calls]
     if len(invoked) > MAX_SCHEDULED_OPS:
         return None
@@ -661,7 +705,10 @@ def _has_explicit_ops(plan: Plan) -> bool:
 
 
 def _find_counterexample_ops(run: FailingRun) -> set[int]:
-    """The places of the core among the plan's `ops`. Each client takes its own in their order."""
+    """Return the indexes in `plan.ops` of the counterexample's operations.
+
+    This relies on each client executing its operations in the listed order.
+    """
     plan, indexes = run.plan, set()
     pending: dict[int | None, deque[int]] = defaultdict(deque)
     for i, op in enumerate(plan.ops or ()):
@@ -678,19 +725,21 @@ def _client_index(plan: Plan, op: Op) -> int:
     return int(op.process) % plan.concurrency
 
 
-# Faults as they came.
+# Explicit faults.
 
 
 def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec, ...]:
-    """The faults that took hold, each with its time and its targets instead of chance: nodes, or
-    the role that was drawn, if one node has it. In the simulator they give the same history, so
-    that also what is rare is there again."""
+    """Return the faults that were applied in `history`, each with an explicit time and targets.
+
+    Targets are nodes, or the chosen role if it is a leader role. In simulation, these faults
+    produce the same history as the original random schedule, so rare failures are preserved.
+    """
     entries = dict(zip(list_package_names(plan), plan.nemesis, strict=True))
     faults: list[tuple[Nanos, ComponentSpec]] = []
-    active: dict[str, tuple[Nanos, Nanos, dict[str, Any]]] = {}  # by package: asked, done, options
+    active: dict[str, tuple[Nanos, Nanos, dict[str, Any]]] = {}  # (invoked, applied, options)
     invoke_times: dict[str, Nanos] = {}
-    requested_targets: dict[str, Any] = {}  # the target that was drawn
-    trigger_times: dict[str, Nanos | None] = {}  # the moment that it has waited for
+    requested_targets: dict[str, Any] = {}  # The target spec that was chosen.
+    trigger_times: dict[str, Nanos | None] = {}  # When the fault's trigger occurred.
     for op in history.ops:
         if op.process != "nemesis" or not isinstance(op.value, dict):
             continue
@@ -700,7 +749,7 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
             trigger_times[name] = op.value.get("moment_at")
         elif state == "installed" and name in entries:
             start = invoke_times.get(name, op.time)
-            if name in active:  # whose end found nothing to undo
+            if name in active:  # The previous stop had nothing to heal.
                 faults.append(_make_explicit_fault(entries[name], active.pop(name), start))
             requested = requested_targets.get(name)
             targets = (
@@ -729,6 +778,10 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
 def _make_explicit_fault(
     entry: ComponentSpec, injection: tuple[Nanos, Nanos, dict[str, Any]], end: Nanos
 ) -> tuple[Nanos, ComponentSpec]:
+    """Return `(start time, fault)` for one injection of `entry` that ends at `end`.
+
+    `injection` is `(time invoked, time applied, target and trigger options)`.
+    """
     invoked_at, applied_at, targets = injection
     times = {
         "at": serialize_duration(invoked_at),
@@ -741,8 +794,11 @@ def _make_explicit_fault(
 
 
 def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, Any]:
-    """A fault that has waited for a program's log or file waits for it again, but only once. No
-    fixed time falls between two lines of a program."""
+    """Return options that make a log or file trigger fire once, at the same event as before.
+
+    Such a fault keeps its trigger, because no fixed time falls between two statements of a
+    simulated program. For other faults, the result is empty.
+    """
     if trigger_time is None or not any(
         trigger_verb(trigger) in PROGRAM_VERBS for trigger in parse_triggers(entry.options)
     ):
@@ -752,12 +808,12 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
         for name, value in entry.options.items()
         if name in ("trigger", "trigger_delay", "duration")
     }
-    # it may come a nanosecond sooner
+    # The trigger may occur a nanosecond earlier in the next run.
     return {**options, "not_before": serialize_duration(max(0, trigger_time - US))}
 
 
 def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, Any]:
-    """The nodes that were hit; of links that were cut one way, who heard whom no more."""
+    """Return a `targets` option for the nodes that a fault hit or the links it blocked."""
     if "links" in entry.options:
         return {}
     if blocked := report.get("blocked"):

@@ -1,4 +1,4 @@
-"""Generators: what to do next, as immutable values put together from small ones.
+"""Generators: immutable, composable values that decide which operation comes next.
 
     phases(
         time_limit(20 * SECOND, any(clients(stagger(10 * MS, mix([read, write], rng), rng)),
@@ -8,8 +8,8 @@
         clients(final_reads),
     )
 
-The words are Jepsen's. What counts as a generator: an Op (once), a function of the context (called
-for each op), an iterable (one element after another), None (the end).
+The names follow Jepsen's `jepsen.generator`. The combinators also accept an Op (emitted once), a
+function of the context (called for each op), an iterable (each element in turn) and None (no ops).
 """
 
 from weaklink.harness.generator.base import (
@@ -74,17 +74,17 @@ from weaklink.harness.generator.transforms import (
 
 
 def concat(*sources: GeneratorLike) -> Generator:
-    """Each source after the one before has no more ops (which may still be open)."""
+    """Run each source once the previous one is exhausted, even if its ops are still pending."""
     return sequence(sources)
 
 
 def phases(*sources: GeneratorLike) -> Generator:
-    """Each source after all ops of the one before have completed."""
+    """Run each source once all ops of the previous one have completed."""
     return sequence([synchronize(source) for source in sources])
 
 
 def then(first: GeneratorLike, second: GeneratorLike) -> Generator:
-    """`first`, and after all its ops have completed `second`."""
+    """Run `first`, wait for all its ops to complete, and then run `second`."""
     return sequence([first, synchronize(second)])
 
 

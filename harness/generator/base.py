@@ -1,4 +1,4 @@
-"""A generator says which operation comes next: its contract, and the values that count as one."""
+"""The Generator protocol, and the conversion of plain values to generators."""
 
 from __future__ import annotations
 
@@ -11,18 +11,25 @@ from msgspec.structs import replace
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, Op, ProcessId
 
-FOREVER: Nanos = 1 << 62  # pending until something happens, not until a time
-LOG = "log"  # the type of a line for the run's log, which is no operation
+FOREVER: Nanos = 1 << 62  # As a wake-up time: wait for an event, with no deadline.
+LOG = "log"  # The op type of a log message, which is not recorded in the history.
 
-GOLDEN_RATIO_HASH = 0x9E3779B1  # 2**32 over the golden ratio: its multiples spread evenly
+GOLDEN_RATIO_HASH = 0x9E3779B1  # 2**32 divided by the golden ratio; its multiples spread evenly.
 
 
 class Context(Struct, frozen=True, gc=False):
-    """What a generator sees: the time, who is free, the index of the next line, and as `client_op_count` how
-    many operations clients have begun.
+    """The state of the run that a generator can see.
 
-    Threads are bits, so that restricting a context is one `&`: bit 0 is the nemesis, bit t + 1 is
-    client thread t. `processes[bit]` is the process a thread runs now.
+    Sets of threads are bit masks, so that restricting a context takes one `&`. Bit 0 is the
+    nemesis, and bit t + 1 is client thread t.
+
+    Attributes:
+        time: The current time.
+        free: The threads that have no pending operation.
+        all: All threads that the generator may use.
+        processes: The process that each thread currently runs, indexed by bit.
+        index: The history index of the next op.
+        client_op_count: The number of operations that clients have invoked so far.
     """
 
     time: Nanos
@@ -33,26 +40,27 @@ class Context(Struct, frozen=True, gc=False):
     client_op_count: int = 0
 
     def pick_index(self, n: int) -> int:
-        """A number from 0 to n - 1, each equally often as the history grows; one context always
-        gives one number."""
+        """Return a deterministic, evenly distributed index in `range(n)`."""
         return ((self.index * GOLDEN_RATIO_HASH & 0xFFFFFFFF) * n) >> 32
 
     def restrict(self, mask: int) -> Context:
-        """This context restricted to the threads of `mask`."""
+        """Return this context restricted to the threads in `mask`."""
         free, all_ = self.free & mask, self.all & mask
         return Context(self.time, free, all_, self.processes, self.index, self.client_op_count)
 
     def thread_bit(self, process: ProcessId) -> int:
-        """The place of the thread that runs (or ran) this process: 0 for the nemesis."""
+        """Return the bit index of the thread that runs or ran `process`; 0 is the nemesis."""
         if isinstance(process, str):
             return 0
         return process % (len(self.processes) - 1) + 1
 
 
 class Pending(Struct, frozen=True, gc=False):
-    """Nothing now: ask again at `at`, or sooner if something happens.
+    """A generator's result when it has no op to emit yet.
 
-    `is_firm`: whatever happens that changes no generator, nothing comes before `at`.
+    Attributes:
+        at: When to poll the generator again, unless an event occurs first.
+        is_firm: If true, there is no op before `at` unless an event changes the generator.
     """
 
     at: Nanos = FOREVER
@@ -63,38 +71,41 @@ PENDING = Pending()
 
 
 class Generator(Protocol):
-    """Immutable: asking changes nothing, and what it has become is part of the answer.
+    """An immutable source of operations. Its methods return the generator's next state.
 
-    An op that is returned is for now (`time` is the context's, `process` a free one), so nothing is
-    ever made on speculation and thrown away. A generator that waits for a time says which.
+    A returned op is invoked immediately: its time is the context's, and its process is free. Ops
+    are therefore never created speculatively and discarded. A generator that waits for a time
+    returns that time in a Pending.
     """
 
     @property
     def wants_events(self) -> bool:
-        """Whether `update` can change it now; where not, nobody calls that."""
+        """Whether `update` can currently change this generator. If not, callers skip it."""
         ...
 
     def op(self, ctx: Context) -> GeneratorStep:
-        """The next op, or Pending, with the generator that goes on from there; None at the end."""
+        """Return `(op or Pending, next generator)`, or None if this generator is exhausted."""
         ...
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        """The generator after an op (of any process) was invoked or completed."""
+        """Return the next generator after `event`, an invocation or completion by any process."""
         ...
 
 
 GeneratorStep = tuple[Op | Pending, Generator] | None
-# a Generator, an Op, a function of the context, an iterable of sources, or None
+# A Generator, an Op, a function of the context, an iterable of these, or None.
 GeneratorLike = Any
 
 
 def to_generator(source: GeneratorLike) -> Generator:
-    """What counts as a generator, as one.
+    """Convert a generator-like value to a Generator.
 
-    An Op is emitted once. A function is called with the context for each op until it returns None;
-    it may also return a source, which is then exhausted first. Since every op it makes is taken, it
-    may count or draw at random. An iterable is its elements one after another (and may be endless).
-    None is the end.
+    An Op is emitted once. An iterable, which may be infinite, yields its elements in turn. None
+    yields nothing.
+
+    A function is called with the context for each op, until it returns None. If it returns a
+    generator-like value, that is exhausted before the next call. Every op that the function creates
+    is used, so it may keep a counter or use randomness.
     """
     if source is None:
         return NOTHING
@@ -110,8 +121,11 @@ def to_generator(source: GeneratorLike) -> Generator:
 
 
 class LazyList:
-    """A linked list of what an iterator gives, each item taken from it once: positions in it are
-    immutable, so a generator can hold one and be asked twice."""
+    """A node of a linked list that consumes an iterator lazily.
+
+    Each item is taken from the iterator once, so a generator can hold a node and be polled
+    repeatedly with the same result.
+    """
 
     __slots__ = ("_next", "_source", "item")
 
@@ -122,7 +136,7 @@ class LazyList:
 
     @classmethod
     def from_iterable(cls, items: Iterable[Any]) -> LazyList | None:
-        """The first position, or None if there is no item."""
+        """Return the first node, or None if `items` is empty."""
         source = iter(items)
         for item in source:
             return cls(item, source)
@@ -130,7 +144,7 @@ class LazyList:
 
     @property
     def next(self) -> LazyList | None:
-        """The position after this one, or None at the end."""
+        """The next node, or None at the end."""
         if self._source is not None:
             for item in self._source:
                 self._next = LazyList(item, self._source)
@@ -140,7 +154,10 @@ class LazyList:
 
 
 def fill_in_op(op: Op, ctx: Context) -> Op | None:
-    """The op as invoked now by a free process (its own, if it names one); None if none is free."""
+    """Return `op` as an invocation at the current time by a free process, or None if none is free.
+
+    If `op` names a process, only that process may invoke it.
+    """
     free = ctx.free
     if not free:
         return None
@@ -157,7 +174,7 @@ def fill_in_op(op: Op, ctx: Context) -> Op | None:
         bit = ctx.thread_bit(process)
         if not free >> bit & 1 or ctx.processes[bit] != process:
             return None
-    kind = INVOKE if bit else INFO  # the nemesis's ops are info both times
+    kind = INVOKE if bit else INFO  # Nemesis invocations and completions both have type info.
     if op.type == LOG:
         kind = LOG
     return Op(
@@ -176,7 +193,7 @@ def fill_in_op(op: Op, ctx: Context) -> Op | None:
 
 
 class IgnoresEvents(Struct, frozen=True):
-    """A generator that no event changes."""
+    """Base class for generators that events do not affect."""
 
     wants_events = False
 
@@ -185,7 +202,7 @@ class IgnoresEvents(Struct, frozen=True):
 
 
 class WrapperGenerator(Struct, frozen=True):
-    """A generator around another, which is all that events change."""
+    """Base class for generators that wrap one generator and forward events to it."""
 
     inner: Generator
 
@@ -199,13 +216,13 @@ class WrapperGenerator(Struct, frozen=True):
 
 
 class CompositeGenerator(Struct, frozen=True):
-    """A generator that chooses among several, which are all that events change."""
+    """Base class for generators that choose among several generators and forward events to them."""
 
     inner: tuple[Generator, ...]
 
     @property
     def wants_events(self) -> bool:
-        for g in self.inner:  # asked for every event, and `any` takes longer
+        for g in self.inner:  # Hot path: a loop is faster than `any`.
             if g.wants_events:
                 return True
         return False
@@ -226,7 +243,7 @@ NOTHING = EmptyGenerator()
 
 
 class SingleOpGenerator(IgnoresEvents, frozen=True):
-    """One op, not before the time it names (if it names one)."""
+    """Emits one op, no earlier than the op's time if it has one."""
 
     invocation: Op
 
@@ -238,13 +255,13 @@ class SingleOpGenerator(IgnoresEvents, frozen=True):
 
 
 class FunctionGenerator(IgnoresEvents, frozen=True):
-    """A function of the context, called for each op until it returns None."""
+    """Calls a function of the context for each op, until it returns None."""
 
     function: Callable[[Context], GeneratorLike]
 
     def op(self, ctx: Context) -> GeneratorStep:
         if not ctx.free:
-            return PENDING, self  # a function may draw at random: do not waste what it makes
+            return PENDING, self  # Do not call the function for an op that cannot be used.
         result = self.function(ctx)
         if result is None:
             return None
@@ -259,7 +276,7 @@ class SequenceGenerator(Struct, frozen=True):
     """Emits the ops of one generator after another."""
 
     current: Generator
-    rest: LazyList | None  # of sources
+    rest: LazyList | None  # The remaining sources.
 
     @property
     def wants_events(self) -> bool:
@@ -284,13 +301,13 @@ class SequenceGenerator(Struct, frozen=True):
 
 
 def sequence(sources: Iterable[GeneratorLike]) -> Generator:
-    """Each source in turn, the next when one is exhausted."""
+    """Emit the ops of each source in turn, moving on when one is exhausted."""
     first = LazyList.from_iterable(sources)
     return NOTHING if first is None else SequenceGenerator(to_generator(first.item), first.next)
 
 
 def bit_indices(mask: int) -> list[int]:
-    """The places of the bits that are set, lowest first."""
+    """Return the indexes of the set bits in ascending order."""
     indices = []
     while mask:
         lowest_bit = mask & -mask
@@ -300,7 +317,7 @@ def bit_indices(mask: int) -> list[int]:
 
 
 def thread_mask(threads: Iterable[int | str]) -> int:
-    """The bits of threads by name."""
+    """Return the bit mask for `threads`, which are client thread numbers or NEMESIS."""
     mask = 0
     for thread in threads:
         mask |= 1 if thread == NEMESIS else 1 << (int(thread) + 1)

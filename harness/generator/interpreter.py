@@ -1,4 +1,4 @@
-"""The interpreter: a generator's ops to commands, completions to a history. Pure."""
+"""The interpreter, which turns generated ops into driver commands and records the history."""
 
 from __future__ import annotations
 
@@ -29,11 +29,12 @@ _NEMESIS_COMPLETION_TYPES = (INFO,)
 
 
 class Interpreter:
-    """Asks a generator what to do and records what was done. It is a driver's `Steps`.
+    """Polls a generator for operations, and records their invocations and completions.
 
-    `record` is given each line of the history in order, with its index and time. `tell` is given
-    the lines of `generator.log`. Raises AssertionError where a completion is not of the op that is
-    open: that is a bug of ours.
+    The driver calls its methods, and executes the commands that they return. `record` receives each
+    op of the history in order, with its index and time set. `log` receives the messages of
+    `generator.log`. A completion that does not match the pending invocation is a harness bug, and
+    raises AssertionError.
     """
 
     def __init__(
@@ -58,17 +59,17 @@ class Interpreter:
         self._is_wait_firm = self._started = False
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
-        """The first commands, once the cluster is ready."""
+        """Return the first commands. Call this once the cluster is ready."""
         self._started = True
         return self._next_commands(now)
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
-        """Ask the generator again, since the time of the last Wake has come."""
+        """Poll the generator again, because the time of the last WakeCommand has been reached."""
         self._wake_at = FOREVER
         return self._next_commands(now)
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """Take the completion of an operation of a client or the nemesis."""
+        """Record the completion of a client or nemesis operation, and return the next commands."""
         now = self._now = max(now, self._now)
         process = op.process
         bit = 0 if isinstance(process, str) else process % self._concurrency + 1
@@ -84,12 +85,15 @@ class Interpreter:
         if previous.wants_events:
             self._generator = previous.update(self._context(now), event)
         if self._is_wait_firm and self._generator is previous:
-            return ()  # the generator has said that it waits for a time, whatever happens
+            return ()  # The generator is waiting for a fixed time.
         return self._next_commands(now)
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """Take a line that completes nothing. The generator hears what nodes say of themselves, and
-        may have waited for it; what they begin (f "state") is only heard."""
+        """Record an observation, such as a role change, and return the next commands.
+
+        Reports from nodes are passed to the generator, which may be waiting for them. Triggers (f
+        "state") are passed on but not recorded.
+        """
         now = self._now = max(now, self._now)
         event = _with_index_and_time(op, self._index, now)
         if op.f != "state":
@@ -103,14 +107,18 @@ class Interpreter:
 
     def _validate_completion(self, op: Op, bit: int) -> None:
         invocation = self._pending_ops[bit]
-        assert invocation is not None and invocation.process == op.process, f"no open op of {op}"
-        assert invocation.f == op.f and invocation.key == op.key, f"{op} completes {invocation}"
+        assert invocation is not None and invocation.process == op.process, (
+            f"no pending invocation matches {op}"
+        )
+        assert invocation.f == op.f and invocation.key == op.key, (
+            f"{op} does not match its invocation {invocation}"
+        )
         assert op.type in (_CLIENT_COMPLETION_TYPES if bit else _NEMESIS_COMPLETION_TYPES), (
-            f"{op} is no completion"
+            f"{op} is not a completion"
         )
 
     def _retire_process(self, bit: int) -> None:
-        """Give a thread a new process, since nobody knows the outcome of the old one's op."""
+        """Give a thread a new process, because the old one's operation is indeterminate."""
         processes = list(self._processes)
         old = processes[bit]
         assert isinstance(old, int)
@@ -123,7 +131,7 @@ class Interpreter:
         )
 
     def _next_commands(self, now: Nanos) -> Sequence[DriverCommand]:
-        """The commands for all ops that can begin now, and for when to ask again."""
+        """Return commands for all ops that can start now, and for the next wake-up."""
         now = self._now = max(now, self._now)
         commands: list[DriverCommand] = []
         self._is_wait_firm = False
@@ -147,7 +155,7 @@ class Interpreter:
             self._wake_at = at
             commands.append(WakeCommand(at))
         assert at < FOREVER or commands or self._free != self._all, (
-            f"nothing is open, and the generator waits for ever: {self._generator}"
+            f"the generator waits forever although no operation is pending: {self._generator}"
         )
 
     def _invoke(self, op: Op, now: Nanos, commands: list[DriverCommand]) -> None:
@@ -158,7 +166,9 @@ class Interpreter:
             op = _with_index_and_time(op, self._index, now)
         process = op.process
         bit = 0 if isinstance(process, str) else process % self._concurrency + 1
-        assert self._free >> bit & 1 and self._processes[bit] == process, f"{op}: not free"
+        assert self._free >> bit & 1 and self._processes[bit] == process, (
+            f"the process of {op} is not free"
+        )
         self._index += 1
         self._record(op)
         self._pending_ops[bit] = op
@@ -170,7 +180,6 @@ class Interpreter:
 
 
 def _with_index_and_time(op: Op, index: int, time: Nanos) -> Op:
-    """The op as a line of the history, with this index and time."""
     return Op(
         index,
         time,

@@ -1,8 +1,8 @@
-"""Witnesses: clients that stay at the node where something goes wrong.
+"""Pinned clients, which keep sending requests to the nodes that faults affect.
 
-Ordinary clients see little there. One that writes hangs at a node that is cut off, so it reads no
-more, and many libraries soon turn to another node. So some witnesses only read, and many others
-only write: a write goes out while earlier ones still wait for their answers.
+Ordinary clients observe little at such a node. A client that writes to an isolated node blocks and
+stops reading, and many client libraries soon fail over to another node. So some pinned clients only
+read, and many others only write, which lets new writes start while earlier ones are still blocked.
 """
 
 from __future__ import annotations
@@ -26,14 +26,17 @@ from weaklink.harness.generator.base import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INVOKE, NEMESIS, Op
 
-# If no write is answered, the last writer begins after about this time, however many there are.
-# Each waits longer than the one before it, so some are left when other nodes have taken over.
+# If no write completes, the last writer starts after about this time, however many writers there
+# are. Each waits longer than the previous one, so that some are still free after a failover.
 WRITER_RAMP_TIME = 2 * SECOND
 
 
 class PinnedClientsGenerator(Struct, frozen=True):
-    """Hands some of the clients' ops to the threads in the masks `readers` and `writers`. `targets_by_fault` are
-    the nodes of the faults in force, by package; witnesses are `pinned_nodes` these, or at the last ones."""
+    """Assigns some client ops to the pinned threads in the bit masks `readers` and `writers`.
+
+    `targets_by_fault` holds the targets of each active fault, by package name. `pinned_nodes` are
+    the nodes that the pinned threads use: the current targets, or else the most recent ones.
+    """
 
     inner: Generator
     readers: int
@@ -42,7 +45,7 @@ class PinnedClientsGenerator(Struct, frozen=True):
     is_read: Callable[[Op], bool]
     targets_by_fault: Mapping[str, tuple[NodeId, ...]] = {}
     pinned_nodes: tuple[NodeId, ...] = ()
-    last_write_at: Nanos = 0  # when the last writer began
+    last_write_at: Nanos = 0  # When a pinned writer last started a write.
 
     wants_events = True
 
@@ -67,7 +70,7 @@ class PinnedClientsGenerator(Struct, frozen=True):
         eligible = self.readers if self.is_read(result) else self.writers
         if not eligible >> bit & 1:
             free = bit_indices(ctx.free & eligible or ctx.free & ~pinned & ~1)
-            if not free:  # nobody can do it, and nothing waits for it
+            if not free:  # No suitable thread is free, so drop the op.
                 return Pending(ctx.time + MS), next_gen
             bit = free[ctx.pick_index(len(free))]
         if self.writers >> bit & 1:
@@ -82,7 +85,8 @@ class PinnedClientsGenerator(Struct, frozen=True):
         report = event.value
         if event.process != NEMESIS or not isinstance(report, dict):
             return next_gen
-        if report.get("state") not in ("installed", "healed"):  # a smaller plan has no skipped ones
+        # Ignore skips, which shrunk plans omit.
+        if report.get("state") not in ("installed", "healed"):
             return next_gen
         package = str(report.get("package") or report.get("fault"))
         targets = {name: nodes for name, nodes in self.targets_by_fault.items() if name != package}
@@ -104,10 +108,14 @@ def with_pinned_clients(
     nodes: Sequence[NodeId],
     is_read: Callable[[Op], bool],
 ) -> Generator:
-    """The ops of `source`, which has the clients' and the faults. The threads `readers` and
-    `writers` rest until the first fault. From then on they ask those of the `nodes` that a fault
-    has hit, and stay there until another one is hit. A fault that hits all nodes, or none of them,
-    moves nobody. Any client must be able to do any op, and ops may be left out."""
+    """Route some ops of `source`, which includes the nemesis, through pinned client threads.
+
+    The threads `readers` and `writers` are idle until the first fault. They then send requests to
+    the nodes that a fault targets, and stay there until another node is targeted. A fault that
+    targets all nodes or none does not move them.
+
+    Any client must be able to execute any op of `source`, and ops may be dropped.
+    """
     return PinnedClientsGenerator(
         to_generator(source), thread_mask(readers), thread_mask(writers), nodes, is_read
     )

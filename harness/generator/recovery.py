@@ -1,4 +1,4 @@
-"""Clients who go on after the faults, until they are served as before."""
+"""Keep clients running after the last fault, until the system has recovered."""
 
 from __future__ import annotations
 
@@ -17,12 +17,19 @@ from weaklink.harness.generator.base import (
 from weaklink.harness.generator.threads import clients, nemesis
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 
-MIN_OPS_PER_CLIENT = 5  # operations for each client, on average, that show that all are served
+MIN_OPS_PER_CLIENT = 5  # The mean number of ok operations per client that shows recovery.
 
 
 class ServiceCoverage(Struct, frozen=True):
-    """The kinds of operations that were ok, the nodes that said so, the threads that asked and
-    those that heard it, and how often."""
+    """What the system served successfully during one phase of a run.
+
+    Attributes:
+        fs: The types of operations that completed ok.
+        nodes: The nodes that completed them.
+        invoking_threads: The threads that invoked an operation.
+        ok_threads: The threads that had an operation complete ok.
+        ok_count: The number of ok operations.
+    """
 
     fs: frozenset[str] = frozenset()
     nodes: frozenset[str] = frozenset()
@@ -31,8 +38,12 @@ class ServiceCoverage(Struct, frozen=True):
     ok_count: int = 0
 
     def covers(self, other: ServiceCoverage) -> bool:
-        """Whether this is as much: the same operations, by as many nodes, since another may lead by
-        now, or for all clients that ask, who may have turned to fewer."""
+        """Return whether this coverage is at least as good as `other`.
+
+        The same types of operations must succeed, either on as many nodes or for every active
+        client. Nodes are compared by count because the leader may have changed, and serving every
+        client suffices because clients may have failed over to fewer nodes.
+        """
         has_nodes = len(self.nodes) >= len(other.nodes)
         serves_all_clients = (
             self.ok_threads >= self.invoking_threads
@@ -42,8 +53,12 @@ class ServiceCoverage(Struct, frozen=True):
 
 
 class UntilRecovered(Struct, frozen=True):
-    """Emits ops of clients and the nemesis. `baseline` are the operations that were ok while there
-    were faults, and who was served before there were any; `after_faults` is what was ok since."""
+    """Emits client and nemesis ops, and ends when the system has recovered from the faults.
+
+    `baseline` has the operation types that succeeded until the faults ended, and the nodes and
+    threads that were served before the first fault. `after_faults` has what succeeded after the
+    faults ended.
+    """
 
     clients: Generator
     nemesis: Generator
@@ -51,7 +66,7 @@ class UntilRecovered(Struct, frozen=True):
     baseline: ServiceCoverage = ServiceCoverage()
     after_faults: ServiceCoverage = ServiceCoverage()
     is_before_faults: bool = True
-    deadline: Nanos = -1  # known once the nemesis has no more ops
+    deadline: Nanos = -1  # -1 until the nemesis is exhausted.
 
     wants_events = True
 
@@ -102,6 +117,9 @@ class UntilRecovered(Struct, frozen=True):
 
 
 def until_recovered(ops: GeneratorLike, faults: GeneratorLike, timeout: Nanos) -> Generator:
-    """Ops of the clients beside the faults. When these are over, clients go on until each kind of
-    operation is ok again, at as many nodes as at first; for `timeout` ns at most."""
+    """Run client `ops` concurrently with `faults`, and then until the system has recovered.
+
+    After the faults end, clients continue for at most `timeout` nanoseconds, until each type of
+    operation succeeds again on as many nodes as at the start.
+    """
     return UntilRecovered(clients(to_generator(ops)), nemesis(to_generator(faults)), timeout)

@@ -1,5 +1,4 @@
-"""Generators that share out threads: clients and nemesis, any, each thread, reserve, mix, turns;
-and keys, one after another or side by side."""
+"""Generators that divide work among threads, among other generators, or among keys."""
 
 from __future__ import annotations
 
@@ -37,8 +36,12 @@ _CLIENTS_MASK = ~1
 
 
 class OnThreads(Struct, frozen=True):
-    """A generator that sees only some threads, and only their events and those of nodes. Clients
-    also count only what they do themselves, so that with one fault less they do the same."""
+    """Restricts a generator to the threads in `mask`.
+
+    The inner generator sees only the events of those threads, and the reports of nodes. Without the
+    nemesis thread, the context's index counts only client ops, so that removing a fault does not
+    change what clients do.
+    """
 
     mask: int
     inner: Generator
@@ -51,7 +54,8 @@ class OnThreads(Struct, frozen=True):
         mask = self.mask
         free = ctx.free & mask
         if not free:
-            return (PENDING, self) if ctx.all & mask else None  # nobody will ever be free
+            # The context has none of these threads.
+            return (PENDING, self) if ctx.all & mask else None
         count = ctx.client_op_count
         index = ctx.index if mask & 1 else count
         step = self.inner.op(Context(ctx.time, free, ctx.all & mask, ctx.processes, index, count))
@@ -68,31 +72,33 @@ class OnThreads(Struct, frozen=True):
 
 
 def on_threads(threads: Iterable[int | str], source: GeneratorLike) -> Generator:
-    """Ops of `source` on these threads only (numbers from 0, or "nemesis")."""
+    """Run `source` only on `threads`: client thread numbers from 0, or "nemesis"."""
     return OnThreads(thread_mask(threads), to_generator(source))
 
 
 def clients(source: GeneratorLike) -> Generator:
-    """Ops of `source` on the clients' threads."""
+    """Run `source` only on the client threads."""
     return OnThreads(_CLIENTS_MASK, to_generator(source))
 
 
 def nemesis(source: GeneratorLike) -> Generator:
-    """Ops of `source` on the nemesis's thread."""
+    """Run `source` only on the nemesis thread."""
     return OnThreads(_NEMESIS_MASK, to_generator(source))
 
 
 class AnyGenerator(CompositeGenerator, frozen=True):
-    """Whichever of several generators has an op now. One that was sure to have none before some
-    time is not asked until then."""
+    """Emits an op from whichever of several generators has one ready.
 
-    idle_until: tuple[Nanos, ...] = ()  # those times
+    A generator that returned a firm Pending is not polled again until its time.
+    """
+
+    idle_until: tuple[Nanos, ...] = ()  # That time, for each generator.
 
     def op(self, ctx: Context) -> GeneratorStep:
         inner = self.inner
         n = len(inner)
         idle = old_idle = self.idle_until or (0,) * n
-        # As ctx.spread(n): nobody is always asked first, so nobody starves.
+        # `ctx.pick_index(n)`, inlined. Varying the first generator prevents starvation.
         pos = ((ctx.index * GOLDEN_RATIO_HASH & 0xFFFFFFFF) * n) >> 32
         wake_at, is_firm = FOREVER, True
         for _ in range(n):
@@ -133,16 +139,16 @@ class AnyGenerator(CompositeGenerator, frozen=True):
 
 
 def any_of(*sources: GeneratorLike) -> Generator:
-    """Ops of whichever source has one first; where several have one, each gets its share."""
+    """Emit ops from whichever source has one ready, choosing fairly if several do."""
     return AnyGenerator(tuple(to_generator(s) for s in sources))
 
 
 class EachThread(Struct, frozen=True):
-    """A copy of a generator for every thread, or for every process."""
+    """Runs a separate copy of a generator on every thread, or on every process."""
 
     template: Generator
     by_process: bool
-    copies: Mapping[Any, Generator | None] = {}  # None: exhausted
+    copies: Mapping[Any, Generator | None] = {}  # None means exhausted.
 
     @property
     def wants_events(self) -> bool:
@@ -188,21 +194,27 @@ def _rotate(bits: list[int], ctx: Context) -> list[int]:
 
 
 def each_thread(source: GeneratorLike) -> Generator:
-    """Every thread runs its own copy of `source`; ends when all have."""
+    """Run a separate copy of `source` on every thread, until all copies are exhausted."""
     return EachThread(to_generator(source), False)
 
 
 def each_process(source: GeneratorLike) -> Generator:
-    """Every process runs its own copy of `source`, and so does the new process after an unknown
-    outcome; ends when the copies of all present processes have."""
+    """Run a separate copy of `source` on every process.
+
+    The new process that follows an indeterminate operation gets a fresh copy. The generator ends
+    when the copies of all current processes are exhausted.
+    """
     return EachThread(to_generator(source), True)
 
 
 def reserve(*args: int | GeneratorLike) -> Generator:
-    """`reserve(5, writes, 10, cas, reads)`: the first 5 client threads do writes, the next 10 cas,
-    all others reads."""
+    """Reserve ranges of client threads for different sources.
+
+    `reserve(5, writes, 10, cas, reads)` runs `writes` on the first 5 threads, `cas` on the next 10,
+    and `reads` on the rest.
+    """
     *pairs, rest = args
-    assert len(pairs) % 2 == 0, "reserve takes pairs of a number and a source, then a source"
+    assert len(pairs) % 2 == 0, "expected (count, source) pairs followed by a default source"
     reserved, first = [], 0
     for count, source in zip(pairs[::2], pairs[1::2], strict=True):
         reserved.append(on_threads(range(first, first + count), source))
@@ -212,9 +224,9 @@ def reserve(*args: int | GeneratorLike) -> Generator:
 
 
 class MixGenerator(CompositeGenerator, frozen=True):
-    """One of several generators drawn for each op."""
+    """Takes each op from a randomly chosen generator."""
 
-    weights: tuple[float, ...]  # cumulative, up to 1
+    weights: tuple[float, ...]  # Cumulative; the last is 1.
     draws: LazyList
 
     def op(self, ctx: Context) -> GeneratorStep:
@@ -240,13 +252,16 @@ class MixGenerator(CompositeGenerator, frozen=True):
 def mix(
     sources: Iterable[GeneratorLike], rng: Random, weights: Iterable[float] | None = None
 ) -> Generator:
-    """For each op one of the sources, drawn evenly (or by `weights`) from those not exhausted."""
+    """Take each op from a random source, chosen uniformly or by `weights`.
+
+    Exhausted sources are no longer chosen.
+    """
     inner = tuple(to_generator(s) for s in sources)
     ratios = [1.0] * len(inner) if weights is None else list(weights)
     assert len(ratios) == len(inner) and min(ratios, default=0) >= 0
     weighted = [(g, ratio) for g, ratio in zip(inner, ratios, strict=True) if ratio > 0]
     draws = LazyList.from_iterable(_random_draws(Random(rng.getrandbits(64))))
-    assert draws is not None and weighted, "nothing to mix"
+    assert draws is not None and weighted, "mix needs at least one source with a positive weight"
     return MixGenerator(
         tuple(g for g, _ in weighted), _cumulative_weights([s for _, s in weighted]), draws
     )
@@ -257,7 +272,7 @@ def _cumulative_weights(weights: list[float]) -> tuple[float, ...]:
     for weight in weights:
         partial_sum += weight
         bounds.append(partial_sum / total)
-    bounds[-1] = 1.0  # a draw is below 1: rounding must not leave it without a taker
+    bounds[-1] = 1.0  # Guard against rounding, so that every draw in [0, 1) has a source.
     return tuple(bounds)
 
 
@@ -287,23 +302,23 @@ class FlipFlop(CompositeGenerator, frozen=True):
 
 
 def flip_flop(*sources: GeneratorLike) -> Generator:
-    """An op of the first source, one of the second, and so on round; ends when one whose turn it is
-    has ended."""
+    """Take one op from each source in rotation, until any source is exhausted."""
     return FlipFlop(tuple(to_generator(s) for s in sources))
 
 
 def sequential(keys: Iterable[Any], source_for_key: Callable[[Any], GeneratorLike]) -> Generator:
-    """For one key after another all ops of `source_of(key)`, with that key."""
+    """Run `source_for_key(key)` for each key in turn, setting that key on its ops."""
     return sequence(with_key(key, source_for_key(key)) for key in keys)
 
 
 class ConcurrentKeys(Struct, frozen=True):
-    """Groups of threads, each working on a key of its own."""
+    """Splits the client threads into groups, each of which works on a different key."""
 
     group_size: int
     source_for_key: Callable[[Any], GeneratorLike]
-    keys: LazyList | None  # those nobody has begun
-    groups: tuple[Generator | None, ...] | None = None  # None: not asked yet, all keys are done
+    keys: LazyList | None  # The keys that no group has started.
+    # None until the first poll. An entry is None once its group has run out of keys.
+    groups: tuple[Generator | None, ...] | None = None
 
     wants_events = True
 
@@ -337,7 +352,10 @@ class ConcurrentKeys(Struct, frozen=True):
     def _next_group_op(
         self, groups: list[Generator | None], i: int, keys: LazyList | None, ctx: Context
     ) -> tuple[GeneratorStep, LazyList | None]:
-        """The next op of a group, which goes on to its next key where it must."""
+        """Return the next step of group `i`, and the remaining keys.
+
+        An exhausted group moves on to the next key. Updates `groups[i]` in place.
+        """
         while (group := groups[i]) is not None:
             step = group.op(ctx) if ctx.free else (PENDING, group)
             if step is not None:
@@ -347,7 +365,7 @@ class ConcurrentKeys(Struct, frozen=True):
         return None, keys
 
     def _start_next_key(self, keys: LazyList | None) -> tuple[Generator | None, LazyList | None]:
-        """A group at its next key, and the keys that are left."""
+        """Return the generator for the next key and the remaining keys, or `(None, None)`."""
         if keys is None:
             return None, None
         return with_key(keys.item, self.source_for_key(keys.item)), keys.next
@@ -374,8 +392,11 @@ class ConcurrentKeys(Struct, frozen=True):
 def concurrent(
     group_size: int, keys: Iterable[Any], source_for_key: Callable[[Any], GeneratorLike]
 ) -> Generator:
-    """Groups of `group_size` client threads (the last may be smaller), each doing all ops of
-    `source_of(key)` for one key after another, until the keys are used up."""
+    """Work on several keys concurrently, with a group of `group_size` threads for each.
+
+    Each group runs `source_for_key(key)` until it is exhausted, and then takes the next unused key.
+    The last group may be smaller.
+    """
     assert group_size > 0
     return ConcurrentKeys(group_size, source_for_key, LazyList.from_iterable(keys))
 
@@ -385,5 +406,5 @@ def _bits_to_mask(bits: Iterable[int]) -> int:
 
 
 def with_key(key: Any, source: GeneratorLike) -> Generator:
-    """Every op of `source`, with this key."""
+    """Set `key` on every op of `source`."""
     return map_ops(lambda op: replace(op, key=key), source)

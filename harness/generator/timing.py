@@ -1,4 +1,4 @@
-"""Generators that watch the time: limits, rates, pauses, and taking turns by the clock."""
+"""Generators that depend on time: time limits, rates, sleeps and schedules."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from weaklink.harness.generator.base import (
 )
 from weaklink.harness.history.op import NODE_REPORT_FS, Op
 
-BURST_SPEEDUP = 10  # times as fast as usual, in a burst
+BURST_SPEEDUP = 10  # The factor by which a burst raises the rate.
 
 
 class TimeLimit(WrapperGenerator, frozen=True):
-    """Ends `limit` ns after it was first asked."""
+    """Ends `limit` nanoseconds after it is first polled."""
 
     limit: Nanos
     deadline: Nanos = -1
@@ -52,12 +52,12 @@ class TimeLimit(WrapperGenerator, frozen=True):
 
 
 def time_limit(limit: Nanos, source: GeneratorLike) -> Generator:
-    """Ops of `source` for `limit` ns, counted from the first time it is asked."""
+    """Emit ops of `source` for `limit` nanoseconds, counted from the first poll."""
     return TimeLimit(to_generator(source), limit)
 
 
 class Stoppable(WrapperGenerator, frozen=True):
-    """Ends once `stop` is called; operations that are open then still complete."""
+    """Ends once `should_stop` returns true. Pending operations still complete."""
 
     should_stop: Callable[[], bool]
 
@@ -72,16 +72,18 @@ class Stoppable(WrapperGenerator, frozen=True):
 
 
 def stoppable(should_stop: Callable[[], bool], source: GeneratorLike) -> Generator:
-    """Ops of `source` until `should_stop` says so. That is for what only the one who runs it can know,
-    and must stay true once it is."""
+    """Emit ops of `source` until `should_stop` returns true.
+
+    Use this for conditions outside the history. Once true, `should_stop` must stay true.
+    """
     return Stoppable(to_generator(source), should_stop)
 
 
 class PacedGenerator(WrapperGenerator, frozen=True):
-    """Ops with gaps between their invocations, each gap drawn from a stream."""
+    """Separates invocations by the successive values of `gaps`, in nanoseconds."""
 
     gaps: LazyList
-    max_catch_up: Nanos  # a late op delays what follows only by how much it is later than this
+    max_catch_up: Nanos  # How much of an op's lateness the following ops may make up.
     due: Nanos = -1
 
     def op(self, ctx: Context) -> GeneratorStep:
@@ -102,9 +104,10 @@ class PacedGenerator(WrapperGenerator, frozen=True):
 
 
 def stagger(mean: Nanos, source: GeneratorLike, rng: Random) -> Generator:
-    """Ops of all threads together with gaps of `mean` ns in the mean, uniform in 0 to 2 `mean`.
+    """Space ops by random gaps, uniform from 0 to `2 * mean` nanoseconds.
 
-    An op that was due while no thread was free comes late; at most one gap is made up for.
+    The gaps apply across all threads. If no thread is free when an op is due, the op starts late,
+    and the following ops make up at most `mean` of that delay.
     """
     gaps = LazyList.from_iterable(_uniform_gaps(2 * mean, Random(rng.getrandbits(64))))
     assert gaps is not None
@@ -112,7 +115,7 @@ def stagger(mean: Nanos, source: GeneratorLike, rng: Random) -> Generator:
 
 
 def delay(gap: Nanos, source: GeneratorLike) -> Generator:
-    """Ops of all threads together, each at least `gap` ns after the one before."""
+    """Space ops at least `gap` nanoseconds apart, across all threads."""
     gaps = LazyList.from_iterable(_constant_gaps(gap))
     assert gaps is not None
     return PacedGenerator(to_generator(source), gaps, 0)
@@ -129,7 +132,7 @@ def _constant_gaps(gap: Nanos) -> Iterator[Nanos]:
 
 
 class BurstGenerator(Struct, frozen=True):
-    """Paced ops, of which the next `remaining` come QUICKER times as fast."""
+    """A paced generator whose next `remaining` ops come BURST_SPEEDUP times as fast."""
 
     paced: PacedGenerator
     size: int
@@ -164,14 +167,17 @@ def _speed_up(paced: PacedGenerator, now: Nanos) -> PacedGenerator:
 
 
 def bursts(size: int, paced: Generator) -> Generator:
-    """The ops of a `stagger`. Whenever a node says that it has another role, the next `size` of
-    them come QUICKER times as fast: what is wrong then is often wrong for a few ms only."""
+    """Speed up the next `size` ops of a `stagger` generator after each role change.
+
+    The rate rises by the factor BURST_SPEEDUP, because anomalies around a role change are often
+    visible for only a few milliseconds.
+    """
     assert isinstance(paced, PacedGenerator)
     return BurstGenerator(paced, size)
 
 
 class AtTimes(WrapperGenerator, frozen=True):
-    """Emits one op at each of some times."""
+    """Emits one op at each of the given times."""
 
     times: LazyList | None
 
@@ -188,12 +194,12 @@ class AtTimes(WrapperGenerator, frozen=True):
 
 
 def at_times(times: Iterable[Nanos], source: GeneratorLike) -> Generator:
-    """One op of `source` at each of these times of the run, or as soon after it as there is one."""
+    """Emit one op of `source` at each of `times`, or as soon afterwards as possible."""
     return AtTimes(to_generator(source), LazyList.from_iterable(times))
 
 
 class Timetable(IgnoresEvents, frozen=True):
-    """Emits given ops, each on its own thread and not before its time."""
+    """Emits a fixed list of ops, each on a given thread and no earlier than its time."""
 
     ops: tuple[tuple[int, Op], ...]
 
@@ -207,13 +213,15 @@ class Timetable(IgnoresEvents, frozen=True):
 
 
 def timetable(ops: Iterable[tuple[int, Op]]) -> Generator:
-    """These ops, earliest first, each with the number of its thread. One whose thread is busy at
-    its time waits, and holds up no other thread."""
+    """Emit `ops`, which are `(thread number, op)` pairs sorted by the op's time.
+
+    An op whose thread is busy waits, without delaying the ops of other threads.
+    """
     return Timetable(tuple(ops))
 
 
 class SleepGenerator(IgnoresEvents, frozen=True):
-    """Emits nothing for a time."""
+    """Emits nothing for a fixed duration."""
 
     duration: Nanos
     end: Nanos = -1
@@ -225,12 +233,12 @@ class SleepGenerator(IgnoresEvents, frozen=True):
 
 
 def sleep(duration: Nanos) -> Generator:
-    """No op for `duration` ns, counted from the first time it is asked; then it ends."""
+    """Wait for `duration` nanoseconds from the first poll, without emitting an op."""
     return SleepGenerator(duration)
 
 
 class SleepUntil(IgnoresEvents, frozen=True):
-    """Emits nothing before a time of the run."""
+    """Emits nothing until a fixed time."""
 
     at: Nanos
 
@@ -239,12 +247,12 @@ class SleepUntil(IgnoresEvents, frozen=True):
 
 
 def until(at: Nanos) -> Generator:
-    """No op before `at` ns of the run; then it ends."""
+    """Wait until `at` nanoseconds after the start of the run, without emitting an op."""
     return SleepUntil(at)
 
 
 class WaitForEvent(Struct, frozen=True):
-    """Emits nothing before a line of a node that fits."""
+    """Emits nothing until a node's report matches a predicate."""
 
     predicate: Callable[[Op], bool]
     then: Callable[[Op], GeneratorLike]
@@ -263,14 +271,15 @@ class WaitForEvent(Struct, frozen=True):
 def when(
     predicate: Callable[[Op], bool], then: Callable[[Op], GeneratorLike] = lambda line: None
 ) -> Generator:
-    """No op before a node says something of itself (a line of f "role" or "state") that `predicate`;
-    `then` the ops of what is made of that line. What was said before it was first asked does not
-    count."""
+    """Wait for a node report that matches `predicate`, and then run `then(report)`.
+
+    Reports are observations with f "role" or "state". Those made before the first poll are ignored.
+    """
     return WaitForEvent(predicate, then)
 
 
 class CycleTimes(CompositeGenerator, frozen=True):
-    """Lets generators take turns by the clock."""
+    """Rotates among generators, running each for a fixed duration."""
 
     durations: tuple[Nanos, ...]
     start: Nanos = -1
@@ -288,26 +297,29 @@ class CycleTimes(CompositeGenerator, frozen=True):
         return result, CycleTimes(inner, self.durations, start)
 
     def _current_turn(self, elapsed: Nanos) -> tuple[int, Nanos]:
-        """Whose turn it is, and when (ns since the start) that turn ends."""
+        """Return the index of the active generator, and the elapsed time when its turn ends."""
         cycle = sum(self.durations)
         end = elapsed - elapsed % cycle
         for i, duration in enumerate(self.durations):
             end += duration
             if elapsed < end:
                 return i, end
-        raise AssertionError("a turn is shorter than its cycle")
+        raise AssertionError("the elapsed time falls in no turn of the cycle")
 
 
 def cycle_times(*turns: Nanos | GeneratorLike) -> Generator:
-    """`cycle_times(10 * SECOND, writes, 5 * SECOND, reads)`: writes for 10 s, then reads for 5 s,
-    and so on from the start; ends when one whose turn it is has ended."""
+    """Rotate among sources on a timer, until the active source is exhausted.
+
+    `cycle_times(10 * SECOND, writes, 5 * SECOND, reads)` runs `writes` for 10 s, then `reads` for 5
+    s, and repeats.
+    """
     durations, sources = turns[::2], turns[1::2]
     assert len(durations) == len(sources) and all(duration > 0 for duration in durations)
     return CycleTimes(tuple(to_generator(s) for s in sources), tuple(durations))
 
 
 class Synchronize(IgnoresEvents, frozen=True):
-    """Begins once every thread is free."""
+    """Starts its inner generator once every thread is free."""
 
     inner: Generator
 

@@ -1,4 +1,4 @@
-"""Generators that change, count, repeat or watch the ops of another."""
+"""Generators that transform, limit, repeat or monitor the ops of another generator."""
 
 from __future__ import annotations
 
@@ -39,17 +39,17 @@ class MapGenerator(WrapperGenerator, frozen=True):
 
 
 def map_ops(function: Callable[[Op], Op], source: GeneratorLike) -> Generator:
-    """Every op passed through `function`, which keeps its index, time and process."""
+    """Apply `function` to every op. It must preserve the op's index, time and process."""
     return MapGenerator(to_generator(source), function)
 
 
 def f_map(names: Mapping[str, str], source: GeneratorLike) -> Generator:
-    """Every op's `f` renamed by `names`."""
+    """Rename each op's `f` according to `names`. Other values of `f` are unchanged."""
     return map_ops(lambda op: replace(op, f=names.get(op.f, op.f)), source)
 
 
 class FilterGenerator(WrapperGenerator, frozen=True):
-    """Emits only the ops that pass a test."""
+    """Emits only the ops that satisfy a predicate."""
 
     predicate: Callable[[Op], bool]
 
@@ -63,12 +63,12 @@ class FilterGenerator(WrapperGenerator, frozen=True):
 
 
 def filter_ops(predicate: Callable[[Op], bool], source: GeneratorLike) -> Generator:
-    """Only the ops for which `predicate` is true."""
+    """Emit only the ops for which `predicate` is true."""
     return FilterGenerator(to_generator(source), predicate)
 
 
 class LimitGenerator(WrapperGenerator, frozen=True):
-    """Emits at most so many ops."""
+    """Emits at most `remaining` ops."""
 
     remaining: int
 
@@ -81,24 +81,24 @@ class LimitGenerator(WrapperGenerator, frozen=True):
 
 
 def limit(count: int, source: GeneratorLike) -> Generator:
-    """At most `count` ops of a source."""
+    """Emit at most `count` ops of `source`."""
     return LimitGenerator(to_generator(source), count)
 
 
 def once(source: GeneratorLike) -> Generator:
-    """One op of a source."""
+    """Emit only the first op of `source`."""
     return limit(1, source)
 
 
 def log(message: str) -> Generator:
-    """One line in the run's log; it is no operation and takes no time."""
+    """Write `message` to the run's log. This takes no time and is not in the history."""
     return to_generator(replace(invoke("log", message), type=LOG))
 
 
 class RepeatGenerator(WrapperGenerator, frozen=True):
-    """The next op of a generator, again and again."""
+    """Emits the next op of a generator repeatedly, without advancing the generator."""
 
-    remaining: int  # below 0: endless
+    remaining: int  # Negative means unlimited.
 
     def op(self, ctx: Context) -> GeneratorStep:
         step = self.inner.op(ctx) if self.remaining else None
@@ -111,14 +111,14 @@ class RepeatGenerator(WrapperGenerator, frozen=True):
 
 
 def repeat(source: GeneratorLike, count: int = -1) -> Generator:
-    """The first op of `source` again and again, `count` times or for ever."""
+    """Emit the first op of `source` `count` times, or forever if `count` is negative."""
     return RepeatGenerator(to_generator(source), count)
 
 
 class CycleGenerator(WrapperGenerator, frozen=True):
-    """A generator, and from the start again when it has ended."""
+    """Restarts a generator whenever it is exhausted."""
 
-    remaining: int  # further rounds; below 0: endless
+    remaining: int  # Further rounds. Negative means unlimited.
     initial: Generator
 
     def op(self, ctx: Context) -> GeneratorStep:
@@ -130,7 +130,7 @@ class CycleGenerator(WrapperGenerator, frozen=True):
             )
         if not self.remaining:
             return None
-        restart = self.initial.op(ctx)  # a round that is empty ends it: it would never end
+        restart = self.initial.op(ctx)  # Stop after an empty round, to avoid an infinite loop.
         return (
             None
             if restart is None
@@ -139,13 +139,13 @@ class CycleGenerator(WrapperGenerator, frozen=True):
 
 
 def cycle(source: GeneratorLike, count: int = -1) -> Generator:
-    """`source` from start to end, `count` times or for ever."""
+    """Run all of `source` `count` times, or forever if `count` is negative."""
     inner = to_generator(source)
     return NOTHING if count == 0 else CycleGenerator(inner, count - 1 if count > 0 else -1, inner)
 
 
 class ProcessLimit(WrapperGenerator, frozen=True):
-    """Emits ops of at most so many processes."""
+    """Emits ops until more than `max_processes` distinct processes would be needed."""
 
     max_processes: int
     seen: frozenset[ProcessId] = frozenset()
@@ -164,13 +164,15 @@ class ProcessLimit(WrapperGenerator, frozen=True):
 
 
 def process_limit(max_processes: int, source: GeneratorLike) -> Generator:
-    """Ends before an op of a process beyond the first `max_processes`: bounds the unknown outcomes, each of
-    which retires a process."""
+    """Emit ops of `source` until more than `max_processes` processes would be needed.
+
+    This bounds the number of indeterminate operations, since each one retires a process.
+    """
     return ProcessLimit(to_generator(source), max_processes)
 
 
 class UntilOk(Struct, frozen=True):
-    """Emits ops until one of them is ok."""
+    """Emits ops until one of them completes ok."""
 
     inner: Generator
     pending: frozenset[ProcessId] = frozenset()
@@ -194,12 +196,12 @@ class UntilOk(Struct, frozen=True):
 
 
 def until_ok(source: GeneratorLike) -> Generator:
-    """Ops of `source` until one of them has completed ok."""
+    """Emit ops of `source` until one of them completes ok."""
     return UntilOk(to_generator(source))
 
 
 class RetryAttempt(Struct, frozen=True):
-    """One op of a retry: not before `due`, and how often it may still be tried."""
+    """An op that may start at `due`, with its position in the list and its attempts left."""
 
     due: Nanos
     index: int
@@ -208,10 +210,10 @@ class RetryAttempt(Struct, frozen=True):
 
 
 class RetryGenerator(Struct, frozen=True):
-    """Ops that are each tried again until they are ok."""
+    """Retries each of its ops until the op completes ok or runs out of attempts."""
 
     backoff: Nanos
-    queue: tuple[RetryAttempt, ...]  # by (due, place)
+    queue: tuple[RetryAttempt, ...]  # Sorted by (due, index).
     pending: Mapping[ProcessId, RetryAttempt] = {}
 
     wants_events = True
@@ -245,14 +247,17 @@ class RetryGenerator(Struct, frozen=True):
 
 
 def retry(ops: tuple[Op, ...] | list[Op], max_attempts: int, backoff: Nanos) -> Generator:
-    """Each of `ops` once, and again `backoff` ns after it was not ok, at most `max_attempts` times in all."""
+    """Emit each of `ops`, retrying after `backoff` nanoseconds until it completes ok.
+
+    Each op is attempted at most `max_attempts` times.
+    """
     return RetryGenerator(
         backoff, tuple(RetryAttempt(0, i, max_attempts, op) for i, op in enumerate(ops))
     )
 
 
 class TraceGenerator(Struct, frozen=True):
-    """Wraps a generator, and reports what it is asked and what it answers."""
+    """Logs every result that a generator returns and every event that it receives."""
 
     name: str
     log: Callable[[str], Any]
@@ -266,18 +271,18 @@ class TraceGenerator(Struct, frozen=True):
         return None if step is None else (step[0], TraceGenerator(self.name, self.log, step[1]))
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        self.log(f"{self.name} at {ctx.time}: hears {event}")
+        self.log(f"{self.name} at {ctx.time}: receives {event}")
         inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
         return TraceGenerator(self.name, self.log, inner)
 
 
 def trace(name: str, source: GeneratorLike, write_log: Callable[[str], Any]) -> Generator:
-    """`source`, with a line to `write_log` for whatever it is asked, answers and hears."""
+    """Wrap `source` so that each of its results and events is passed to `write_log`."""
     return TraceGenerator(name, write_log, to_generator(source))
 
 
 class ValidatingGenerator(WrapperGenerator, frozen=True):
-    """Another generator, each answer of which is checked."""
+    """Asserts that every result of its inner generator is legal in the context."""
 
     def op(self, ctx: Context) -> GeneratorStep:
         step = self.inner.op(ctx)
@@ -285,20 +290,22 @@ class ValidatingGenerator(WrapperGenerator, frozen=True):
             return None
         result, inner = step
         if isinstance(result, Pending):
-            assert result.at > ctx.time, f"waits for {result.at}, and it is {ctx.time}"
+            assert result.at > ctx.time, (
+                f"the wake-up time {result.at} is not after the current time {ctx.time}"
+            )
         elif result.type != LOG:
             check_op(result, ctx)
         return result, ValidatingGenerator(inner)
 
 
 def validate(source: GeneratorLike) -> Generator:
-    """`source`; AssertionError where an op is not for now, or its process is not free."""
+    """Wrap `source` so that an op with a wrong time or process raises AssertionError."""
     return ValidatingGenerator(to_generator(source))
 
 
 def check_op(op: Op, ctx: Context) -> None:
-    """AssertionError unless this op can be invoked now."""
-    assert op.time == ctx.time, f"{op} is not for now, {ctx.time}"
+    """Raise AssertionError unless `op` can be invoked in `ctx`."""
+    assert op.time == ctx.time, f"{op}: its time must be the current time, {ctx.time}"
     bit = ctx.thread_bit(op.process)
     assert ctx.processes[bit] == op.process, f"{op}: no thread runs process {op.process}"
     assert ctx.free >> bit & 1, f"{op}: process {op.process} is not free"

@@ -1,7 +1,8 @@
-"""Lies that the harness tells on a system's behalf, one in a run, to see whether a plan notices.
+"""Mutation testing for plans: inject one anomaly per run, and see if a check detects it.
 
-They are told where a client is answered, or where its request goes to the system; or a node is
-killed and loses its disk. Nothing in the system changes, and nothing that judges knows of them."""
+A mutation alters a client's request or response, or wipes the disk of a killed node. The system
+under test is unchanged, and the checkers are unaware of the mutation.
+"""
 
 from __future__ import annotations
 

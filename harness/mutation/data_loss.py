@@ -1,4 +1,4 @@
-"""The lie that a node tells: it comes back from a kill without what it had stored."""
+"""The mutation in which a killed node restarts without its data."""
 
 from __future__ import annotations
 
@@ -25,11 +25,14 @@ KILL_ACTIONS = (KillNode, PowerFailure)
 
 
 class DataLoss(Mutation):
-    """Whoever a plan kills first loses what is on its disk; but where it kills a majority now and
-    then, they do, since the others might still have everything."""
+    """Wipes the disks of the first nodes that the plan kills.
+
+    If the plan sometimes kills a majority, this waits for such a kill, because otherwise the
+    surviving nodes might still have all the data.
+    """
 
     description = "a node comes back without its data"
-    inapplicable_reason = "no node is killed, or too few at once"
+    inapplicable_reason = "no node is killed, or too few at the same time"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)
@@ -42,32 +45,32 @@ class DataLoss(Mutation):
 
     @classmethod
     def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
-        """Only where nodes are killed."""
         return any(action_type in action_types for action_type in KILL_ACTIONS)
 
     def should_wipe(self, nodes: Collection[NodeId], view: ClusterView) -> bool:
-        """Whether it is the turn of these, who are about to be killed."""
+        """Return whether to wipe `nodes`, which are about to be killed."""
         is_enough = not self._needs_majority or 2 * len(nodes) > len(view.nodes)
         return bool(nodes) and is_enough and not self.effect
 
     def wrap_nemesis(self, nemesis: Nemesis) -> Nemesis:
-        """The run's faults, of which one takes more than it says."""
         return cast(Nemesis, _WipingNemesis(nemesis, self))
 
 
 class _WipingNemesis:
-    """A nemesis whose kills are followed by a Wipe, once. The nemesis itself does not know of it,
-    and so does not report it."""
+    """Wraps a nemesis, and adds a wipe after one of its kills.
+
+    The inner nemesis never sees the wipe, so the history does not report it.
+    """
 
     def __init__(self, inner: Nemesis, mutation: DataLoss) -> None:
         self._inner, self._mutation = inner, mutation
-        self._wipe_indexes: Collection[int] = ()  # places among the actions of the present op
+        self._wipe_indexes: Collection[int] = ()  # Indexes into the current op's actions.
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._inner, name)
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """What the nemesis plans, and the Wipe of each node that it kills."""
+        """Return the inner nemesis's actions, plus wipes of the killed nodes if they are due."""
         planned = self._inner.plan_actions(op, view, rng)
         self._wipe_indexes = ()
         if isinstance(planned, Generator):
@@ -79,10 +82,10 @@ class _WipingNemesis:
         return [*planned, *map(WipeNode, nodes)]
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """The completion, by what the nemesis itself had planned."""
+        """Complete the op from the inner nemesis's own actions, hiding the wipes."""
         wiped = [actions[i].node for i in self._wipe_indexes if any(results[i].evidence.values())]  # type: ignore[union-attr]
-        if wiped:  # others had stored nothing
-            self._mutation.effect = f"{', '.join(wiped)} lost what was stored"
+        if wiped:  # Wiping an empty disk is not a mutation.
+            self._mutation.effect = f"{', '.join(wiped)} lost all stored data"
         inner_indexes = [i for i in range(len(actions)) if i not in self._wipe_indexes]
         return self._inner.complete_op(
             op, [actions[i] for i in inner_indexes], [results[i] for i in inner_indexes]

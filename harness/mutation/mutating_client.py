@@ -1,9 +1,11 @@
-"""A client that may be lied to: what it asks for goes through a lie, which decides what the system
-is asked, and what the client is told.
+"""The base class of mutations, and the client wrapper that applies them.
 
-    class Deaf(Lie):
-        def talk(self, op, now):
-            if now >= self.moment and not self.effect:
+Each operation passes through the mutation, which decides what is sent to the system and what the
+client receives:
+
+    class SkipRequest(Mutation):
+        def intercept(self, op, now):
+            if now >= self.start_time and not self.effect:
                 self.effect = f"{op.f} was not sent"
                 return ok(op, op.value)
             return (yield op)
@@ -28,21 +30,22 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.mutation.op_semantics import READ_OPS
 from weaklink.harness.plan.schema import Plan
 
-# what the system is asked, its answers, and what the client is told
+# Yields requests to the system, receives their completions, and returns the client's completion.
 Interception = Generator[Op, Op, Op]
 
 
 class Mutation:
-    """One lie in one run, shared by all its clients. `effect` says what it was, and is empty until
-    then.
+    """An anomaly that is injected once per run. All clients of the run share the instance.
 
-    It is told at the first occasion after a `start_time` that is drawn: between a tenth and a half of
-    the time in which clients work. `read_ops` are operations of the system that change nothing, beside
-    those that are known.
+    Attributes:
+        start_time: The anomaly is injected at the first opportunity after this time, which is
+            chosen at random between 10% and 50% of the time limit.
+        read_ops: The names of read-only operations: the built-in ones and those passed in.
+        effect: A description of what was injected. Empty until then.
     """
 
-    description = ""  # what happens, as a table has it
-    inapplicable_reason = ""  # why there is no occasion, where there is none
+    description = ""  # The mutation's label in the results table.
+    inapplicable_reason = ""  # Shown if the run offers no opportunity to inject it.
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         self.start_time = round(random_stream(plan.seed, "lie").uniform(0.1, 0.5) * plan.time_limit)
@@ -51,16 +54,15 @@ class Mutation:
 
     @classmethod
     def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
-        """Whether there may be an occasion, where clients do these operations and a nemesis does
-        these Actions."""
+        """Return whether a plan with these operations and nemesis actions can be mutated."""
         return True
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """One operation of a client, from its invocation to its completion."""
+        """Handle one client operation: yield requests to the system, and return a completion."""
         return (yield op)
 
     def wrap_nemesis(self, nemesis: Nemesis) -> Nemesis:
-        """The run's faults, where the lie is one about them."""
+        """Return the nemesis to use. Mutations that change faults override this."""
         return nemesis
 
     def install(self, config: DriverConfig) -> DriverConfig:
@@ -75,23 +77,22 @@ class Mutation:
 
 
 class MutatingClient:
-    """A ClientCore around another, for which `lie` speaks with it. Several processes may share
-    one."""
+    """Wraps a client state machine, and passes its operations through a mutation.
+
+    Several processes may share one instance.
+    """
 
     def __init__(self, inner: ClientStateMachine, mutation: Mutation) -> None:
         self._inner, self._mutation = inner, mutation
-        self._pending: dict[Any, Interception] = {}  # by process
+        self._pending: dict[Any, Interception] = {}  # By process.
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Begin an operation."""
         return self._resume(self._mutation.intercept(op, now), None, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Hand a message to the system's client."""
         return self._intercept_completions(self._inner.receive(source, message, now), now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Hand a timer to the system's client."""
         return self._intercept_completions(self._inner.on_timer(name, now), now)
 
     def _resume(self, interception: Interception, response: Op | None, now: Nanos) -> list[Effect]:

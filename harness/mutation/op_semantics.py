@@ -1,5 +1,7 @@
-"""What lies have to know of operations: which of them ask, which change something and how, and what
-clients learn by them. Names that are not here change something: so it is with a user's own."""
+"""What mutations need to know about operations: which read, which write, and what they reveal.
+
+An operation that is not listed here, such as a user-defined one, is assumed to be a write.
+"""
 
 from __future__ import annotations
 
@@ -13,22 +15,22 @@ from weaklink.harness.history.op import Op
 READ_OPS = frozenset(
     {"read", "read-init", "elements", "exists", "getData", "getChildren", "sync", "requests"}
 )
-# Of these nobody would say that something is written, or nobody could make up an answer.
+# These are not plain writes, or their responses cannot be faked.
 NON_WRITE_OPS = frozenset(
     {"dequeue", "take", "drain", "poll", "assign", "release", "resign", "close", "multi"}
     | {"prepare", "work", "compute", "enter", "leave"}
 )
-# Done a second time they do nothing, or are refused.
+# Repeating one of these has no effect or is rejected.
 NON_REPEATABLE_OPS = frozenset(
     {"cas", "acquire", "lead", "insert", "configure", "delete", "setData"}
 )
-READ, WRITE, APPEND = "r", "w", "append"  # parts of a transaction
+READ, WRITE, APPEND = "r", "w", "append"  # Micro-operations of a transaction.
 
 QueryKey = Hashable
 
 
 def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
-    """Which of a plan's own operations change nothing.
+    """Return the names of a plan's custom operations that are read-only.
 
     >>> find_custom_read_ops({"order": {"post": "/orders"}, "look": {"get": "/orders"}})
     frozenset({'look'})
@@ -41,13 +43,13 @@ def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
 
 
 def get_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
-    """The reads and writes of a transaction; none of another operation."""
+    """Return the micro-operations of a read/write/append transaction, or else `()`."""
     is_known = op.f == "txn" and all(micro_op[0] in (READ, WRITE, APPEND) for micro_op in op.value)
     return op.value if is_known else ()
 
 
 def is_read(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
-    """Whether an operation changes nothing. `read_ops` are the names of such.
+    """Return whether `op` is named in `read_ops` or is a read-only transaction.
 
     >>> from weaklink.harness.history.op import invoke
     >>> is_read(invoke("read")), is_read(invoke("order")), is_read(invoke("txn", [["r", 1, None]]))
@@ -59,17 +61,19 @@ def is_read(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
 
 
 def is_write(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
-    """Whether it is a write that an operation is acknowledged for."""
-    is_log = op.f == "txn" and not get_micro_ops(op)  # which may poll as well
+    """Return whether `op` is a write that a mutation can drop or duplicate."""
+    is_log = op.f == "txn" and not get_micro_ops(op)  # A transaction on a log may also poll.
     return not (is_read(op, read_ops) or op.f in NON_WRITE_OPS or is_log)
 
 
 def get_overwritten_keys(op: Op) -> frozenset[Any]:
-    """The registers that an operation gives another value, where it changes nothing else.
+    """Return the keys of the registers that `op` overwrites; empty if it also appends.
 
     >>> from weaklink.harness.history.op import invoke
-    >>> get_overwritten_keys(invoke("write", 5, key=1)), get_overwritten_keys(invoke("txn", [["r", 2, None], ["w", 1, 5]]))
-    (frozenset({1}), frozenset({1}))
+    >>> get_overwritten_keys(invoke("write", 5, key=1))
+    frozenset({1})
+    >>> get_overwritten_keys(invoke("txn", [["r", 2, None], ["w", 1, 5]]))
+    frozenset({1})
     >>> get_overwritten_keys(invoke("txn", [["w", 1, 5], ["append", 2, 5]]))
     frozenset()
     """
@@ -81,7 +85,7 @@ def get_overwritten_keys(op: Op) -> frozenset[Any]:
 
 
 def get_register_values(op: Op) -> set[Any]:
-    """What registers have by an operation, or had when it read them."""
+    """Return the register values that `op` reads or writes; for `cas`, the new value."""
     if op.f == "txn":
         return {value for _, _, value in get_micro_ops(op) if isinstance(value, Hashable)}
     value = op.value[1] if op.f == "cas" else op.value
@@ -89,14 +93,13 @@ def get_register_values(op: Op) -> set[Any]:
 
 
 def get_accessed_keys(op: Op) -> frozenset[Any]:
-    """All keys that an operation is about."""
     return (
         frozenset(key for _, key, _ in get_micro_ops(op)) if op.f == "txn" else frozenset({op.key})
     )
 
 
 def get_query_key(op: Op, read_ops: Collection[str] = READ_OPS) -> QueryKey | None:
-    """What an operation asks, equal for two that ask the same; None where it changes something."""
+    """Return a key that is equal for identical reads, or None if `op` is not a read."""
     if not is_read(op, read_ops):
         return None
     if op.f == "txn":
@@ -107,7 +110,7 @@ def get_query_key(op: Op, read_ops: Collection[str] = READ_OPS) -> QueryKey | No
 def infer_read_results(
     op: Op, completion: Op, read_ops: Collection[str] = READ_OPS
 ) -> Iterator[tuple[QueryKey, Any]]:
-    """What a client knows by an answer: questions, with what it would be told if it asked them.
+    """Yield `(query key, result)` for each read whose result `completion` implies.
 
     >>> from weaklink.harness.history.op import invoke, ok
     >>> write = invoke("write", 5, key=1)
@@ -127,12 +130,14 @@ def infer_read_results(
 
 
 def get_read_micro_ops(op: Op) -> list[Sequence[Any]]:
-    """What a transaction only reads."""
     return [micro_op for micro_op in get_micro_ops(op) if micro_op[0] == READ]
 
 
 def fake_txn_result(op: Op, read_results: Sequence[Sequence[Any]]) -> list[list[Any]]:
-    """What a transaction is answered that reads this, and of which nothing else is done.
+    """Return a plausible result for a transaction of which only the reads were executed.
+
+    `read_results` are the results of those reads. The transaction's own writes are applied to the
+    reads that follow them.
 
     >>> from weaklink.harness.history.op import invoke
     >>> op = invoke("txn", [["r", 1, None], ["append", 1, 5], ["r", 1, None]])
@@ -154,7 +159,10 @@ def fake_txn_result(op: Op, read_results: Sequence[Sequence[Any]]) -> list[list[
 
 
 def get_final_writes(op: Op) -> Mapping[Any, tuple[str, Any]]:
-    """What a transaction does to each key last; a transfer is one of two accounts."""
+    """Return the last write of a transaction to each key, as `{key: (f, value)}`.
+
+    A bank transfer counts as a transaction on its two accounts.
+    """
     if op.f == "transfer" and isinstance(op.value, dict) and "amount" in op.value:
         amount = op.value["amount"]
         return {op.value["from"]: ("pay", -amount), op.value["to"]: ("pay", amount)}
@@ -162,8 +170,10 @@ def get_final_writes(op: Op) -> Mapping[Any, tuple[str, Any]]:
 
 
 def fake_response(op: Op, previous_op: Op, previous_response: Any) -> Any:
-    """What an operation might be answered when another of its kind was answered so: numbers that
-    were counted go on, and its own values take the place of the other's.
+    """Return a plausible response to `op`, modeled on the response to a similar earlier op.
+
+    An integer response is treated as a counter and incremented. Otherwise, the earlier op's
+    arguments are replaced with those of `op`.
 
     >>> from weaklink.harness.history.op import invoke
     >>> fake_response(invoke("put", 6), invoke("put", 5), [17, 5])

@@ -1,6 +1,8 @@
-"""Which lies break no promise, and why: a check that lets them pass is right to do so. All others
-are noticed by the checks of workloads (tests/unit/harness/mutation/test_mutations.py tells each of
-them to each)."""
+"""The mutations that do not violate a check's guarantee, each with the reason.
+
+The workloads' checks must detect all other mutations. tests/unit/harness/mutation/test_mutations.py
+tests every combination.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +19,14 @@ def _always(options: WorkloadOptionValues) -> bool:
 
 
 class PermittedMutation(Struct, frozen=True):
-    """A lie that a check (by its checker's own name) allows, and why; `condition` the workload's options
-    are such."""
+    """A mutation that a check is right to accept.
+
+    Attributes:
+        check: The checker's own name, which may differ from its key in the workload.
+        mutation: The mutation's key in `MUTATIONS`.
+        reason: Why the mutation is permitted, for display.
+        condition: Returns whether the rule applies, given the workload's options.
+    """
 
     check: str
     mutation: str
@@ -31,26 +39,26 @@ def _allows_duplicates(options: WorkloadOptionValues) -> bool:
 
 
 def _ignores_real_time_order(options: WorkloadOptionValues) -> bool:
-    """Whether transactions may be ordered otherwise than they came."""
+    """Return whether the isolation level lets transactions be ordered against real time."""
     level = str(options.get("level", "strict"))
     return "strict" not in level and "strong" not in level
 
 
 def _is_weak_isolation(options: WorkloadOptionValues) -> bool:
-    """Whether transactions may see parts of others."""
+    """Return whether the isolation level lets transactions see parts of other transactions."""
     return options.get("level") in ("read-committed", "read-uncommitted")
 
 
-# Checks of how long something takes, or how many messages: no lie is their matter.
+# These checks measure time or message counts, so no mutation is relevant to them.
 PERFORMANCE_CHECKS = frozenset({"progress", "herd", "messages", "retries"})
 
-ORDER_ONLY_REASON = "it asks in which order writes are seen, not when or how often"
-OWNERSHIP_ONLY_REASON = "it asks who may write, not what is written"
+ORDER_ONLY_REASON = "only the order in which writes appear is checked, not when or how often"
+OWNERSHIP_ONLY_REASON = "only who may write is checked, not what is written"
 
 PERMITTED_MUTATIONS = (
-    PermittedMutation("bank", "dropped", "money that was not moved is still there"),
-    PermittedMutation("bank", "old", "the total was the same before"),
-    PermittedMutation("bank", "twice", "money that is moved twice stays in the bank"),
+    PermittedMutation("bank", "dropped", "a dropped transfer does not change the total"),
+    PermittedMutation("bank", "old", "an older state has the same total"),
+    PermittedMutation("bank", "twice", "a repeated transfer does not change the total"),
     PermittedMutation("causal-reverse", "old", ORDER_ONLY_REASON),
     PermittedMutation("causal-reverse", "twice", ORDER_ONLY_REASON),
     PermittedMutation("comments", "old", ORDER_ONLY_REASON),
@@ -59,7 +67,7 @@ PERMITTED_MUTATIONS = (
     PermittedMutation("lock", "twice", OWNERSHIP_ONLY_REASON),
     PermittedMutation("long-fork", "dropped", ORDER_ONLY_REASON),
     PermittedMutation("long-fork", "old", ORDER_ONLY_REASON),
-    PermittedMutation("lost-writes", "old", "only the last reads are judged"),
+    PermittedMutation("lost-writes", "old", "only the final reads are checked"),
     PermittedMutation(
         "lost-writes", "twice", "`duplicates: true`", lambda it: bool(it.get("duplicates"))
     ),
@@ -67,25 +75,25 @@ PERMITTED_MUTATIONS = (
     PermittedMutation("sequential", "old", ORDER_ONLY_REASON),
     PermittedMutation("sequential", "twice", ORDER_ONLY_REASON),
     PermittedMutation(
-        "total-queue", "twice", "a queue may hand out a value twice", _allows_duplicates
+        "total-queue", "twice", "a queue may deliver a value twice", _allows_duplicates
     ),
     PermittedMutation(
-        "transactions", "dropped", "at this level an append may be lost", _is_weak_isolation
+        "transactions", "dropped", "this isolation level allows lost appends", _is_weak_isolation
     ),
     PermittedMutation(
         "transactions",
         "half",
-        "at this level transactions may see parts of others",
+        "this isolation level allows fractured reads",
         _is_weak_isolation,
     ),
     PermittedMutation(
-        "transactions", "old", "at this level a transaction may come late", _ignores_real_time_order
+        "transactions", "old", "this isolation level allows stale reads", _ignores_real_time_order
     ),
     PermittedMutation(
-        "unordered-queue", "dropped", "it asks only whether what comes out was put in"
+        "unordered-queue", "dropped", "the check only requires that dequeued values were enqueued"
     ),
     PermittedMutation(
-        "zookeeper", "twice", "a request without an answer may have made the second znode"
+        "zookeeper", "twice", "an indeterminate request may have created the second znode"
     ),
 )
 
@@ -93,10 +101,12 @@ PERMITTED_MUTATIONS = (
 def explain_why_permitted(
     checkers: Mapping[str, Any], options: WorkloadOptionValues, mutation: str
 ) -> str:
-    """Why none of a workload's checkers would notice a lie; "" where one should.
+    """Return why all of a workload's checkers permit `mutation`, or "" if one should fail.
 
-    >>> explain_why_permitted({"bank": None}, {}, "old"), explain_why_permitted({"linearizable": None}, {}, "old")
-    ('the total was the same before', '')
+    >>> explain_why_permitted({"bank": None}, {}, "old")
+    'an older state has the same total'
+    >>> explain_why_permitted({"linearizable": None}, {}, "old")
+    ''
     """
     names = {
         getattr(checker, "name", key) for key, checker in checkers.items()

@@ -1,4 +1,4 @@
-"""The lies that are told to clients."""
+"""Mutations that alter the requests and responses of clients."""
 
 from __future__ import annotations
 
@@ -16,24 +16,25 @@ from weaklink.harness.mutation.mutating_client import Interception, Mutation
 from weaklink.harness.mutation.op_semantics import APPEND, NON_REPEATABLE_OPS
 from weaklink.harness.plan.schema import Plan
 
-# by key: what was done, with what, and what was there
+# For each key: (micro-operation type, written value, previous value).
 TxnWrites = Mapping[Any, tuple[str, Any, Any]]
-ANY_NODE = ""  # in place of a node: what a client wrote itself, every node is to know
-MAX_RECENT_TXNS = 20  # transactions that are remembered
+ANY_NODE = ""  # Stands for the node of a client's own write, which every node should reflect.
+MAX_RECENT_TXNS = 20
 
 
 class WriteMutation(Mutation):
-    """A lie about what is written, of which nobody ever hears where it is overwritten before
-    anybody looks: then it is told once more."""
+    """A mutation of a write. It is injected again if the write is overwritten unobserved."""
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)
-        self._unobserved_keys: frozenset[Any] = frozenset()  # keys that nobody has looked at since
-        self._newer_values: set[Any] = set()  # what was written there since, or may have been
-        self._has_lists = False  # to which a write adds
+        # Mutated keys that have not been read since.
+        self._unobserved_keys: frozenset[Any] = frozenset()
+        # Values that may have been written to those keys since.
+        self._newer_values: set[Any] = set()
+        self._has_lists = False  # If values are lists, writes append and never overwrite.
 
     def mark_applied(self, op: Op, description: str) -> None:
-        """The lie was told about this operation."""
+        """Record that `op` was mutated, and start tracking whether the effect is observed."""
         self.effect, self._unobserved_keys, self._newer_values = (
             description,
             self.get_overwritten_keys(op),
@@ -41,11 +42,14 @@ class WriteMutation(Mutation):
         )
 
     def get_overwritten_keys(self, op: Op) -> frozenset[Any]:
-        """The registers that an operation gives another value, and does nothing else."""
+        """Return the keys that `op` overwrites; none if the workload's values are lists."""
         return frozenset() if self._has_lists else op_semantics.get_overwritten_keys(op)
 
     def forward_and_track(self, op: Op) -> Interception:
-        """Ask the system, and look whether the answer may show the lie, or nothing ever will."""
+        """Forward `op` unchanged, and track whether the mutated keys are read or overwritten.
+
+        If all of them are overwritten unobserved, clear `effect` so that the mutation is retried.
+        """
         unobserved_before = self._unobserved_keys
         if self._unobserved_keys & self.get_overwritten_keys(op):
             self._newer_values |= op_semantics.get_register_values(op)
@@ -63,18 +67,19 @@ class WriteMutation(Mutation):
 
 
 class DroppedWrite(WriteMutation):
-    """A write is acknowledged, and the system never hears of it."""
+    """Acknowledges a write without sending it to the system."""
 
     description = "a write is acknowledged and dropped"
     inapplicable_reason = "no client writes anything"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)
-        self._last_calls: dict[Any, tuple[Op, Op]] = {}  # of each kind, and key, with its answer
-        self._last_completions: dict[Any, Op] = {}  # the last answer of each process
+        # The last ok (invocation, completion), by `f` and by `(f, key)`.
+        self._last_calls: dict[Any, tuple[Op, Op]] = {}
+        self._last_completions: dict[Any, Op] = {}  # The last ok completion of each process.
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Acknowledge the first write after the moment; what a transaction reads is asked."""
+        """Drop the first write after `start_time`. A transaction's reads are still sent."""
         if self.effect or now < self.start_time or not self._can_drop(op):
             completion = yield from self.forward_and_track(op)
             if completion.type == OK:
@@ -94,13 +99,13 @@ class DroppedWrite(WriteMutation):
         return completion
 
     def _can_drop(self, op: Op) -> bool:
-        """Whether it is a write, and known how such are answered."""
+        """Return whether `op` is a write whose response can be faked."""
         return op_semantics.is_write(op, self.read_ops) and (
             op.f in self._last_calls or op.f == "txn"
         )
 
     def _fake_completion(self, op: Op) -> Op:
-        """What the system would have answered, as far as anybody can know."""
+        """Return the completion that the system would most plausibly have given for `op`."""
         value = op.value
         if op.f != "txn":
             previous_op, previous_completion = (
@@ -120,18 +125,18 @@ class DroppedWrite(WriteMutation):
 
 
 class StaleRead(Mutation):
-    """A client reads what it had seen before, though it had seen that changed."""
+    """Returns an old value to a client that has already seen a newer one."""
 
     description = "an old value is read"
-    inapplicable_reason = "no client reads a value again that has changed"
+    inapplicable_reason = "no client rereads a value that has changed"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)
-        # By process and question: the last answers that differ, each with the node that gave it.
+        # By (process, session, query): the most recent distinct results, as (node, value).
         self._past_responses: dict[Any, list[tuple[Any, Any]]] = {}
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Give an old answer to the first question after the moment for which there is one."""
+        """Return a stale value for the first read after `start_time` that has one."""
         completion = yield op
         if completion.type != OK:
             return completion
@@ -140,7 +145,9 @@ class StaleRead(Mutation):
             for value in self._find_stale_values(
                 (op.process, completion.session, query), completion.node
             ):
-                self.effect = f"{describe_invocation(op)} was answered with {format_unquoted(value)}, which was old"
+                self.effect = (
+                    f"{describe_invocation(op)} returned the stale value {format_unquoted(value)}"
+                )
                 return replace(completion, value=value)
         for inferred_query, value in op_semantics.infer_read_results(op, completion, self.read_ops):
             responses = self._past_responses.get(
@@ -148,7 +155,7 @@ class StaleRead(Mutation):
             )
             node = completion.node if query is not None else ANY_NODE
             if node == ANY_NODE and (not responses or isinstance(responses[-1][1], (list, tuple))):
-                continue  # nobody knows yet how reads are answered, or it is not by what is written
+                continue  # Reads may not return the written value itself.
             if (node, value) not in responses[-1:]:
                 self._past_responses[op.process, completion.session, inferred_query] = [
                     *responses[-3:],
@@ -157,7 +164,7 @@ class StaleRead(Mutation):
         return completion
 
     def _find_stale_values(self, query: Any, node: Any) -> Iterator[Any]:
-        """Answers of which this node, or a write, has told since that they hold no more."""
+        """Yield earlier results that a later result from `node`, or a write, has superseded."""
         responses = self._past_responses.get(query, [])
         for i, (responder, value) in enumerate(responses):
             later = [new for other, new in responses[i + 1 :] if other in (node, ANY_NODE)]
@@ -166,22 +173,25 @@ class StaleRead(Mutation):
 
 
 class DuplicateRequest(WriteMutation):
-    """The system does what it was asked a second time: at once, or where that changes nothing,
-    once somebody else has written there."""
+    """Executes a write twice.
 
-    description = "a request is done twice"
-    inapplicable_reason = "no client writes what could come twice"
+    The duplicate follows immediately. For a register write, where that would have no effect, it
+    follows a later write to the same key.
+    """
+
+    description = "a request is executed twice"
+    inapplicable_reason = "no client sends a write that can be duplicated"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)
-        self._pending_duplicate: Op | None = None  # a write that may come again
-        self._is_due = False  # since another was acknowledged there
+        self._pending_duplicate: Op | None = None  # A register write to repeat later.
+        self._is_due = False  # Whether another write to its key has been acknowledged.
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Do something twice, and answer once."""
+        """Send a write twice, but give the client a single completion."""
         if self._is_due and self._pending_duplicate is not None and not self.effect:
             duplicate, self._pending_duplicate, self._is_due = self._pending_duplicate, None, False
-            self.effect = f"{describe_invocation(duplicate)} was done again, later"
+            self.effect = f"{describe_invocation(duplicate)} was executed again later"
             duplicate_result = yield replace(duplicate, process=op.process, index=op.index)
             if duplicate_result.type == INFO:
                 return info(op, duplicate_result.error)
@@ -205,31 +215,29 @@ class DuplicateRequest(WriteMutation):
         else:
             duplicate_result = yield op
             if duplicate_result.type != FAIL:
-                self.mark_applied(op, f"{describe_invocation(op)} was done twice")
+                self.mark_applied(op, f"{describe_invocation(op)} was executed twice")
             return duplicate_result if duplicate_result.type == INFO else completion
         return completion
 
 
 class FracturedRead(Mutation):
-    """A client reads several keys at once, and sees one as it was before the transaction that
-    changed it last, together with others."""
+    """Shows a multi-key read only some of the writes of a committed transaction."""
 
     description = "half of a transaction is shown"
-    inapplicable_reason = "no client reads together what a transaction changes together"
+    inapplicable_reason = "no read covers several keys that one transaction wrote"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)
-        # by transactions that changed several keys, newest last
+        # The writes of multi-key transactions, newest last.
         self._recent_txns: list[TxnWrites] = []
-        self._latest_values: dict[Any, Any] = {}  # values of keys, as last heard of
+        self._latest_values: dict[Any, Any] = {}  # The last observed value of each key.
 
     @classmethod
     def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
-        """Only where there are transactions."""
         return "txn" in operations or "transfer" in operations
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Take the newest such transaction back for one key of the first read that shows it."""
+        """Hide one write of a recent transaction from the first read that sees two of them."""
         recent_txns = self._recent_txns
         completion = yield op
         if completion.type != OK:
@@ -242,7 +250,9 @@ class FracturedRead(Mutation):
         elif now >= self.start_time and not self.effect:
             for write in reversed(recent_txns):
                 if (value := _fracture_read(op, completion.value, write)) is not None:
-                    self.effect = f"{describe_invocation(op)} was shown half of what was done to {list(write)}"
+                    self.effect = (
+                        f"{describe_invocation(op)} saw only part of a transaction on {list(write)}"
+                    )
                     return replace(completion, value=value)
         self._latest_values |= {
             key: value for _, key, value in op_semantics.get_micro_ops(completion)
@@ -251,8 +261,10 @@ class FracturedRead(Mutation):
 
 
 def _fracture_read(op: Op, result: Any, writes: TxnWrites) -> Any:
-    """What was read, without one of the changes that a transaction made together; None where it
-    does not show two of them."""
+    """Return `result` with one of a transaction's `writes` undone.
+
+    Return None if `result` does not reflect at least two of the writes.
+    """
     if op.f == "read" and isinstance(result, dict):
         accounts = {str(account): account for account in result}
         affected = [accounts[str(key)] for key in writes if str(key) in accounts]

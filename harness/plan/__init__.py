@@ -1,1 +1,1 @@
-"""Plans: the YAML file, the tree that remembers its lines, and the Plan that is read from it."""
+"""Test plans: YAML parsing with source locations, deprecated names, and the Plan struct."""

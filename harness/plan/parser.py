@@ -262,7 +262,7 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
 
 
 def count_service_nodes(services: Any) -> int:
-    """How many nodes all services have together, as far as they say so."""
+    """Return the total number of nodes of `services`, which may not be validated yet."""
     count = 0
     for service in services.values() if isinstance(services, Mapping) else ():
         options = service if isinstance(service, Mapping) else {}

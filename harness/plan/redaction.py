@@ -1,5 +1,8 @@
-"""What a plan takes from the environment may be a secret. A run keeps its name, never its value:
-`${TOKEN}` stands in the history, in verdicts, and in the files that nodes wrote."""
+"""Keep secrets from the environment out of a run's saved results.
+
+Any value that a plan takes from the environment may be a secret. It is replaced with its
+placeholder, such as `${TOKEN}`, in the history, in verdicts, and in files that nodes wrote.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,8 @@ from weaklink.harness.plan.yaml_source import MIN_SECRET_LENGTH, extract_variabl
 
 T = TypeVar("T")
 
-_URL_PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@")  # a password
-# What else is escaped in the JSON of Go, of Gson, of .NET and of PHP.
+_URL_PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@")
+# Additional characters that the JSON encoders of Go, Gson, .NET and PHP escape.
 _JSON_ESCAPE_TABLES = (
     {ord(sign): f"\\u{ord(sign):04x}" for sign in "<>&"},
     {ord(sign): f"\\u{ord(sign):04x}" for sign in "<>&='"},
@@ -38,8 +41,11 @@ _JSON_ESCAPE_TABLES = (
 
 
 class SecretRedactor:
-    """The values of a plan's variables, unless the saved plan says them anyway. False where there
-    are none."""
+    """Replaces the values of a plan's variables with their `${NAME}` placeholders.
+
+    Values that the saved plan contains anyway are not secrets. An instance is falsy if there is
+    nothing to redact.
+    """
 
     def __init__(self, plan: Plan) -> None:
         saved = dump_plan(plan) if plan.variables else ""
@@ -62,15 +68,18 @@ class SecretRedactor:
         return bool(self._placeholders)
 
     def redact(self, value: T) -> T:
-        """The value with names in place of secrets, in all texts that it holds."""
+        """Return `value` with secrets replaced in all the strings that it contains."""
         return self._redact_value(value) if self else value
 
     def redact_op(self, op: Op) -> Op:
-        """The line without secrets. Our own words stay, since checkers go by them: roles, the keys
-        of what nodes said, the kind of an assertion, and most of what is told of a fault."""
+        """Return `op` with secrets replaced.
+
+        Text that Weaklink generates is left alone, because checkers depend on it: roles, the keys
+        of node reports, the kind of an assertion, and most of a fault's report.
+        """
         value = op.value
         if op.process == NEMESIS:
-            untrusted_keys = ("why", "shape") if op.f == "run" else ("why",)  # its command
+            untrusted_keys = ("why", "shape") if op.f == "run" else ("why",)  # The user's command.
             if isinstance(value, dict):
                 value = {
                     k: self._redact_value(v) if k in untrusted_keys else v for k, v in value.items()
@@ -102,7 +111,7 @@ class SecretRedactor:
         return value
 
     def _redact_truncated(self, text: str) -> str:
-        """A text that was `shortened` may have a secret's start before a cut, and its end after."""
+        """Redact the pieces of secrets that remain on either side of a truncation marker."""
         pieces = text.split(TRUNCATION_MARKER)
         for i in range(1, len(pieces)):
             before, after = pieces[i - 1 : i + 1]
@@ -125,8 +134,11 @@ class SecretRedactor:
         return TRUNCATION_MARKER.join(pieces)
 
     def redact_files(self, files: Iterable[Path]) -> None:
-        """Take them out of these files. A binary file gets stars instead, and keeps its length. One
-        that cannot be changed is removed. Links are not followed."""
+        """Redact secrets in `files` in place, without following symbolic links.
+
+        In a binary file, secrets become asterisks so that the length is preserved. A file that
+        cannot be rewritten is deleted.
+        """
         for path in files if self else ():
             if not path.is_symlink() and path.is_file() and path.stat().st_size:
                 try:
@@ -136,8 +148,9 @@ class SecretRedactor:
                         path.unlink()
 
     def redact_file_names(self, root: Path) -> None:
-        """Replace secrets in the names of the files and directories below `root`, and in the
-        targets of symbolic links. Remove what cannot be renamed. Links are not followed.
+        """Replace secrets in the file names, directory names and link targets below `root`.
+
+        Entries that cannot be renamed are removed. Links are not followed.
 
         The entries of `root` itself keep their names, by which Weaklink finds them: a password
         such as "weaklink" must not rename weaklink.log.
@@ -170,7 +183,7 @@ class SecretRedactor:
 
     def _redact_file(self, path: Path) -> None:
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-            # ours has shortened texts
+            # The run log may hold truncated secrets, which the pattern does not match.
             if path.name != RUN_LOG_FILE and not self._bytes_pattern.search(data):
                 return
             if data.find(b"\0") >= 0:
@@ -178,7 +191,7 @@ class SecretRedactor:
             else:
                 redacted = os.fsencode(self._redact_value(os.fsdecode(data[:])))
         mode = path.stat().st_mode
-        path.unlink()  # it may have another name outside the run's folder
+        path.unlink()  # The file may be hard-linked from outside the run directory.
         path.write_bytes(redacted)
         path.chmod(mode)
 
@@ -186,12 +199,12 @@ class SecretRedactor:
 def _list_directory(path: Path) -> list[Path]:
     try:
         return sorted(path.iterdir())
-    except OSError:  # not a directory, or not readable
+    except OSError:  # Not a directory, or not readable.
         return []
 
 
 def _split_secret(value: str) -> Iterator[str]:
-    """What gives it away: each of its lines, and the password of a URL."""
+    """Yield the parts of a secret to search for: each line, and any password in a URL."""
     for line in value.splitlines():
         yield line.strip()
         for password in _URL_PASSWORD.findall(line):
@@ -199,7 +212,7 @@ def _split_secret(value: str) -> Iterator[str]:
 
 
 def _encode_variants(text: str) -> set[str]:
-    """As it is, in JSON, in Python's `repr`, in a shell's quotes, and in a URL."""
+    """Return `text` as it appears verbatim, and escaped for JSON, Python, a shell and URLs."""
     in_json = [json.dumps(text, ensure_ascii=is_ascii)[1:-1] for is_ascii in (True, False)]
     in_json += [
         encoded.translate(escapes) for encoded in in_json for escapes in _JSON_ESCAPE_TABLES
@@ -209,6 +222,9 @@ def _encode_variants(text: str) -> set[str]:
 
 
 def _make_pattern(text: str) -> str:
-    """A plain word is not looked for within others: "strict" is no part of "restricted"."""
+    """Return a regular expression that finds the secret `text`.
+
+    A short lowercase word matches only as a whole word, so "strict" does not match "restricted".
+    """
     is_word = text.isalpha() and text.islower() and len(text) < 2 * MIN_SECRET_LENGTH
     return f"(?<![a-z]){text}(?![a-z])" if is_word else re.escape(text)

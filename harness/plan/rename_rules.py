@@ -2,8 +2,9 @@
 
 A rule has a scope, which selects the mappings that it applies to, and a dotted path inside such a
 mapping. In a path, `*` matches any key or list index, `#` matches any list index, `**` matches any
-number of levels, and "" is the mapping itself. Scopes are processed in the order of `RenameScope`, and
-the rules of one scope in table order, so a path spells its parent keys as earlier rules left them.
+number of levels, and "" is the mapping itself. Scopes are processed in the order of `RenameScope`,
+and the rules of one scope in table order, so a path spells its parent keys as earlier rules left
+them.
 
 Nodes are moved and never copied. They keep the line and the path at which the user wrote them.
 """
@@ -317,7 +318,7 @@ class PlanRenamer:
 
 
 def _is_shadowed(rule: RenamedKey, component: _RenameTarget) -> bool:
-    """Return whether a program has a setting of its own under the rule's old or new name."""
+    """Return whether a program defines a setting with the rule's old or new name."""
     return not program_setting_names(component.node.to_builtins()).isdisjoint((rule.path, rule.new))
 
 

@@ -59,7 +59,7 @@ _TOP_LEVEL: tuple[RenameRule, ...] = (
         for logs in ("logs", "logs.services.*")
         for old, new in _LOG_KEYS.items()
     ),
-    # A user-defined workload may have a checker of its own that is called `lost`.
+    # A user-defined workload may define an unrelated checker called `lost`.
     *(
         RenamedKey(
             RenameScope.PLAN, f"expect.{old}", new, workloads=("set",) if old == "lost" else ()

@@ -143,9 +143,8 @@ def _parse_hosts(data: str | list[Any]) -> str | tuple[str, ...]:
         if data in LOCAL_HOST_KINDS:
             return data
         if not data.startswith("ssh://") and not has_password(data):
-            raise ValueError(
-                f"expected {_HOSTS_EXPECTED}, got {data!r}; {suggest_spelling(data, LOCAL_HOST_KINDS)}"
-            )
+            hint = suggest_spelling(data, LOCAL_HOST_KINDS)
+            raise ValueError(f"expected {_HOSTS_EXPECTED}, got {data!r}; {hint}")
         data = [part.strip() for part in data.split(",")]  # As the --hosts flag has them.
     if not data:
         raise ValueError(f"expected {_HOSTS_EXPECTED}, got an empty list")
@@ -325,7 +324,7 @@ class PlanDocument(Options, kw_only=False):
         seed: The seed of the first run.
         driver: Whether to simulate the system or to run real processes.
         nemesis: The faults to inject.
-        nemesis_interval: The mean time between faults that have no schedule of their own.
+        nemesis_interval: The mean time between faults that do not set a schedule.
         time_limit: How long the workload runs.
         concurrency: The number of clients, or a number per node such as `2n`.
         rate: Operations per second over all clients. 0 means as fast as possible.
@@ -382,7 +381,8 @@ class Plan(PlanDocument):
 
     Attributes:
         path: The file that the plan was read from.
-        variables: The text of values that use `${NAME}` and may be secrets; see `Tree.variables`.
+        variables: The unexpanded text of values that use `${NAME}` and may be secrets; see
+            `PlanNode.collect_variables`.
         debug: A node, and the time at which to stop it for a debugger.
     """
 
@@ -397,8 +397,10 @@ class Plan(PlanDocument):
 
 
 def list_package_names(plan: Plan) -> tuple[str, ...]:
-    """What each fault of the plan is called in its history: its name, with its place in the plan
-    where several have that name."""
+    """Return the name under which each of the plan's faults appears in the history.
+
+    Faults that share a name get their position in the plan as a suffix, such as "kill-2".
+    """
     faults = [fault_history_name(fault.name) for fault in plan.nemesis]
     counts = Counter(faults)
     return tuple(
@@ -408,15 +410,15 @@ def list_package_names(plan: Plan) -> tuple[str, ...]:
 
 
 class _QuotedString(str):
-    """Text that stays text, whatever its variables turn into."""
+    """A string that is quoted in YAML, so that it stays a string when variables expand."""
 
 
 class _FlowMapping(dict[str, Any]):
-    """A mapping that is written in braces."""
+    """A mapping that is written in YAML flow style, with braces."""
 
 
 def format_hosts(hosts: str | tuple[str, ...]) -> str:
-    """Where nodes run, as a page or a line says it.
+    """Format a plan's `hosts` for display.
 
     >>> format_hosts(("ssh://a", "ssh://b")), format_hosts("local")
     ('ssh://a, ssh://b', 'local')
@@ -450,7 +452,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         document["ops"] = [_FlowMapping(_to_yaml_data(op, {})) for op in ops]
 
     class Dumper(yaml.SafeDumper):
-        """Quotes what is to stay text."""
+        """A subclass, so that the representers below do not affect other users of PyYAML."""
 
     Dumper.add_representer(
         _FlowMapping,
@@ -476,8 +478,10 @@ def stable_field_path(field: str) -> str:
 
     Shrinking reorders faults, and a single log pattern is saved as a list.
 
-    >>> stable_field_path(".nemesis.3.command.1"), stable_field_path(".system.logs.forbid.0"), stable_field_path(".rate")
-    ('.nemesis.command.1', '.logs', '.rate')
+    >>> stable_field_path(".nemesis.3.command.1")
+    '.nemesis.command.1'
+    >>> stable_field_path(".system.logs.forbid.0"), stable_field_path(".rate")
+    ('.logs', '.rate')
     """
     if re.search(r"\.logs(\.services\.[^.]+)?\.(forbid|allow)(\.\d+)?$", field):
         return ".logs"
@@ -485,8 +489,10 @@ def stable_field_path(field: str) -> str:
 
 
 def _to_yaml_data(value: Any, variables: Mapping[tuple[str, str], str], field: str = "") -> Any:
-    """Only what YAML knows; the values of variables as they were written. `${` of others is
-    doubled, so that it is not taken for a variable."""
+    """Convert `value` to plain YAML data, restoring the `${NAME}` text of `variables`.
+
+    Any other `${` is escaped as `$${`, so that it is not read back as a variable.
+    """
     if isinstance(value, Mapping):
         return {str(k): _to_yaml_data(v, variables, f"{field}.{k}") for k, v in value.items()}
     if isinstance(value, (list, tuple)):

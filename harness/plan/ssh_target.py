@@ -1,4 +1,4 @@
-"""The address of a remote host as plans write it, ssh://user@host:port, and how to log in there."""
+"""SSH addresses in plans (ssh://user@host:port), and the options for logging in."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ EXPECTED_ADDRESS = "an address such as ssh://user@host:22"
 
 
 class SshTarget(Struct, frozen=True):
-    """Where to log in; ~/.ssh/config fills in what is left out."""
+    """The address of an SSH host. Fields that are None are taken from ~/.ssh/config."""
 
     host: str
     user: str | None = None
@@ -30,7 +30,11 @@ class SshTarget(Struct, frozen=True):
 
 
 def parse_ssh_target(text: str) -> SshTarget:
-    """Read such an address. Raises UserError, which never repeats a password.
+    """Parse an address of the form ssh://user@host:port.
+
+    Raises:
+        UserError: If the address is invalid or has a password. The message never includes the
+            password.
 
     >>> parse_ssh_target("ssh://root@n1:2222")
     SshTarget(host='n1', user='root', port=2222)
@@ -38,7 +42,9 @@ def parse_ssh_target(text: str) -> SshTarget:
     'ssh://n1'
     """
     if has_password(text):
-        raise UserError("a password has no place in a plan: keys and the agent are asked")
+        raise UserError(
+            "an SSH address must not contain a password: use a key or ssh-agent instead"
+        )
     match = _ADDRESS_PATTERN.fullmatch(text)
     if match is None or not 0 < int(match[3] or 22) < 65_536:
         raise UserError(f"expected {EXPECTED_ADDRESS}, got {text!r}")
@@ -46,7 +52,7 @@ def parse_ssh_target(text: str) -> SshTarget:
 
 
 def has_password(text: str) -> bool:
-    """Whether something like user:password@ is in it.
+    """Return whether `text` contains something like `user:password@`.
 
     >>> has_password("ssh://me:secret@n1"), has_password("ssh://me@n1:22")
     (True, False)
@@ -56,7 +62,7 @@ def has_password(text: str) -> bool:
 
 
 def mask_passwords(text: str) -> str:
-    """The text without the passwords of addresses in it.
+    """Replace the password of each address in `text` with asterisks.
 
     >>> mask_passwords("hosts=[ssh://me:secret@n1, ssh://me@n2:22]")
     'hosts=[ssh://me:***@n1, ssh://me@n2:22]'

@@ -1,8 +1,8 @@
-"""Settings: the numbers that a system is set up with, found by their names.
+"""Find and override the numeric settings of a system by name.
 
-They are the options of a system with their defaults, and what a program is told in its command, its
-environment and its configuration files. One of a service has that service's name before its own:
-`api --batch-size`. A plan's `overrides` gives them other values.
+Settings are the system's options, including defaults, and the named numbers in a program's command,
+environment and configuration files. A service's settings are prefixed with its name, as in `api
+--batch-size`. A plan's `overrides` assigns them new values.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from typing import Any
 from weaklink.harness.base.durations import MS, SECOND, Nanos, parse_duration
 from weaklink.harness.plan.schema import DEFAULT_SERVICE, PROGRAM, SETTING_PATTERN
 
-SettingValue = int | float | str  # a text is a time with its unit
+SettingValue = int | float | str  # A string is a duration with a unit.
 SystemOptionValues = Mapping[str, Any]
-DefaultsLookup = Callable[[str], SystemOptionValues]  # the options that a system of this name takes
+# Returns the default options of the named system.
+DefaultsLookup = Callable[[str], SystemOptionValues]
 SettingTransform = Callable[[str, SettingValue], SettingValue]
 
 REPLICAS = "replicas"  # The option of a service that sets its number of nodes.
@@ -28,7 +29,7 @@ _SHADOWED_OPTIONS = frozenset(("startup_timeout", REPLICAS))
 SCRIPT_SUFFIXES = frozenset(
     (".py", ".js", ".mjs", ".ts", ".rb", ".pl", ".php", ".lua", ".sh", ".jar")
 )
-_ARG_SEPARATOR = "\0"  # between those of a command
+_ARG_SEPARATOR = "\0"  # Joins the arguments of a command into one string.
 _NAMED_NUMBER = re.compile(
     r"(?<![\w.-])(-{0,2}[A-Za-z][\w.-]*)([\"']? *[=:] *[\"']?| +|\0)"
     rf"(\d{{1,3}}(?:_\d{{3}}){{1,3}}|{SETTING_PATTERN})(?![\w.:{{/-]|,\d)"
@@ -36,14 +37,14 @@ _NAMED_NUMBER = re.compile(
 _SOURCE_CONSTANT = re.compile(
     r"\b(\w+)[\"']? *(?::[\w ]{1,80})?= *(\d[\d_]{0,11}(?:\.\d+)?)(?: *\* *(\w+))?"
 )
-# These are looked for in the words of a name: `snapCount` is "snap count".
+# These patterns match normalized names, in which `snapCount` is "snap count".
 _DURATION_NAME = re.compile(
     r"timeout|interval|heartbeat|(?<!\bre)lease|(?<!\bs)election|\b(ttl|tick(?!et))|period|delay"
     r"|expir|millis|\bms$"
 )
 _MILLISECONDS_NAME = re.compile(r"millis|\bms$")
 _THRESHOLD_NAME = re.compile("snapshot|snap ?count|compact|checkpoint|batch")
-_LIMIT_NAME = re.compile(  # what is too small may lose data, or stop the system
+_LIMIT_NAME = re.compile(  # Lowering these may lose data or stop the system.
     r"timeout|deadline|keep|retain|retention|limit|byte|max(?! ?batch)|expir|(?<!\bre)lease"
     r"|\b(ttl|age|[kmg]i?b|rate|queue|buffer|capacity|memory)\b"
 )
@@ -53,8 +54,9 @@ _NON_QUANTITY_NAME = re.compile(r"port$|\b(port|listen|id|version|mode|seed|quor
 def find_settings(
     system: str, options: SystemOptionValues, defaults: DefaultsLookup
 ) -> dict[str, SettingValue]:
-    """The settings of the system with this name and these options. A name that has two values is
-    left out.
+    """Return the settings of `system` with these `options`, by name.
+
+    A name that occurs with different values is omitted.
 
     >>> command = ["./kv", "--port", "{client}", "--batch=64", "--lease", "0.5"]
     >>> find_settings("program", {"command": command}, lambda name: {"timeout": "1s"})
@@ -76,9 +78,10 @@ def override_settings(
     defaults: DefaultsLookup,
     overrides: SystemOptionValues,
 ) -> SystemOptionValues:
-    """The options with which the settings in `overrides` have those values.
+    """Return `options` with each setting in `overrides` changed to its new value.
 
-    >>> override_settings("program", {"command": ["./kv", "--batch", "64"]}, lambda name: {}, {"--batch": 2})
+    >>> options = {"command": ["./kv", "--batch", "64"]}
+    >>> override_settings("program", options, lambda name: {}, {"--batch": 2})
     {'command': ['./kv', '--batch', '2']}
     """
     return _map_settings(
@@ -100,12 +103,14 @@ def setting_prefix(service: str) -> str:
 
 
 def strip_service_prefix(name: str) -> str:
-    """A setting's name without that of its service: "--batch" of "api --batch"."""
+    """Remove the service from a setting's name: "api --batch" becomes "--batch"."""
     return name.rpartition(" ")[2]
 
 
 def is_threshold(name: str) -> bool:
-    """Whether a setting says how seldom some housekeeping is done, so that any value is right.
+    """Return whether a setting only controls how often maintenance runs.
+
+    Any value of such a setting should be safe.
 
     >>> [is_threshold(name) for name in ("snapCount", "--max-batch", "snapshot_timeout", "quorum")]
     [True, True, False, False]
@@ -117,20 +122,23 @@ def is_threshold(name: str) -> bool:
 
 
 def is_in_ms(name: str) -> bool:
-    """Whether the name of a setting says that it is in milliseconds."""
+    """Return whether a setting's name indicates milliseconds."""
     return bool(_MILLISECONDS_NAME.search(_normalize_name(name)))
 
 
 def infer_duration(name: str, value: SettingValue) -> Nanos:
-    """The time that a setting is, 0 where it is none. Without a unit in its name or value, a
-    number below 30 is taken for seconds, one from ten million for ns, and any other for ms.
+    """Interpret a setting as a duration in nanoseconds, or return 0 if it is not one.
 
-    >>> [infer_duration(*it) // MS for it in (("ping", "100ms"), ("--lease", 0.5), ("tickTime", 2000))]
+    If neither the name nor the value has a unit, a number below 30 is taken as seconds, one of at
+    least ten million as nanoseconds, and any other as milliseconds.
+
+    >>> settings = {"ping": "100ms", "--lease": 0.5, "tickTime": 2000}
+    >>> [infer_duration(name, value) // MS for name, value in settings.items()]
     [100, 500, 2000]
     """
     normalized = _normalize_name(name)
     if isinstance(value, str):
-        with suppress(ValueError):  # so long that it means never
+        with suppress(ValueError):  # An out-of-range duration means "never".
             return parse_duration(value)
         return 0
     if not (_DURATION_NAME.search(normalized) and 0 < value < inf) or _NON_QUANTITY_NAME.search(
@@ -143,9 +151,10 @@ def infer_duration(name: str, value: SettingValue) -> Nanos:
 
 
 def find_source_durations(source: str) -> Iterator[Nanos]:
-    """The times that a program's source gives names to.
+    r"""Yield the durations that `source` assigns to named constants, in nanoseconds.
 
-    >>> [time // MS for time in find_source_durations("LEASE = 0.5\\nPORT = 80\\nELECTION: int = 20 * MS")]
+    >>> source = "LEASE = 0.5\nPORT = 80\nELECTION: int = 20 * MS"
+    >>> [time // MS for time in find_source_durations(source)]
     [500, 20]
     """
     for name, number, unit in _SOURCE_CONSTANT.findall(source):
@@ -162,7 +171,7 @@ def _map_settings(
     transform: SettingTransform,
     name_prefix: str = "",
 ) -> SystemOptionValues:
-    """The options, in which each setting is as `transform` says."""
+    """Return `options` with each setting replaced by `transform(name, value)`."""
 
     def map_scalar(key: str, value: Any) -> Any:
         if isinstance(value, bool) or not isinstance(value, int | float | str):
@@ -177,7 +186,7 @@ def _map_settings(
     def map_text(text: str, *, is_command: bool = False) -> str:
         def map_match(item: re.Match[str]) -> str:
             is_flag = item[1].startswith("-") or item[2].strip(f" {_ARG_SEPARATOR}")
-            if is_command and not is_flag:  # `batch.py 7000`: no word says what the number is
+            if is_command and not is_flag:  # In `batch.py 7000`, the number has no name.
                 return item[0]
             number = item[3].replace("_", "")
             return (
@@ -225,18 +234,18 @@ def _map_settings(
             return value
         new = map_scalar(key, value)
         is_seconds = isinstance(new, str) and new != value and value.endswith("s")
-        return _parse_value(new) if is_seconds else new  # as a plan has it: `timeout: 2`
+        return _parse_value(new) if is_seconds else new  # A plan writes `timeout: 2`.
 
     changed = dict(options)
     for key, value in {**defaults(system), **options}.items():
-        with suppress(AttributeError, TypeError):  # of a wrong kind: whoever builds it says so
+        with suppress(AttributeError, TypeError):  # Validation reports wrong types later.
             if (new := map_option(key, value)) != value:
                 changed[key] = new
     return changed
 
 
 def _normalize_name(name: str) -> str:
-    """The words of a setting's own name."""
+    """Return a setting's name as lowercase words, without the service prefix."""
     spaced = re.sub("(?<=[a-z])(?=[A-Z])", " ", strip_service_prefix(name))
     return " ".join(re.findall("[a-z]+", spaced.lower()))
 

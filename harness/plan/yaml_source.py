@@ -1,4 +1,4 @@
-"""A plan's YAML as a tree that remembers the line of everything in it, with overrides put in."""
+"""Parse YAML into a tree that records source lines, expand variables and apply overrides."""
 
 from __future__ import annotations
 
@@ -19,21 +19,24 @@ if TYPE_CHECKING:
     import yaml
 
 _VARIABLE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::-((?:\{[^{}]*\}|[^}])*))?\}")
-MIN_SECRET_LENGTH = 6  # Characters of a secret. A shorter value also occurs where it is not meant.
-MAX_PLAN_LENGTH = 1_000_000  # characters of a plan: no more are read
-MAX_VALUES = 100_000  # in a plan, aliases counted as often as they are named
-MAX_NUMBER, OUT_OF_RANGE_MESSAGE = 1e300, "expected an ordinary number"
-MAX_DEPTH = 50  # mappings and lists inside one another
+MIN_SECRET_LENGTH = 6  # Shorter values match unrelated text too often to be redacted.
+MAX_PLAN_LENGTH = 1_000_000  # In characters.
+MAX_VALUES = 100_000  # Per plan. An alias counts each time that it is used.
+MAX_NUMBER, OUT_OF_RANGE_MESSAGE = 1e300, "expected a finite number below 1e300"
+MAX_DEPTH = 50  # The maximum nesting of mappings and lists.
 TOO_DEEP_MESSAGE = f"lists and mappings are nested more than {MAX_DEPTH} deep"
-_SURROGATE = re.compile("[\ud800-\udfff]")  # of a pair that only UTF-16 has
+_SURROGATE = re.compile("[\ud800-\udfff]")  # Half of a UTF-16 surrogate pair.
 _TIMESTAMP_TAG = "tag:yaml.org,2002:timestamp"
 _NUMBER_TAGS = ("tag:yaml.org,2002:int", "tag:yaml.org,2002:float")
-_SEXAGESIMAL_OR_OCTAL = re.compile(r".*:|[-+]?0\d")  # to YAML 1.1 1:30 is 90, and 010 is 8
+_SEXAGESIMAL_OR_OCTAL = re.compile(r".*:|[-+]?0\d")  # YAML 1.1 reads 1:30 as 90, and 010 as 8.
 
 
 class UnexpandedEnviron(Mapping[str, str]):
-    """The environment of a plan that is read and not run: `${NAME}` becomes `$NAME`, which has no
-    braces that a program's texts would have filled in."""
+    """A stand-in environment for a plan that is read but not run.
+
+    `${NAME}` expands to `$NAME`, which has no braces that a template could read as a
+    placeholder.
+    """
 
     def __getitem__(self, name: str) -> str:
         return f"${name}"
@@ -104,7 +107,7 @@ class PlanNode(Struct):
         return ValidationIssue(node.location, format_path(written_path), message, code)
 
     def to_builtins(self) -> Any:
-        """The value without the places of its parts."""
+        """Return the value as plain dicts, lists and scalars, without source locations."""
         if isinstance(self.value, dict):
             return {key: child.to_builtins() for key, child in self.value.items()}
         if isinstance(self.value, list):
@@ -112,8 +115,10 @@ class PlanNode(Struct):
         return self.value
 
     def collect_variables(self, field: str = "") -> dict[tuple[str, str], str]:
-        """How the values in here were written that have variables of the environment, by field and
-        value: since that may be a secret, what was written is shown and saved."""
+        """Return `{(field path, expanded value): source text}` for values that use variables.
+
+        The expanded value may be a secret, so the source text is displayed and saved instead.
+        """
         if self.source_text:
             return {(field, str(self.value)): self.source_text}
         children = self.value if isinstance(self.value, dict) else {}
@@ -132,7 +137,7 @@ def _implied_keys(node: PlanNode) -> tuple[str | int, ...]:
 
 
 def find_variable_names(source_texts: Iterable[str]) -> list[str]:
-    """The variables in these texts, each once.
+    """Return the distinct names of the variables that `source_texts` refer to.
 
     >>> find_variable_names(["--bug=${BUG:-}", "${USER}:${PASSWORD}", "$${BUG}", "${BUG}"])
     ['BUG', 'USER', 'PASSWORD']
@@ -142,7 +147,7 @@ def find_variable_names(source_texts: Iterable[str]) -> list[str]:
 
 
 def extract_variable_values(expanded: str, source_text: str) -> list[tuple[str, str]]:
-    """The variables of what was written, each with the value that it has in the text.
+    """Return `(name, value)` for each variable in `source_text`, given its expansion.
 
     >>> extract_variable_values("--login=me:s3cret", "--login=${USER}:${PASSWORD:-}")
     [('USER', 'me'), ('PASSWORD', 's3cret')]
@@ -165,10 +170,11 @@ def expand_in_template(source_text: str, environ: Mapping[str, str]) -> str:
 
 
 def unexpand_variables(text: str, variables: Mapping[tuple[str, str], str]) -> str:
-    """Replace the values of variables in a message with what was written; see `Tree.variables`.
+    """Replace the values of variables in a message with their source text.
 
-    A short value such as `true` or `1` may also be a word of the message itself, so it is replaced
-    only where the message quotes it. A value that the plan spells out as a default is no secret.
+    `variables` comes from `PlanNode.collect_variables`. A short value such as `true` or `1` may
+    also be a word of the message itself, so it is replaced only where the message quotes it. A
+    value that the plan spells out as a default is not a secret.
     """
     for (_, value), source_text in variables.items():
         if value not in source_text:
@@ -182,7 +188,13 @@ def unexpand_variables(text: str, variables: Mapping[tuple[str, str], str]) -> s
 
 
 class FieldOverride(Struct, frozen=True):
-    """`field` (dotted) is to be `text`, a YAML value; `flag` is what the user wrote."""
+    """A change to one field of a plan, such as `--set` makes.
+
+    Attributes:
+        flag: The flag as the user wrote it, for error messages.
+        field: The dotted path of the field.
+        text: The new value, as YAML.
+    """
 
     flag: str
     field: str
@@ -199,10 +211,13 @@ def sort_issues(issues: Iterable[ValidationIssue]) -> list[ValidationIssue]:
 def parse_yaml_file(
     path: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
 ) -> PlanNode:
-    """The file as a tree whose top is a mapping; adds to `issues` what is wrong inside.
+    """Parse a YAML mapping into a tree, appending recoverable problems to `issues`.
 
-    `${NAME}` in a value becomes that variable, `${NAME:-word}` has a default, and `$${` is a plain
-    `${`. Raises PlanError where there is nothing to go on with: no file, no YAML, no mapping.
+    In values, `${NAME}` expands to a variable from `environ`, `${NAME:-default}` has a default, and
+    `$${` is a literal `${`.
+
+    Raises:
+        PlanError: If the file is unreadable, is not YAML, or is not a mapping.
     """
     import yaml
 
@@ -226,8 +241,13 @@ def parse_yaml_file(
 
 
 def build_tree(value: Any, field: str = "", depth: int = 0) -> PlanNode:
-    """A tree of what a program gives as a plan: mappings, lists and plain values, and a class or
-    function of its own where a plan has a name. Raises PlanError."""
+    """Build a tree from a plan that is given as Python mappings, lists and scalars.
+
+    A class or function may stand in for a component's name, and becomes its import path.
+
+    Raises:
+        PlanError: If a value is nested too deeply, is out of range or has an unsupported type.
+    """
     location = SourceLocation("the plan")
     if depth > MAX_DEPTH:
         raise PlanError.from_location(location, TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML)
@@ -252,8 +272,8 @@ def build_tree(value: Any, field: str = "", depth: int = 0) -> PlanNode:
 
 
 def is_out_of_range(value: Any) -> bool:
-    """Whether this is a number that nothing can be set to."""
-    return isinstance(value, (int, float)) and not abs(value) < MAX_NUMBER  # nor is .nan
+    """Return whether `value` is NaN, infinite or an unreasonably large number."""
+    return isinstance(value, (int, float)) and not abs(value) < MAX_NUMBER  # Also true for NaN.
 
 
 def apply_override(
@@ -262,8 +282,10 @@ def apply_override(
     environ: Mapping[str, str],
     issues: list[ValidationIssue],
 ) -> None:
-    """Put one override into the tree, adding mappings on the way where they are missing. Variables
-    are replaced from `environ`, as in the file."""
+    """Set one field of `tree` in place, creating any missing parent mappings.
+
+    Variables are expanded from `environ`, as in the file. Problems are appended to `issues`.
+    """
     import yaml
 
     location = SourceLocation(override.flag)
@@ -297,7 +319,7 @@ def apply_override(
 def _set_at_path(
     tree: PlanNode, parts: list[str], new: PlanNode, location: SourceLocation
 ) -> str | None:
-    """Walk down to the last part and set it; says what is wrong where that cannot be done."""
+    """Set the node at the path `parts` to `new`. Return an error message, or None."""
     node = tree
     for i, part in enumerate(parts):
         _expand_shorthand(node, parts[:i])
@@ -305,7 +327,10 @@ def _set_at_path(
         if isinstance(node.value, list):
             if not part.isdecimal() or int(part) >= len(node.value):
                 parent_path = ".".join(parts[:i])
-                return f"no entry {part!r} in {parent_path}, which has {len(node.value)} (from 0)"
+                return (
+                    f"no entry {part!r} in {parent_path}, which has {len(node.value)} (numbered "
+                    "from 0)"
+                )
             if is_last:
                 node.value[int(part)] = new
             node = node.value[int(part)]
@@ -315,15 +340,16 @@ def _set_at_path(
             implicit = PlanNode(None, location, path=tuple(parts[: i + 1]), is_implicit=True)
             node = node.value.setdefault(part, implicit)
         else:
-            return (
-                f"{'.'.join(parts[:i])} is {describe_value(node.value)}, which has nothing inside"
-            )
+            return f"{'.'.join(parts[:i])} is {describe_value(node.value)}, not a mapping or a list"
     return None
 
 
 def _expand_shorthand(node: PlanNode, path: list[str]) -> None:
-    """`system: zookeeper` is short for {name: zookeeper}; what is not there yet is a mapping, but
-    the nemesis is a list."""
+    """Turn `node` into a container, so that an override can set a key inside it.
+
+    A bare name such as `system: zookeeper` becomes `{name: zookeeper}`. A missing value becomes an
+    empty mapping, or an empty list for `nemesis`.
+    """
     if node.value is None:
         node.value = [] if path == ["nemesis"] else {}
     elif isinstance(node.value, str) and path in (["system"], ["workload"]):
@@ -338,7 +364,7 @@ def _unreadable_error(path: Path, message: str) -> PlanError:
 
 def _read_text(path: Path) -> str:
     try:
-        if path.is_char_device():  # some never end
+        if path.is_char_device():  # Reading a device may never end.
             raise _unreadable_error(path, "is a device, not a plan")
         with path.open(encoding="utf-8") as file:
             text = file.read(MAX_PLAN_LENGTH + 1)
@@ -349,7 +375,7 @@ def _read_text(path: Path) -> str:
     except FileNotFoundError:
         raise _unreadable_error(path, "no such file") from None
     except IsADirectoryError:
-        raise _unreadable_error(path, "is a folder, not a plan") from None
+        raise _unreadable_error(path, "is a directory, not a plan") from None
     except OSError as error:
         raise _unreadable_error(path, f"cannot be read: {error.strerror}") from None
     except UnicodeDecodeError as error:
@@ -357,7 +383,7 @@ def _read_text(path: Path) -> str:
     for number, line in enumerate(text.splitlines(), 1):
         bad = next((c for c in line if not (c.isprintable() or c in "\t\ufeff")), None)
         if bad is not None:
-            message = f"not a YAML file: it has the character {bad!r}"
+            message = f"not a YAML file: it contains the unprintable character {bad!r}"
             raise PlanError.from_location(
                 SourceLocation(str(path), number), message, OptionCode.INVALID_YAML
             )
@@ -385,7 +411,7 @@ def _syntax_error(error: yaml.MarkedYAMLError, path: Path) -> PlanError:
 
 
 class _TreeBuilder:
-    """Turns YAML nodes into Trees, noting issues on the way."""
+    """Converts PyYAML nodes to PlanNodes, and collects the issues that it finds."""
 
     def __init__(
         self,
@@ -400,8 +426,8 @@ class _TreeBuilder:
         self.environ = environ
         self.issues = issues
         self.fixed_location = location
-        self.value_count = 0  # values so far
-        # the nodes we are inside of, since an alias may name them
+        self.value_count = 0
+        # The enclosing nodes, to detect an alias that refers to one of them.
         self.ancestor_ids: list[int] = []
 
     def build(
@@ -428,7 +454,7 @@ class _TreeBuilder:
             raise PlanError.from_location(location, TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML)
         self.value_count += 1
         if self.value_count > MAX_VALUES:
-            message = f"a plan of more than {MAX_VALUES:,} values (aliases?)"
+            message = f"the plan has more than {MAX_VALUES:,} values; check for nested YAML aliases"
             raise PlanError.from_location(location, message, OptionCode.INVALID_YAML)
         self.ancestor_ids.append(id(node))
 
@@ -454,7 +480,9 @@ class _TreeBuilder:
         for key_node, value_node in self.resolve_entries(node, field, location):
             key_location = self.locate(key_node)
             if not isinstance(key_node, yaml.ScalarNode):
-                self.report_issue(key_location, field, "a key must be a word")
+                self.report_issue(
+                    key_location, field, "a key must be a string, not a list or a mapping"
+                )
                 continue
             key = key_node.value
             child_field = f"{field}.{key}" if field else key
@@ -468,8 +496,7 @@ class _TreeBuilder:
     def resolve_entries(
         self, node: yaml.MappingNode, field: str, location: SourceLocation
     ) -> list[tuple[yaml.Node, yaml.Node]]:
-        """The entries of a mapping, with those that `<<` merges in unless the mapping has its
-        own."""
+        """Return a mapping's entries, plus those merged with `<<` that it does not override."""
         import yaml
 
         merged: list[tuple[yaml.Node, yaml.Node]] = []
@@ -481,9 +508,9 @@ class _TreeBuilder:
             sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
             for source in sources:
                 if not isinstance(source, yaml.MappingNode) or id(source) in self.ancestor_ids:
-                    self.report_issue(location, field, "`<<` takes another mapping")
+                    self.report_issue(location, field, "`<<` must refer to another mapping")
                 else:
-                    self.enter(source, location)  # it may merge others in itself
+                    self.enter(source, location)  # The source may have merge keys too.
                     merged += self.resolve_entries(source, field, location)
                     self.ancestor_ids.pop()
         names = {key.value for key, _ in own if isinstance(key, yaml.ScalarNode)}
@@ -500,7 +527,9 @@ class _TreeBuilder:
 
         text = self.expand_variables(node.value, field, location)
         if surrogate := _SURROGATE.search(text):
-            return self.report_issue(location, field, f"{surrogate[0]!r} is no character by itself")
+            return self.report_issue(
+                location, field, f"{surrogate[0]!r} is a UTF-16 surrogate, not a character"
+            )
         has_variables = any(match[2] for match in _VARIABLE.finditer(node.value))
         source_text = node.value if has_variables else ""
         tag = node.tag
@@ -527,8 +556,10 @@ class _TreeBuilder:
             if name not in self.environ and default is None:
                 message = f"the environment has no variable {name!r}"
                 self.report_issue(location, field, message, OptionCode.UNSET_VARIABLE)
-            if self.environ.get(name) == "...":  # as in the commands that we print
-                hint = f"put its value in place of the dots in {name}=..., or leave that word out"
+            if self.environ.get(name) == "...":  # Printed commands show secret values as dots.
+                hint = (
+                    f"replace the dots in {name}=... with the real value, or omit that assignment"
+                )
                 self.report_issue(
                     location,
                     field,

@@ -258,7 +258,7 @@ def test_unwritable_cache_falls_back_to_temp_directory(sshd: SshTestServers) -> 
 
 @pytest.mark.parametrize("address", ["ssh://root:hunter2@n1", "ssh://root:hunter2@n1:22/x"])
 def test_password_in_address_is_rejected_and_not_echoed(address: str) -> None:
-    with pytest.raises(UserError, match="a password has no place") as error:
+    with pytest.raises(UserError, match="must not contain a password") as error:
         parse_ssh_target(address)
     assert "hunter2" not in str(error.value)
 
@@ -294,7 +294,7 @@ def test_password_on_command_line_is_rejected_and_not_echoed(
     plan = str(ROOT / "plans/demo/demo-craq.yaml")
     assert main.main(["run", plan, "--driver", "live", *args]) == 254
     message = "".join(capfd.readouterr())
-    assert "a password has no place in a plan" in message and "ter2" not in message
+    assert "an SSH address must not contain a password" in message and "ter2" not in message
 
 
 def test_host_known_by_rsa_key_negotiates_rsa(sshd: SshTestServers) -> None:

@@ -57,5 +57,5 @@ def test_unreadable_backup_leaves_cluster_unchanged():
 
 def test_without_a_backup_nothing_is_restored():
     cluster, fault = FakeFaultCluster(3), BackupRestoreNemesis(SECOND)
-    assert cluster.inject_fault(fault, "backup", "leader").why == "no node is leader now"
+    assert cluster.inject_fault(fault, "backup", "leader").why == "no node has the role leader"
     assert cluster.inject_fault(fault, "restore").why == "nothing to heal" and not cluster.actions

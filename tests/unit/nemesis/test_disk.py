@@ -126,7 +126,7 @@ def test_corruption_preserves_a_running_majority() -> None:
     cluster.inject_fault(other, "kill", ["n5"])
     assert cluster.inject_fault(fault, "corrupt", ["n1", "n2", "n3"]).targets == ("n1",)
     report = cluster.inject_fault(fault, "corrupt", ["n4"])
-    assert report.why == "too few others run, which have to take it in again"
+    assert report.why == "too few other nodes are running for a corrupted node to rejoin"
     cluster.inject_fault(fault, "mend-disk")
     cluster.inject_fault(other, "start")
     assert cluster.is_healed
@@ -136,7 +136,7 @@ def test_corruption_skips_managers() -> None:
     cluster = FakeFaultCluster(3, managers=1)
     report = cluster.inject_fault(CorruptionNemesis(), "corrupt", "manager")
     assert (report.state, report.why) == (
-        "skipped", "m1 is no replica: it could not come in again"
+        "skipped", "m1 is not a replica, so it could not rejoin"
     )  # fmt: skip
 
 

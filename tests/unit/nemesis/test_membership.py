@@ -36,7 +36,7 @@ def test_shrink_respects_min_members() -> None:
     assert cluster.inject_fault(fault, "shrink", "minority").targets != ()
     report = cluster.inject_fault(fault, "shrink", "one")
     assert report.state == "skipped" and len(cluster.members) == 2
-    assert report.why.endswith("1 would be left, fewer than 2")
+    assert report.why.endswith("would leave 1 member(s), fewer than 2")
     assert (
         len(cluster.inject_fault(MembershipNemesis(min_members=3), "shrink", ["n1", "n2"]).targets)
         == 0
@@ -54,7 +54,10 @@ def test_shrink_preserves_a_running_majority() -> None:
     cluster.apply_action(KillNode("n1"))
     cluster.apply_action(PauseNode("n2"))
     report = cluster.inject_fault(MembershipNemesis(), "shrink", ["n3"])
-    assert (report.state, report.why) == ("skipped", "without n3 only 2 of 4 members would run")
+    assert (report.state, report.why) == (
+        "skipped",
+        "removing n3 would leave only 2 of 4 members running",
+    )
     # the one that is down may go
     assert cluster.inject_fault(MembershipNemesis(), "shrink", ["n1"]).targets == ("n1",)
 
@@ -73,7 +76,7 @@ def test_non_member_is_not_removed_again() -> None:
     cluster, fault = FakeFaultCluster(5), MembershipNemesis()
     cluster.inject_fault(fault, "shrink", ["n1"])
     report = cluster.inject_fault(MembershipNemesis(), "shrink", ["n1"])
-    assert (report.state, report.why) == ("skipped", "n1 is no member")
+    assert (report.state, report.why) == ("skipped", "n1 is not a member")
 
 
 def test_removal_of_unknown_outcome_is_undone_by_the_next_grow() -> None:
@@ -121,7 +124,7 @@ def test_down_node_is_added_only_after_restart() -> None:
     report = cluster.inject_fault(membership, "grow")
     assert (report.state, report.why) == (
         "skipped",
-        "n1 does not run",
+        "n1 is not running",
     ) and "n1" not in cluster.members
     cluster.inject_fault(other, "start")
     assert cluster.inject_fault(membership, "grow").targets == ("n1",) and cluster.is_healed

@@ -157,7 +157,7 @@ def test_clients_keep_their_links_by_default():
 @pytest.mark.parametrize(
     ("targets", "nodes", "reason"),
     [
-        ("leader", 3, "no node is leader now"),
+        ("leader", 3, "no node has the role leader"),
         ("majorities-ring", 2, "2 nodes are too few"),
         ("bridge", 2, "2 nodes are too few"),
         ("one", 1, "1 node is too few"),
@@ -185,4 +185,4 @@ def test_second_start_is_skipped_while_partition_is_active():
     cluster, fault = FakeFaultCluster(3), PartitionNemesis()
     cluster.inject_fault(fault, "start-partition", "one")
     second = cluster.inject_fault(fault, "start-partition", "one")
-    assert (second.state, second.why) == ("skipped", "the last partition is still in force")
+    assert (second.state, second.why) == ("skipped", "the previous partition fault is still active")

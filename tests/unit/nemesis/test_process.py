@@ -32,7 +32,7 @@ def test_majority_is_paused_and_resumed():
 
 def test_vacant_role_is_skipped():
     report = FakeFaultCluster(3).inject_fault(make_kill_nemesis(), "kill", "tail")
-    assert (report.state, report.why) == ("skipped", "no node is tail now")
+    assert (report.state, report.why) == ("skipped", "no node has the role tail")
 
 
 def test_heal_without_active_fault_is_skipped():
@@ -81,5 +81,5 @@ def test_failed_restart_is_retried_at_next_heal():
 def test_already_paused_node_is_not_paused_again():
     cluster, fault = FakeFaultCluster(3), make_pause_nemesis()
     cluster.inject_fault(fault, "pause", ["n1"])
-    assert cluster.inject_fault(fault, "pause", ["n1"]).why == "n1 is hit already"
+    assert cluster.inject_fault(fault, "pause", ["n1"]).why == "the fault already affects n1"
     assert cluster.actions == [PauseNode("n1")]

@@ -199,12 +199,12 @@ def test_two_follower_targets_require_two_followers():
 @pytest.mark.parametrize(
     ("fault", "targets", "pattern"),
     [
-        ("kill", ["leader", "follower", "follower"], "follower is named twice"),
-        ("kill", ["all", "all"], "all is named twice"),
+        ("kill", ["leader", "follower", "follower"], "follower appears twice"),
+        ("kill", ["all", "all"], "all appears twice"),
         ("kill", ["follower"] * 3, "follower is named 3 times, but there are at most 2 such nodes"),
         ("kill", [["leader", "tail"]], "has no tail"),
         ("kill", [["leader", "folower"]], "did you mean 'follower'"),
-        ("partition", [["leader", "bridge"]], "bridge cannot be hit together with others"),
+        ("partition", [["leader", "bridge"]], "bridge cannot be combined with other targets"),
         ("partition", ["one"] * 3, "cuts no link"),
     ],
 )

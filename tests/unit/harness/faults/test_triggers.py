@@ -137,7 +137,7 @@ def test_triggers_fire_with_the_live_driver():
         ({"trigger": "leeder"}, "did you mean 'leader'"),
         ({"trigger": "InstallSnapshot"}, "did you mean {sends: InstallSnapshot}"),
         ({"trigger": {"sends": "InstallSnapsho"}}, "did you mean 'InstallSnapshot'"),
-        ({"trigger": {"writes": "*"}}, "`writes` cannot be seen in 'raft'"),
+        ({"trigger": {"writes": "*"}}, "`writes` triggers are not supported for 'raft'"),
     ],
 )
 def test_invalid_trigger_gives_one_error_with_a_hint(options, message):

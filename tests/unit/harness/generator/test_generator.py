@@ -478,7 +478,7 @@ def test_concurrent_keys_may_be_infinite_and_see_only_their_own_ops():
 def test_trace_logs_events_and_exhaustion():
     messages: list[str] = []
     run_generator(gen.trace("clients", [READ], messages.append))
-    assert any("hears" in line for line in messages) and messages[-1].endswith("ends")
+    assert any("receives" in line for line in messages) and messages[-1].endswith("ends")
 
 
 def test_log_message_is_reported_but_not_recorded():

@@ -91,10 +91,10 @@ def test_time_is_monotonic():
 @pytest.mark.parametrize(
     ("corrupt", "message"),
     [
-        (lambda op: ok(Op(-1, 0, 9, INVOKE, "write", 5)), "no open op"),
-        (lambda op: ok(Op(-1, 0, 0, INVOKE, "read")), "completes"),
-        (lambda op: ok(Op(-1, 0, 0, INVOKE, "write", 5, key=3)), "completes"),
-        (lambda op: op, "is no completion"),
+        (lambda op: ok(Op(-1, 0, 9, INVOKE, "write", 5)), "no pending invocation"),
+        (lambda op: ok(Op(-1, 0, 0, INVOKE, "read")), "does not match"),
+        (lambda op: ok(Op(-1, 0, 0, INVOKE, "write", 5, key=3)), "does not match"),
+        (lambda op: op, "is not a completion"),
     ],
 )
 def test_completion_without_a_matching_invocation_raises(corrupt, message):
@@ -106,10 +106,10 @@ def test_completion_without_a_matching_invocation_raises(corrupt, message):
 def test_duplicate_completion_raises():
     interpreter, _, commands = start_interpreter(gen.clients([WRITE, gen.sleep(SECOND)]), 1)
     interpreter.on_completion(ok(commands[0].op, 5), 5)
-    with pytest.raises(AssertionError, match="no open op"):
+    with pytest.raises(AssertionError, match="no pending invocation"):
         interpreter.on_completion(ok(commands[0].op, 5), 6)
 
 
 def test_deadlocked_generator_raises():
-    with pytest.raises(AssertionError, match="waits for ever"):
+    with pytest.raises(AssertionError, match="waits forever"):
         start_interpreter(gen.clients(invoke("read", process=17)))

@@ -120,7 +120,7 @@ def test_redaction_skips_longer_words_faults_and_roles() -> None:
 
 
 def test_ellipsis_placeholder_is_rejected_as_a_secret() -> None:
-    with pytest.raises(PlanError, match="in place of the dots in X="):
+    with pytest.raises(PlanError, match="replace the dots in X="):
         plan_secrets("{command: [app, '${X}']}", X="...")
 
 
